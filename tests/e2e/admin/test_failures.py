@@ -60,7 +60,7 @@ def test_daemon_that_needs_a_restart_is_reported_by_init_up_doctor_and_status() 
             why = solo.status().out_of_date
             assert "fleet home" in why
             for output in (init_output, solo.ok("up").err):
-                assert re.search(f"{re.escape(why)}.*fleettrio down.*fleettrio up", " ".join(output.split()))
+                assert re.search(f"{re.escape(why)}.*fleettrio restart", " ".join(output.split()))
             doctor = solo.cli("doctor")
             assert (doctor.code, why in " ".join(doctor.text.split())) == (3, True)
             solo.stop()

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.cli.admin.daemon import daemon_environment
+from fleettrio.cli.admin.lifecycle import daemon_environment
 from fleettrio.environment import decode_environment, login_environment
 from fleettrio.panes.tmux_server import PrivateTmuxServer
 from fleettrio.testing.agents.room import until

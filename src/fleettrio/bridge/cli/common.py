@@ -16,7 +16,7 @@ from fleettrio.errors import FAILED
 
 __all__ = ("RESTART", "allow_source_option", "examples", "name_list", "one_name", "report_refusals", "root_option")
 
-RESTART = "updated fleettrio.toml; if the daemon runs, restart it: fleettrio down && fleettrio up"
+RESTART = "updated fleettrio.toml; if the daemon runs, restart it: fleettrio restart"
 _SHOWN_PER_REASON = 5
 
 

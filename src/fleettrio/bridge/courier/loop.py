@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import functools
+import os
 import random
 import time
 from collections.abc import Callable, Collection, Iterator
@@ -61,6 +62,9 @@ def _sole_courier(root: Root) -> Iterator[None]:
             raise FleetTrioError(
                 f"another `fleettrio-bridge run` is using {root.path}", hint="keep that one, or stop it first"
             ) from None
+        with contextlib.suppress(OSError):  # the pid lets `fleettrio service install` take over
+            lock.truncate(0)
+            os.write(lock.fileno(), f"{os.getpid()}\n".encode())
         try:
             yield
         finally:

@@ -1,152 +1,142 @@
-"""`up`, `down` and `demo`: start and stop the daemon, or run a temporary fleet."""
+"""`up`, `down`, `restart` and `demo`: start and stop the daemon, or run a temporary fleet."""
 
 from __future__ import annotations
 
-import fcntl
 import os
-import pathlib
-import signal
-import subprocess
-import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Sequence
 
 import click
 
+from fleettrio.cli.admin.lifecycle import (
+    POLL_S,
+    START_TIMEOUT_S,
+    start_daemon,
+    start_managed_broker,
+    stop_daemon,
+    stop_managed_broker,
+)
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.fleet_view import format_broker
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, warn_ignored
-from fleettrio.client.connection import Client, ConnectionLost
+from fleettrio.client.connection import Client
 from fleettrio.config.paths import Paths, make_run_dir, resolve_paths
 from fleettrio.config.settings import load_config
-from fleettrio.environment import inheritable, login_environment
-from fleettrio.errors import FAILED, NO_BROKER, FleetTrioError
-from fleettrio.identity.private_files import make_private_folder
-from fleettrio.processes import has_open
-from fleettrio.schema import KEPT_OFF, Done, Empty, Status
-from fleettrio.store.lock import lock_holder, lock_path
+from fleettrio.environment import login_environment
+from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
+from fleettrio.managed.admin import find_broker
+from fleettrio.schema import KEPT_OFF, Empty, Status
 
-__all__ = ("daemon_environment", "demo", "down", "stop_daemon", "up")
+__all__ = ("demo", "down", "restart", "restart_daemon", "start_host", "stop_daemon", "up")
 
-_START_TIMEOUT_S = 30.0
-_STOP_TIMEOUT_S = 30.0
-_POLL_S = 0.05
-_LOG_LINES = 12
+_wait_ready_option = click.option(
+    "--wait-ready", is_flag=True, help="Also wait for the broker connection; exit with 8 if it fails."
+)
+_keep_env_option = click.option(
+    "--keep-env", is_flag=True, help="Give the daemon this shell's environment instead of a login shell's."
+)
 
 
 @click.command(
-    epilog="\b\nExamples:\n  fleettrio up\n  fleettrio up --wait-ready && fleettrio send worker@beta hello\n"
-    "  fleettrio up --foreground",
+    epilog="\b\nExamples:\n  fleettrio up\n  fleettrio up --with-broker --advertise desk.example\n"
+    "  fleettrio up --wait-ready && fleettrio send worker@beta hello\n  fleettrio up --foreground",
 )
 @click.option(
     "--foreground", "-f", is_flag=True, help="Run in the foreground and log to the terminal (for service managers)."
 )
-@click.option("--wait-ready", is_flag=True, help="Also wait for the broker connection; exit with 8 if it fails.")
-@click.option("--keep-env", is_flag=True, help="Give the daemon this shell's environment instead of a login shell's.")
-def up(foreground: bool, wait_ready: bool, keep_env: bool) -> int:
+@_wait_ready_option
+@_keep_env_option
+@click.option("--login-env", is_flag=True, help="With --foreground, add the environment of a login shell.")
+@click.option("--with-broker", is_flag=True, help="Set up and start a managed broker, and found a fleet if needed.")
+@click.option(
+    "--advertise",
+    metavar="NAME",
+    multiple=True,
+    help="Let other hosts reach the managed broker at this DNS name or IP address. Repeatable.",
+)
+@click.option("--port", metavar="N", type=click.IntRange(1, 65535), help="TLS port of the managed broker.")
+def up(
+    foreground: bool,
+    wait_ready: bool,
+    keep_env: bool,
+    login_env: bool,
+    with_broker: bool,
+    advertise: tuple[str, ...],
+    port: int | None,
+) -> int:
     """Start the daemon on this host.
 
-    Returns once the daemon accepts local connections. Does nothing if it is already running.
+    Returns once the daemon accepts local connections, or with --with-broker once it is connected to the broker. If this
+    host has a managed broker, starts that too, except with --foreground. Does nothing if they are already running.
     """
+    if not with_broker and (advertise or port):
+        raise click.UsageError("--advertise and --port require --with-broker")
+    if with_broker and foreground:
+        raise click.UsageError("--with-broker cannot be combined with --foreground; use `fleettrio broker run`")
+    paths = _prepare_home()
+    if with_broker:
+        return _up_with_broker(paths, advertise or None, port, keep_env=keep_env)
+    if not foreground:
+        return start_host(paths, wait_ready=wait_ready, keep_env=keep_env)
+    if login_env:
+        os.environ.update(login_environment(os.environ))
+    # Imported lazily: only foreground mode needs Trio and the rest of the daemon.
+    from fleettrio.daemon import main as run_daemon
+
+    return run_daemon()
+
+
+def _prepare_home() -> Paths:
+    """Validate the configuration and create the socket's folder."""
     paths = load_config(os.environ).paths
     make_run_dir(paths)
-    if foreground:
-        # Imported lazily: only foreground mode needs Trio and the rest of the daemon.
-        from fleettrio.daemon import main as run_daemon
+    return paths
 
-        return run_daemon()
-    with ProgressLine() as line:
-        client = try_connect()
-        was_running = client is not None
-        if client is None:
-            client = _start(paths, line, os.environ if keep_env else login_environment(os.environ))
-        if client is None:
-            return FAILED
+
+def _up_with_broker(paths: Paths, advertise: Sequence[str] | None, port: int | None, *, keep_env: bool) -> int:
+    from fleettrio.cli.admin.managed_broker import set_up_broker
+
+    require_operator(paths)
+    set_up_broker(advertise, port)
+    start_managed_broker(paths)
+    if client := try_connect():
         with client:
-            line.clear()
-            state = "is already running" if was_running else "is up"
-            echo(f"fleettrio {state} on {client.welcome.host} (process {client.welcome.pid})")
-            if was_running and keep_env:
-                warn_ignored("--keep-env", "because the daemon is already running")
             status: Status = client.call("status", Empty())
-            if status.out_of_date:
-                note(f"{status.out_of_date}: run `fleettrio down`, then `fleettrio up`")
-            if wait_ready:
+        if status.out_of_date or status.broker == "standalone":
+            stop_daemon()
+    return _start_and_report(paths, wait_ready=True, keep_env=keep_env)
+
+
+def start_host(paths: Paths, *, wait_ready: bool, keep_env: bool = False) -> int:
+    """Start the managed broker, if there is one, and the daemon. Return the exit code.
+
+    The daemon starts even if the broker fails, because agents on this host can work without it.
+    """
+    try:
+        start_managed_broker(paths)
+    except FleetTrioError as error:
+        print_error(str(error), error.hint)
+        return _start_and_report(paths, wait_ready=False, keep_env=keep_env) or NO_BROKER
+    return _start_and_report(paths, wait_ready=wait_ready, keep_env=keep_env)
+
+
+def _start_and_report(paths: Paths, *, wait_ready: bool, keep_env: bool) -> int:
+    running = try_connect()
+    with running or start_daemon(paths, keep_env=keep_env) as client:
+        state = "is already running" if running else "is up"
+        echo(f"fleettrio {state} on {client.welcome.host} (process {client.welcome.pid})")
+        if running and keep_env:
+            warn_ignored("--keep-env", "because the daemon is already running")
+        status: Status = client.call("status", Empty())
+        if status.out_of_date:
+            note(f"{status.out_of_date}: run `fleettrio restart`")
+        if wait_ready:
+            with ProgressLine() as line:
                 return _wait_ready(client, line)
-            if status.broker == KEPT_OFF:
-                note(f"broker: {format_broker(status)}; run `fleettrio doctor` for details")
-            return 0
-
-
-def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
-    """Return the daemon's environment, without the identity of the caller that starts it."""
-    return inheritable(env) | {name: env[name] for name in ("FLEETTRIO_FAILPOINT",) if name in env}
-
-
-def _start(paths: Paths, line: ProgressLine, env: Mapping[str, str]) -> Client | None:
-    """Start the daemon in the background and connect to it. On failure, print an error and return None."""
-    make_private_folder(paths.state_dir)
-    # The lock serialises concurrent `up` commands, which would otherwise start two competing daemons.
-    lock_fd = os.open(paths.state_dir, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        deadline = time.monotonic() + _START_TIMEOUT_S
-        while not _try_lock(lock_fd) and time.monotonic() < deadline:
-            line.show("waiting for another command to start the daemon")
-            time.sleep(_POLL_S)
-        return try_connect() or _launch(paths, line, env)
-    finally:
-        os.close(lock_fd)
-
-
-def _try_lock(lock_fd: int) -> bool:
-    """Try to lock the directory. Closing the descriptor releases the lock."""
-    try:
-        fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
-
-
-def _launch(paths: Paths, line: ProgressLine, env: Mapping[str, str]) -> Client | None:
-    log = paths.log_file
-    with open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600), "ab") as output:
-        offset = output.tell()
-        # -P prevents imports from the current directory.
-        daemon = subprocess.Popen(
-            [sys.executable, "-P", "-m", "fleettrio", "up", "--foreground"],
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            env=daemon_environment(env),
-            start_new_session=True,
-        )
-    started = time.monotonic()
-    while (waited := time.monotonic() - started) < _START_TIMEOUT_S:
-        client = try_connect()
-        if client is not None:
-            return client
-        if daemon.poll() is not None:
-            line.clear()
-            _print_log(log, offset)
-            print_error(
-                f"the daemon exited during start-up with code {daemon.returncode}", f"fleettrio doctor; log: {log}"
-            )
-            return None
-        line.show(f"starting ({waited:.0f} s)")
-        time.sleep(_POLL_S)
-    line.clear()
-    print_error(f"the daemon (process {daemon.pid}) did not respond within {_START_TIMEOUT_S:.0f} s", f"see {log}")
-    return None
-
-
-def _print_log(log: pathlib.Path, offset: int) -> None:
-    """Print the last lines that the daemon logged after byte `offset`."""
-    with log.open("rb") as file:
-        file.seek(max(offset, file.seek(0, os.SEEK_END) - 16_384))
-        lines = file.read().decode("utf-8", "replace").splitlines()
-    for text in lines[-_LOG_LINES:]:
-        note(text)
+        if status.broker == KEPT_OFF:
+            note(f"broker: {format_broker(status)}; run `fleettrio doctor` for details")
+        return 0
 
 
 def _wait_ready(client: Client, line: ProgressLine) -> int:
@@ -157,68 +147,50 @@ def _wait_ready(client: Client, line: ProgressLine) -> int:
             line.clear()
             echo(f"broker: {format_broker(status)}")
             return 0
-        if time.monotonic() - started > _START_TIMEOUT_S or status.broker in ("refused-login", KEPT_OFF):
+        if time.monotonic() - started > START_TIMEOUT_S or status.broker in ("refused-login", KEPT_OFF):
             line.clear()
             print_error(f"cannot connect to the broker: {format_broker(status)}", "fleettrio doctor")
             return NO_BROKER
         line.show(f"broker: {format_broker(status)}")
-        time.sleep(_POLL_S)
+        time.sleep(POLL_S)
 
 
-@click.command(epilog="\b\nExample:\n  fleettrio down")
-def down() -> int:
+@click.command(epilog="\b\nExamples:\n  fleettrio down\n  fleettrio down --keep-broker")
+@click.option("--keep-broker", is_flag=True, help="Leave the managed broker running for the other hosts.")
+def down(keep_broker: bool) -> int:
     """Stop the daemon on this host.
 
-    Agents keep running, and their messages stay queued.
+    Also stops the managed broker, if this host has one. Agents keep running, and their messages stay queued.
     """
     echo(stop_daemon() or "the daemon is not running")
+    if not keep_broker and stop_managed_broker(resolve_paths(os.environ)):
+        echo("the broker has stopped")
     return 0
 
 
-def stop_daemon() -> str:
-    """Stop the daemon and wait for its process to exit.
+@click.command(epilog="\b\nExamples:\n  fleettrio restart\n  fleettrio restart --with-broker --wait-ready")
+@click.option("--with-broker", is_flag=True, help="Also restart the managed broker.")
+@_wait_ready_option
+@_keep_env_option
+def restart(with_broker: bool, wait_ready: bool, keep_env: bool) -> int:
+    """Restart the daemon, to apply new settings or an upgrade.
 
-    Return its shutdown summary, or an empty string if it was not running. Raise `FleetTrioError` on timeout.
+    Agents keep running, and their messages stay queued. Starts the daemon if it is not running. If the settings are
+    invalid, the running daemon is left alone.
     """
-    # Imported lazily: the other commands do not need it.
-    from fleettrio.panes.processes import process_of
-
-    pid, detail = _request_stop()
-    if not pid:
-        return ""
-    with ProgressLine() as line:
-        started = time.monotonic()
-        while process_of(pid) is not None:
-            if time.monotonic() - started > _STOP_TIMEOUT_S:
-                raise FleetTrioError(
-                    f"the daemon (process {pid}) is still running after {_STOP_TIMEOUT_S:.0f} s",
-                    hint=f"wait, or run `kill -9 {pid}`",
-                )
-            line.show("stopping")
-            time.sleep(_POLL_S)
-    return detail or "the daemon has stopped"
+    return restart_daemon(wait_ready=wait_ready, keep_env=keep_env, with_broker=with_broker)
 
 
-def _request_stop() -> tuple[int, str]:
-    """Ask the daemon to stop, and return its pid and its summary. The pid is 0 if no daemon is running."""
-    if client := try_connect():
-        with client:
-            try:
-                done: Done = client.call("down", Empty())
-            except ConnectionLost:  # the daemon exited before responding
-                return client.welcome.pid, ""
-            return client.welcome.pid, done.detail
-    paths = resolve_paths(os.environ)
-    pid = lock_holder(paths.store)
-    if pid is None:
-        return 0, ""
-    require_operator(paths)
-    # A daemon in a container records a pid that names some other process here.
-    if not pid or not has_open(pid, os.path.realpath(lock_path(paths.store))):
-        message = f"a daemon that does not respond on {paths.socket} has locked {paths.store}"
-        raise FleetTrioError(message, hint="stop it where it runs, which may be a container")
-    os.kill(pid, signal.SIGTERM)
-    return pid, ""
+def restart_daemon(*, wait_ready: bool, keep_env: bool = False, with_broker: bool = False) -> int:
+    """Stop the daemon if it is running, start it as `up` does, and return the exit code."""
+    paths = _prepare_home()
+    if with_broker and find_broker(paths) is None:
+        hint = "omit --with-broker, or set one up with `fleettrio up --with-broker`"
+        raise ConfigError(["this host has no managed broker"], hint=hint)
+    stop_daemon()
+    if with_broker:
+        stop_managed_broker(paths)
+    return start_host(paths, wait_ready=wait_ready, keep_env=keep_env)
 
 
 @click.command(
@@ -226,7 +198,7 @@ def _request_stop() -> tuple[int, str]:
 )
 @click.option(
     "--scenario",
-    type=click.Choice(["fleet", "bridge", "regions"]),
+    type=click.Choice(["fleet", "join", "bridge", "regions"]),
     default="fleet",
     show_default=True,
     help="Scenario to run.",
@@ -238,9 +210,10 @@ def _request_stop() -> tuple[int, str]:
 def demo(scenario: str, keep: bool, without_beta: bool) -> int:
     """Run a demo fleet on this machine.
 
-    Starts two hosts, a broker and a worker, then runs a short story for each guarantee. The bridge scenario needs no
-    broker: it sends a task and its reply as files, and then through an HTTPS rendezvous. The regions scenario
-    reroutes traffic between three regions around a slow link and a cut one.
+    Starts two hosts, a broker and a worker, then runs a short story for each guarantee. The join scenario starts a
+    managed broker and adds a host with `invite` and `join`. The bridge scenario needs no broker: it sends a task and
+    its reply as files, and then through an HTTPS rendezvous. The regions scenario reroutes traffic between three
+    regions around a slow link and a cut one.
     """
     from fleettrio.demo.main import run_demo
 

@@ -11,7 +11,8 @@ from pathlib import Path
 import click
 
 from fleettrio.amq.root import Root
-from fleettrio.cli.admin.daemon import stop_daemon
+from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker
+from fleettrio.cli.admin.service import remove_services
 from fleettrio.cli.admin.setup import confirm, display_path, undo_setup
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, note
@@ -22,6 +23,8 @@ from fleettrio.files import list_messages, list_names
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
+from fleettrio.managed.settings import files_of
+from fleettrio.services.catalogue import log_file
 from fleettrio.store.rollback import counter_path
 from fleettrio.store.snapshot import pending_work
 
@@ -36,10 +39,10 @@ __all__ = ("uninstall",)
 )
 @click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
 def uninstall(purge: bool, yes: bool) -> int:
-    """Undo all harness setups and stop the daemon.
+    """Undo all harness setups, stop the daemon and remove its services.
 
-    Lists the files that remain. Running agents are not stopped. To remove the package itself, use the tool that
-    installed it.
+    Also stops the managed broker. Lists the files that remain. Running agents are not stopped. To remove the package
+    itself, use the tool that installed it.
     """
     paths = resolve_paths(os.environ)
     require_operator(paths)
@@ -49,6 +52,9 @@ def uninstall(purge: bool, yes: bool) -> int:
     confirm("Undo all harness setups and stop the daemon?", yes=yes)
     problems = sum(not _try_undo(harness, paths) for harness in HARNESSES)
     echo(stop_daemon() or "the daemon is not running")
+    if stop_managed_broker(paths):
+        echo("the broker has stopped")
+    remove_services(paths)
     if problems:
         note("nothing else was removed, because the setup records are needed to try again")
         return FAILED
@@ -78,6 +84,8 @@ def _warn_of_data_loss(paths: Paths) -> None:
         echo(f"scheduled messages that would be lost: {contents.scheduled}", indent="  ")
     if paths.owner_key_file.exists():
         echo("the fleet's owner key would be lost; without it, hosts cannot be added or revoked", indent="  ")
+    if files_of(paths).folder.exists():
+        echo("the managed broker would be lost, with its logins and the messages queued for other hosts", indent="  ")
 
 
 def _warn_of_bridge(paths: Paths) -> None:
@@ -114,6 +122,8 @@ def _owned_paths(paths: Paths) -> list[Path]:
         counter_path(store),
         paths.lock,
         *sorted(state.glob(f"{paths.log_file.name}*")),
+        log_file(paths, "courier"),
+        files_of(paths).folder,
         paths.fleet_file,
         paths.of_coordinator.fleet_file,
         paths.default_bridge_root,

@@ -22,7 +22,7 @@ from fleettrio.cli.common.options import not_blank
 from fleettrio.cli.common.output import note, print_json, warn_ignored
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import Client
-from fleettrio.errors import FleetTrioError
+from fleettrio.errors import NO_BROKER, FleetTrioError
 from fleettrio.integrations.harnesses.launch import INSTALL, Launch, plan
 from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.wire.gids import NAME_RULE, is_name
@@ -110,7 +110,7 @@ def ensure_daemon() -> Client:
         return client
     # Use an intermediate process, so that the harness that replaces this one is not the daemon's parent.
     done = subprocess.run([sys.executable, "-P", "-m", "fleettrio", "up"], stdout=subprocess.DEVNULL, check=False)
-    if done.returncode != 0:
+    if done.returncode not in (0, NO_BROKER):  # the daemon runs even if the managed broker fails
         raise FleetTrioError(
             "the daemon could not be started", hint="run `fleettrio up` or `fleettrio doctor` for details"
         )

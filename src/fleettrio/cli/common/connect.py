@@ -25,7 +25,7 @@ def connect() -> Client:
     if client.welcome.version != __version__:
         print(
             f"note: the daemon is version {client.welcome.version} but this command is {__version__}; "
-            "restart it with `fleettrio down` and `fleettrio up`",
+            "run `fleettrio restart`",
             file=sys.stderr,
         )
     return client
@@ -69,6 +69,6 @@ def reload_daemon() -> None:
             print(f"hint: {problem.hint}", file=sys.stderr)
         return
     if reloaded.out_of_date:
-        print(f"{reloaded.out_of_date}: run `fleettrio down`, then `fleettrio up`")
+        print(f"{reloaded.out_of_date}: run `fleettrio restart`")
     else:
         print("daemon reloaded")

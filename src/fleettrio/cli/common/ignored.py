@@ -65,7 +65,10 @@ RULES: Mapping[str, tuple[_Rule, ...]] = {
         _Rule("--fix", "with --probe", lambda given: given["harness"]),
         _Rule("--json", "with --fix", lambda given: given["fix"] and not given["harness"]),
     ),
-    "fleettrio up": (_Rule("--wait-ready", "with --foreground", lambda given: given["foreground"]),),
+    "fleettrio up": (
+        _Rule("--wait-ready", "with --foreground", lambda given: given["foreground"]),
+        _Rule("--login-env", "without --foreground", lambda given: not given["foreground"]),
+    ),
     "fleettrio config path": (_Rule("--json", "when one path is named", lambda given: given["which"]),),
     "fleettrio dlq show": (_Rule("--body", "with --json", lambda given: given["as_json"]),),
     "fleettrio broker plan": (

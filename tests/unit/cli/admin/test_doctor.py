@@ -15,7 +15,7 @@ from collections.abc import Iterator
 import pytest
 
 from fleettrio import schema
-from fleettrio.cli.admin.daemon import daemon_environment
+from fleettrio.cli.admin.lifecycle import daemon_environment
 from fleettrio.config.paths import resolve_paths
 from fleettrio.store.lock import lock_path
 from fleettrio.testing.ports import held_port
