@@ -26,6 +26,7 @@ import trio
 
 import fleettrio
 from fleettrio.amq.root import Root
+from fleettrio.api.admin.enrolment import Enrolment
 from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.admin.relay import RelayAdmin
 from fleettrio.api.app import run_local_socket
@@ -263,6 +264,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             fleet=identity.fleet,
             version=fleettrio.__version__,
             standalone=config.is_standalone,
+            awaits_fleet_file=not config.is_standalone,
             epoch=max(int(contents.settings.get(epochs.SETTING, "0")) + 1, now),
             trace_id=TraceId(secrets.token_hex(16)),
             store_created_at=contents.created_at,
@@ -330,6 +332,9 @@ async def _run_sessions(
         return
     from fleettrio.broker.amqp import open_adapter, open_lanes  # a standalone daemon never loads the AMQP libraries
 
+    enrolment = Enrolment(config.paths, executor, trust)
+    tasks = (rotator.serve_owner, functools.partial(remove_former_inboxes, executor), *enrolment.tasks)
+
     def session(settings: BrokerSettings, realm: Realm, fleet_id: FleetId, verifier: Verifier) -> Session:
         return Session(
             settings=settings,
@@ -341,9 +346,8 @@ async def _run_sessions(
             beat_s=config.timers.beat_s,
             grace_s=config.timers.grace_s,
             stopping=stopping,
-            tasks=(rotator.serve_owner, functools.partial(remove_former_inboxes, executor))
-            if realm is executor
-            else (),
+            distributor=trust.distributor if realm is executor else None,
+            tasks=tasks if realm is executor else (),
         )
 
     if fleet is not None:

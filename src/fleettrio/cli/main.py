@@ -38,6 +38,8 @@ COMMANDS = {
     "cli.admin.regions": ("regions",),
     "cli.admin.init": ("init",),
     "cli.admin.host": ("host",),
+    "cli.admin.invite": ("invite",),
+    "cli.admin.join": ("join",),
     "cli.admin.status": ("status",),
     "cli.admin.doctor": ("doctor",),
     "cli.admin.store": ("backup", "restore"),
@@ -59,7 +61,7 @@ COMMANDS = {
 HELP_SECTIONS = {
     "Messaging": ("send", "reply", "broadcast", "ask", "answer", "inbox", "show", "trace", "cancel"),
     "Agents": ("claude", "codex", "opencode", "spawn", "stop", "attach", "detach", "claim", "release", "token", "mcp"),
-    "Fleet": ("list", "ping", "pause", "resume", "init", "host", "broker", "regions", "dlq"),
+    "Fleet": ("list", "ping", "pause", "resume", "invite", "join", "init", "host", "broker", "regions", "dlq"),
     "Operations": (
         "up",
         "down",

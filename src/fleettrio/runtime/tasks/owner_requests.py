@@ -18,7 +18,11 @@ from fleettrio.ids import HostId
 __all__ = ("listen", "serve_requests")
 
 _PREFETCH = 16
-_ARGUMENTS = {"x-max-length": 256, "x-max-length-bytes": 4 * 1024 * 1024, "x-overflow": "drop-head"}
+_ARGUMENTS: dict[str, str | int] = {
+    "x-max-length": 256,
+    "x-max-length-bytes": 4 * 1024 * 1024,
+    "x-overflow": "drop-head",
+}
 
 
 async def listen(broker: BrokerSession, prefix: str, key: str) -> trio.MemoryReceiveChannel[list[RawDelivery]]:
