@@ -111,7 +111,7 @@ def to_line(request: bytes) -> str:
 
 def from_line(line: str) -> bytes:
     """Return the encoded request in a line, which may be wrapped or quoted."""
-    _, prefix, rest = line.partition(_LINE_PREFIX)
+    _, prefix, rest = re.sub(r"[\s>]", "", line).partition(_LINE_PREFIX)
     if not prefix:
         fail(f"{_WHAT}: must begin with {_LINE_PREFIX}", _HINT)
     encoded = re.sub("[^a-z2-7]", "", rest.lower())

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime as dt
 import os
-import sys
 import time
 
 import click
@@ -44,7 +43,7 @@ _FINISHED = ("overlap", "idle")
 )
 @click.option("--accept", metavar="LINE", help="On the owner's host: grant a request that another host printed.")
 @json_option
-def rotate(status_only: bool, force: bool, retire: bool, accept: str | None, as_json: bool) -> None:
+def rotate(status_only: bool, force: bool, retire: bool, accept: str | None, as_json: bool) -> int:
     """Replace this host's signing key.
 
     The fleet's owner adds the new key, and the daemon switches to it once every host has it. The old key is revoked 14
@@ -59,7 +58,7 @@ def rotate(status_only: bool, force: bool, retire: bool, accept: str | None, as_
     require_operator(paths)
     if accept is not None:
         _accept(paths, accept)
-        return
+        return 0
     with connect() as client:
         before: RotationStatus = client.call("rotate", Rotate())
         status = before if status_only else _run(client, force=force, retire=retire)
@@ -69,8 +68,9 @@ def rotate(status_only: bool, force: bool, retire: bool, accept: str | None, as_
         _show(status)
         if not status_only and status.generation == before.generation and not status.next_generation:
             echo(f"note: generation {status.generation} was not replaced; if it leaked too, run this command again")
-    if not status_only and status.state not in _FINISHED:
-        sys.exit(FAILED if status.problem else WAITING)
+    if status_only or status.state in _FINISHED:
+        return 0
+    return FAILED if status.problem else WAITING
 
 
 def _run(client: Client, *, force: bool, retire: bool) -> RotationStatus:

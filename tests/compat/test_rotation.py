@@ -1,0 +1,35 @@
+"""A host of the released version follows a peer's key rotation by importing the fleet file."""
+
+import pytest
+
+from fleettrio.errors import WAITING
+from fleettrio.testing.steady_traffic import SteadyTraffic
+from tests.compat.test_release import ReleasedFleet
+from tests.e2e.admin.test_rotate import wait_progress
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_released_peer_imports_the_new_key_by_hand(broker, released, current):
+    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        alpha.stop()
+        alpha.env["PYTHONPATH"] = str(current)
+        alpha.up()
+        fleet.wait_heard()
+        with SteadyTraffic(alpha, beta, "one") as there, SteadyTraffic(beta, alpha, "two") as back:
+            waiting = alpha.cli("host", "rotate", "--json")
+            assert (waiting.code, waiting.json()["waiting_for"]) == (WAITING, ["beta"])
+            fleet.carry(beta)
+            wait_progress(alpha, state="overlap", generation=2)
+            there.wait_flowing()
+            assert alpha.ok("host", "rotate", "--retire", "--json").json()["state"] == "idle"
+            fleet.carry(beta)
+            there.wait_flowing()
+            back.wait_flowing()
+        assert (there.violations(), back.violations()) == ({}, {})
+
+        alpha.stop()
+        alpha.env["PYTHONPATH"] = str(released)
+        alpha.up()
+        alpha.ok("ping", "beta")

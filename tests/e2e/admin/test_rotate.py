@@ -1,0 +1,233 @@
+"""`host rotate`, with real daemons and a real broker."""
+
+import dataclasses
+
+import pytest
+
+from fleettrio.clock import OFFSET_VARIABLE
+from fleettrio.core.model.topology import inbox_name
+from fleettrio.errors import FAILED, WAITING
+from fleettrio.identity.host import load_fleet
+from fleettrio.identity.rotation import OVERLAP_MS
+from fleettrio.schema.rotation import Rotate
+from fleettrio.testing.bridge import carry_files
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import Host
+from fleettrio.testing.regions import Region, RegionFleet
+from fleettrio.testing.steady_traffic import SteadyTraffic
+from fleettrio.testing.waiting import wait_until
+from fleettrio.wire.envelope import decode_envelope
+from tests.e2e.messages.test_bridge import bridge
+from tests.support.e2e.broker_admin import delete_queue
+from tests.support.e2e.forger import raw_client, signer_of, valid_message
+from tests.support.e2e.leads import leads
+
+pytestmark = pytest.mark.slow
+
+
+def progress(host, **params):
+    with host.client() as client:
+        return client.call("rotate", Rotate(**params))
+
+
+def wait_progress(host, **expected):
+    def matches():
+        status = progress(host)
+        return all(getattr(status, name) == value for name, value in expected.items()) and status
+
+    return wait_until(f"the rotation on {host.name} has {expected}", matches)
+
+
+def attach(host, name, seen_from=None):
+    token = host.ok("attach", "--name", name, "--json").json()["token"]
+    if seen_from:
+        wait_until(f"{seen_from.name} knows {name}", lambda: seen_from.agent(f"{name}@{host.name}"))
+    return token
+
+
+def send(host, to):
+    return host.ok("send", to, "hello", "--json").json()["messages"][0]["msg_id"]
+
+
+def state_of(host, msg_id):
+    return host.cli("show", msg_id, "--json").json()["messages"][0]["state"]
+
+
+def take(host, token, count):
+    taken = []
+    while len(taken) < count:
+        taken += host.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
+    return [message["msg_id"] for message in taken]
+
+
+@pytest.mark.parametrize("name", ["alpha", "beta"])
+def test_traffic_in_both_directions_loses_nothing(broker, name):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta, host = fleet["alpha"], fleet["beta"], fleet[name]
+        with SteadyTraffic(alpha, beta, "one") as there, SteadyTraffic(beta, alpha, "two") as back:
+            for generation in (2, 3):
+                host.cli("host", "rotate")
+                wait_progress(host, state="overlap", generation=generation)
+                there.wait_flowing()
+                back.wait_flowing()
+        assert (there.violations(), back.violations()) == ({}, {})
+        assert (alpha.status().refused, beta.status().refused) == ({}, {})
+        assert progress(host).old_generations == [1, 2]
+        token = attach(other := beta if host is alpha else alpha, "reader", host)
+        msg_id = send(host, f"reader@{other.name}")
+        assert take(other, token, 1) == [msg_id]
+        host.stop()
+        (row,) = host.rows("SELECT header FROM sent WHERE msg_id = ?", [msg_id])
+        assert decode_envelope(row["header"]).key_gen == 3
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_an_offline_host_gets_its_queued_messages(broker, force):
+    with Fleet(broker, "alpha", "beta", "gamma") as fleet:
+        beta, gamma = fleet["beta"], fleet["gamma"]
+        token = attach(gamma, "reader", beta)
+        gamma.stop()
+        sent = [send(beta, "reader@gamma")]
+        progress(beta, start=True)
+        wait_progress(beta, state="distributing", generation=1, waiting_for=["gamma"])
+        beta.kill()
+        beta.up()
+        if force:
+            assert beta.ok("host", "rotate", "--force", "--json").json()["generation"] == 2
+        sent.append(send(beta, "reader@gamma"))
+        gamma.up()
+        wait_progress(beta, state="overlap", generation=2)
+        sent.append(send(beta, "reader@gamma"))
+        assert take(gamma, token, 3) == sent
+
+
+def test_a_rotation_waits_for_an_offline_owner(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        alpha.stop()
+        first, second = (beta.cli("host", "rotate", "--force", "--json") for _ in range(2))
+        assert (first.code, first.json()["state"], first.json()["owner_unreachable"]) == (WAITING, "requested", True)
+        assert second.json() == first.json()
+        alpha.up()
+        wait_progress(beta, state="overlap", generation=2)
+
+
+def test_a_retired_key_is_refused_but_its_host_and_stored_messages_are_not(broker):
+    with Fleet(broker, "alpha", "beta", "gamma") as fleet:
+        alpha, beta, gamma = fleet["alpha"], fleet["beta"], fleet["gamma"]
+        token, leaked = attach(alpha, "reader", beta), signer_of(beta)
+        attach(gamma, "late", beta)
+        stored = send(beta, "reader@alpha")
+        wait_until("alpha has stored it", lambda: alpha.ok("inbox", "--json", token=token).json()["messages"])
+        gamma.stop()
+        in_transit = send(beta, "late@gamma")
+        beta.cli("host", "rotate", "--retire")
+        wait_progress(beta, state="idle", generation=2)
+        assert not (beta.paths.keys_dir / "rotation.json").exists()
+
+        forged = dataclasses.replace(valid_message(beta, alpha.agent("reader@alpha").gid), signer=leaked)
+        before = alpha.status().refused.get("revoked", 0)
+        with raw_client(fleet, "beta") as raw:
+            forged.send(raw)
+        wait_until("alpha refuses the old key", lambda: alpha.status().refused.get("revoked", 0) > before)
+        fresh = send(beta, "reader@alpha")
+        assert take(alpha, token, 2) == [stored, fresh]
+
+        gamma.up()
+        wait_until("the message in transit fails", lambda: state_of(beta, in_transit) == "failed")
+        assert [view.refuses_us for view in beta.status().fleet.hosts] == ["", "", ""]
+        fleet.wait_heard()
+
+
+def test_the_old_key_is_revoked_when_its_messages_have_expired(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        progress(beta, start=True)
+        wait_progress(beta, state="overlap")
+        for host in (alpha, beta):
+            host.stop()
+        for host in (alpha, beta):
+            host.up({OFFSET_VARIABLE: str(OVERLAP_MS)})
+        wait_until("the owner revokes it", lambda: load_fleet(alpha.paths).revoked == {("beta", 1)})
+
+
+def test_a_message_from_before_the_switch_can_be_retried_after_a_restart(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        token = attach(alpha, "reader", beta)
+        alpha.stop()
+        delete_queue(fleet, inbox_name("alpha", beta.agent("reader@alpha").gid))
+        failed = beta.cli("send", "reader@alpha", "hello", "--json").json()["messages"][0]
+        assert failed["state"] == "failed"
+        alpha.up()
+        progress(beta, start=True)
+        wait_progress(beta, state="overlap")
+        beta.stop()
+        beta.up()
+        beta.ok("send", "--retry", failed["msg_id"], "hello")
+        assert take(alpha, token, 1) == [failed["msg_id"]]
+
+
+def test_bad_requests_change_nothing(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        assert beta.cli("host", "rotate", token=attach(beta, "agent")).code == FAILED
+        assert alpha.cli("host", "rotate", "--accept", "ft-rotate-1:abc").code == FAILED
+        alpha.ok("host", "revoke", "beta", "--yes")
+        fleet.carry(beta)
+        assert beta.cli("host", "rotate").code == FAILED
+        assert progress(beta).state == "idle"
+
+
+def test_a_bridged_host_carries_its_request_by_hand():
+    with Fleet(None, "near", "far") as fleet:
+        near, far = bridge(fleet["near"], fleet["far"])
+        waiting = far.cli("host", "rotate", "--json")
+        assert waiting.code == WAITING
+        for _ in range(2):
+            near.ok("host", "rotate", "--accept", waiting.json()["request"])
+        assert load_fleet(near.paths).rev == load_fleet(far.paths).rev + 1
+        fleet.carry(far)
+        assert progress(far).waiting_for == ["near"]
+        assert far.ok("host", "rotate", "--force", "--json").json()["generation"] == 2
+        msg_id = send(near, "worker@far")
+
+        def is_answered():
+            carry_files(near, far)
+            carry_files(far, near)
+            return state_of(near, msg_id) == "answered"
+
+        wait_until("the reply arrives", is_answered)
+
+
+def test_a_lead_switches_only_when_the_coordinator_has_its_key(broker, room, tmp_path):
+    with leads(broker, room) as pair:
+        alpha, beta = pair.alpha, pair.beta
+        hub = Host("hub", pair.gamma.paths.config_dir.with_name("hub"))
+        tokens = {host: attach(host, "lead") for host in (alpha, beta)}
+        waiting = alpha.cli("host", "rotate", "--json")
+        assert (waiting.code, waiting.json()["generation"], waiting.json()["needs_coordinator"]) == (WAITING, 1, True)
+        hub.ok("host", "rotate", "--accept", waiting.json()["request"])
+        (file := tmp_path / "leads.cbor").write_bytes(hub.ok("host", "export").out)
+        for host in (beta, alpha):
+            host.ok("host", "import", "--coordinator", str(file))
+            pair.wait_link(host, "connected")
+        wait_progress(alpha, state="overlap", generation=2)
+        alpha.ok("send", "--coord", "lead-b", "hello", token=tokens[alpha])
+        assert len(take(beta, tokens[beta], 1)) == 1
+
+
+def test_a_relay_in_another_region_rotates(broker):
+    with RegionFleet(broker, Region("world"), Region("eu", ["alpha"], parent="world")) as fleet:
+        owner, relay, alpha = fleet.relay("world"), fleet.relay("eu"), fleet["alpha"]
+        with SteadyTraffic(alpha, owner, "reader") as traffic:
+            owner.ok("host", "rotate", "--accept", progress(relay, start=True).request)
+            fleet.carry(relay, alpha)
+            wait_progress(relay, state="overlap", generation=2)
+            traffic.wait_flowing()
+        assert traffic.violations() == {}
+        owner.ok("host", "rotate", "--accept", progress(relay, start=True, retire=True).request)
+        fleet.carry(relay, alpha)
+        wait_progress(relay, state="idle")
+        with SteadyTraffic(alpha, owner, "later") as traffic:
+            traffic.wait_flowing()
