@@ -10,13 +10,21 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.fleet_files import resigned
 
 
 @pytest.fixture(scope="module")
 def one_way(broker: BrokerNode) -> Iterator[Fleet]:
-    """Start a fleet owned by alpha, in which beta's fleet file is out of date and does not list gamma."""
+    """Start a fleet owned by alpha, in which beta's fleet file does not list gamma.
+
+    It has the same revision as the one that does, so that the broker does not replace it.
+    """
     with Fleet(broker, "alpha", "beta", later=("gamma",)) as fleet:
         gamma = fleet["gamma"]
+        before = fleet["alpha"].paths.fleet_file.read_bytes()
+        fleet["beta"].paths.fleet_file.write_bytes(resigned(fleet["alpha"], before, revisions=1))
+        fleet["beta"].stop()
+        fleet["beta"].up()
         fleet.add(gamma)
         fleet.carry(gamma)
         gamma.up()
@@ -79,7 +87,6 @@ def _message_in_state(host: Host, short: str, state: str) -> dict[str, str] | No
 def test_revoked_host_is_refused_immediately(one_way: Fleet) -> None:
     gamma, beta = one_way["gamma"], one_way["beta"]
     one_way["alpha"].ok("host", "revoke", "gamma", "--yes")
-    one_way.carry(beta)
     before = beta.status().refused.get("revoked", 0)
     sent = gamma.cli("send", "reader@beta", "still there?")
     assert sent.code in (0, 3), sent
