@@ -7,21 +7,17 @@ starts and stops it. All methods block.
 from __future__ import annotations
 
 import json
-import shutil
-import subprocess
-import time
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from fleettrio.testing.broker_process import BrokerNodeError, BrokerProcess
-from fleettrio.testing.waiting import BOUND_S, wait_until
+from fleettrio.managed.node import binary
+from fleettrio.testing.broker_process import BrokerProcess
+from fleettrio.testing.waiting import wait_until
 
 __all__ = ("BrokerNode",)
 
 _COMMAND_TIMEOUT_S = 600.0
-_RETRY_DELAY_S = 0.2
 
 
 class BrokerNode(BrokerProcess):
@@ -35,46 +31,11 @@ class BrokerNode(BrokerProcess):
 
     def rabbitmqctl(self, *arguments: str) -> str:
         """Run `rabbitmqctl` against this node and return its output. This takes about a second."""
-        return self._run([f"{self._server_folder}/rabbitmqctl", "--quiet", "--node", self._name, *arguments])
+        return self._node.rabbitmqctl(*arguments, limit_s=_COMMAND_TIMEOUT_S)
 
     def evaluate(self, expression: str) -> str:
-        """Evaluate an Erlang expression on the node.
-
-        Uses `erl_call`, which takes milliseconds, and falls back to `rabbitmqctl`.
-        """
-        if shutil.which("erl_call") is None:
-            return self.rabbitmqctl("eval", expression)
-        cookie = (self.folder / ".erlang.cookie").read_text()
-        command = ["erl_call", "-c", cookie, "-name", self._name, "-e"]
-        deadline = time.monotonic() + BOUND_S
-        while time.monotonic() < deadline:
-            try:
-                return self._run(command, f"{expression}\n")
-            except BrokerNodeError as error:
-                # A node may refuse Erlang handshakes for a while even though it serves AMQP clients. Nothing was
-                # evaluated, so it is safe to retry.
-                if "failed to connect" not in str(error):
-                    raise
-                time.sleep(_RETRY_DELAY_S)
-        return self.rabbitmqctl("eval", expression)
-
-    def _run(self, command: list[str], stdin: str = "") -> str:
-        try:
-            result = subprocess.run(
-                command,
-                input=stdin,
-                env=self.environment,
-                capture_output=True,
-                text=True,
-                timeout=_COMMAND_TIMEOUT_S,
-                check=False,
-            )
-        except subprocess.TimeoutExpired as error:
-            raise BrokerNodeError(f"{Path(command[0]).name} timed out after {_COMMAND_TIMEOUT_S:.0f} s") from error
-        output = result.stdout.strip()
-        if result.returncode != 0 or output.startswith("{error"):
-            raise BrokerNodeError(f"{Path(command[0]).name} failed: {output or result.stderr.strip()}")
-        return output
+        """Evaluate an Erlang expression on the node and return the printed result."""
+        return self._node.evaluate(expression, limit_s=_COMMAND_TIMEOUT_S)
 
     def version(self) -> str:
         """Return the node's RabbitMQ version, such as `3.10.8`."""
@@ -83,24 +44,24 @@ class BrokerNode(BrokerProcess):
     def add_vhost(self, name: str) -> None:
         """Create a virtual host in which `guest` has all permissions."""
         self.evaluate(
-            f'ok = rabbit_vhost:add({_binary(name)}, <<"fleettrio">>),{_permissions("guest", name, ".*", ".*", ".*")}.'
+            f'ok = rabbit_vhost:add({binary(name)}, <<"fleettrio">>),{_permissions("guest", name, ".*", ".*", ".*")}.'
         )
 
     def delete_vhost(self, name: str) -> None:
-        self.evaluate(f'rabbit_vhost:delete({_binary(name)}, <<"fleettrio">>).')
+        self.evaluate(f'rabbit_vhost:delete({binary(name)}, <<"fleettrio">>).')
 
     def add_user(
         self, name: str, password: str, vhost: str, configure: str = "", write: str = "", read: str = ""
     ) -> None:
         """Create a user with permissions in `vhost`. Each is a regular expression; an empty one grants nothing."""
         self.evaluate(
-            f'ok = rabbit_auth_backend_internal:add_user({_binary(name)}, {_binary(password)}, <<"fleettrio">>),'
+            f'ok = rabbit_auth_backend_internal:add_user({binary(name)}, {binary(password)}, <<"fleettrio">>),'
             f"{_permissions(name, vhost, configure, write, read)}."
         )
 
     def import_definitions(self, definitions: Mapping[str, Any]) -> None:
         """Import definitions in RabbitMQ's format, keeping existing objects."""
-        text = _binary(json.dumps(definitions))
+        text = binary(json.dumps(definitions))
         self.evaluate(f"ok = rabbit_definitions:import_raw({text}).")
 
     def message_count(self, queue: str, vhost: str = "/") -> int:
@@ -143,14 +104,9 @@ class BrokerNode(BrokerProcess):
 
 
 def _permissions(user: str, vhost: str, configure: str, write: str, read: str) -> str:
-    rules = ", ".join(_binary(rule) for rule in (configure, write, read))
-    return f'rabbit_auth_backend_internal:set_permissions({_binary(user)}, {_binary(vhost)}, {rules}, <<"fleettrio">>)'
+    rules = ", ".join(binary(rule) for rule in (configure, write, read))
+    return f'rabbit_auth_backend_internal:set_permissions({binary(user)}, {binary(vhost)}, {rules}, <<"fleettrio">>)'
 
 
 def _lookup(queue: str, vhost: str) -> str:
-    return f"rabbit_amqqueue:lookup(rabbit_misc:r({_binary(vhost)}, queue, {_binary(queue)}))"
-
-
-def _binary(value: str) -> str:
-    """Format `value` as an Erlang binary."""
-    return f"<<{','.join(str(byte) for byte in value.encode())}>>" if value else "<<>>"
+    return f"rabbit_amqqueue:lookup(rabbit_misc:r({binary(vhost)}, queue, {binary(queue)}))"

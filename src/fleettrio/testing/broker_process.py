@@ -10,7 +10,6 @@ import contextlib
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -19,7 +18,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from fleettrio.errors import FleetTrioError
+from fleettrio.managed.installation import BrokerNodeError, server_folder
+from fleettrio.managed.node import Node, answers_amqp, log_tail
 from fleettrio.processes import descendants_of, suspend
 from fleettrio.testing import certificates
 from fleettrio.testing.ports import held_port
@@ -29,11 +29,6 @@ __all__ = ("BrokerNodeError", "BrokerProcess")
 START_LIMIT_S = 300.0
 STOP_LIMIT_S = 90.0
 _POLL_INTERVAL_S = 0.05
-_SERVER_FOLDERS = ("/usr/lib/rabbitmq/bin", "/usr/local/sbin", "/opt/homebrew/sbin")
-
-
-class BrokerNodeError(FleetTrioError):
-    """The private broker could not be started, or an administration command failed."""
 
 
 class BrokerProcess:
@@ -50,15 +45,20 @@ class BrokerProcess:
         """
         self.folder = folder.absolute()
         self.log_path = self.folder / "broker.log"
-        self._server_folder = _server_folder()
+        programs = server_folder()
         # Reserve the ports, so that no other process is assigned them while the node is down.
         self._reserved_ports = [held_port() for _ in range(4)]
-        self.port, self._dist_port, self._epmd_port, self.tls_port = (
-            port.getsockname()[1] for port in self._reserved_ports
-        )
+        self.port, dist_port, epmd_port, self.tls_port = (port.getsockname()[1] for port in self._reserved_ports)
         if sys.platform != "linux":  # Other systems do not let the broker bind a reserved port.
             self._release_ports()
-        self._name = f"fleettrio-{self.port}@localhost"
+        self._node = Node(
+            folder=str(self.folder),
+            name=f"fleettrio-{self.port}@localhost",
+            server_folder=programs,
+            search_path=os.environ.get("PATH", os.defpath),
+            dist_port=dist_port,
+            epmd_port=epmd_port if join is None else int(join.environment["ERL_EPMD_PORT"]),
+        )
         self._server: subprocess.Popen[bytes] | None = None
         self._epmd: subprocess.Popen[bytes] | None = None
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -67,7 +67,6 @@ class BrokerProcess:
             certificates.make_certificates(self.ca_file.parent, "localhost")
         self._owns_epmd = join is None
         if join is not None:
-            self._epmd_port = int(join.environment["ERL_EPMD_PORT"])
             shutil.copy(join.folder / ".erlang.cookie", self.folder)
             config += (
                 "\ncluster_formation.peer_discovery_backend = classic_config"
@@ -86,46 +85,20 @@ class BrokerProcess:
                 f"ssl_options.certfile = {tls_dir / 'server.pem'}",
                 f"ssl_options.keyfile = {tls_dir / 'server.key'}",
             ]
-        (self.folder / "rabbitmq.conf").write_text("\n".join([*lines, config, ""]))
-        (self.folder / "enabled_plugins").write_text("[].\n")
-        (self.folder / "rabbitmq-env.conf").write_text("")
-        cookie = self.folder / ".erlang.cookie"
-        if not cookie.exists():
-            cookie.touch(0o600)
-            cookie.write_text(os.urandom(16).hex())
-            cookie.chmod(0o400)
+        self._node.write_files("\n".join([*lines, config, ""]))
 
     @property
     def name(self) -> str:
         """The Erlang node name."""
-        return self._name
+        return self._node.name
 
     def program(self, name: str) -> str:
         """Return the path of a RabbitMQ program such as `rabbitmqctl`. Run it with `environment`."""
-        return f"{self._server_folder}/{name}"
+        return f"{self._node.server_folder}/{name}"
 
     @property
     def environment(self) -> Mapping[str, str]:
-        folder = str(self.folder)
-        return {
-            "PATH": f"{self._server_folder}:{os.environ.get('PATH', os.defpath)}",
-            "HOME": folder,
-            "LANG": "C.UTF-8",
-            "ERL_EPMD_ADDRESS": "127.0.0.1",
-            "ERL_EPMD_PORT": str(self._epmd_port),
-            "RABBITMQ_NODENAME": self._name,
-            "RABBITMQ_DIST_PORT": str(self._dist_port),
-            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
-            "RABBITMQ_CTL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
-            "RABBITMQ_MNESIA_BASE": f"{folder}/data",
-            "RABBITMQ_LOG_BASE": folder,
-            "RABBITMQ_LOGS": str(self.log_path),
-            "RABBITMQ_CONFIG_FILE": f"{folder}/rabbitmq.conf",
-            "RABBITMQ_CONF_ENV_FILE": f"{folder}/rabbitmq-env.conf",
-            "RABBITMQ_ENABLED_PLUGINS_FILE": f"{folder}/enabled_plugins",
-            # This makes the start script exec the Erlang VM, so there is only one pid to track.
-            "RUNNING_UNDER_SYSTEMD": "true",
-        }
+        return self._node.environment
 
     # Lifecycle
 
@@ -155,31 +128,14 @@ class BrokerProcess:
     def start(self) -> None:
         """Start the node and wait until it accepts connections."""
         if self._owns_epmd and self._epmd is None:
-            self._epmd = self._spawn(["epmd", "-address", "127.0.0.1", "-port", str(self._epmd_port)])
-        self._server = self._spawn([f"{self._server_folder}/rabbitmq-server"])
+            self._epmd = self._node.start_epmd()
+        self._server = self._node.start_server()
         self.wait_ready()
-
-    def _spawn(self, command: list[str]) -> subprocess.Popen[bytes]:
-        with open(self.folder / "console.log", "ab") as console:
-            try:
-                # Use a new session, so that Ctrl-C does not stop the broker before its clients.
-                return subprocess.Popen(
-                    command,
-                    env=self.environment,
-                    cwd=self.folder,
-                    stdin=subprocess.DEVNULL,
-                    stdout=console,
-                    stderr=console,
-                    start_new_session=True,
-                )
-            except FileNotFoundError as error:
-                hint = "apt-get install rabbitmq-server"
-                raise BrokerNodeError(f"{command[0]} is not installed", hint=hint) from error
 
     def wait_ready(self, limit_s: float = START_LIMIT_S) -> None:
         """Wait until the node answers the AMQP greeting. Raises `BrokerNodeError` with the end of its log."""
         deadline = time.monotonic() + limit_s
-        while not _answers_amqp(self.port):
+        while not answers_amqp(self.port):
             if self._server is None or self._server.poll() is not None:
                 raise BrokerNodeError(f"the private broker exited during start-up:\n{self._log_tail()}")
             if time.monotonic() > deadline:
@@ -187,9 +143,7 @@ class BrokerProcess:
             time.sleep(_POLL_INTERVAL_S)
 
     def _log_tail(self) -> str:
-        logs = (self.folder / "console.log", self.log_path)
-        text = "".join(log.read_text(errors="replace") for log in logs if log.exists())
-        return "\n".join(text.splitlines()[-20:])
+        return log_tail(self.folder / "console.log", self.log_path)
 
     def stop(self) -> None:
         """Shut the node down cleanly, if it is running."""
@@ -236,30 +190,3 @@ class BrokerProcess:
     def _release_ports(self) -> None:
         for port in self._reserved_ports:
             port.close()
-
-
-def _server_folder() -> str:
-    """Find the directory of the real `rabbitmq-server`.
-
-    The environment variable `RABBITMQ_SBIN` selects an installation. PATH is tried last, because Debian's wrapper there
-    switches user and runs the system's node.
-    """
-    if chosen := os.environ.get("RABBITMQ_SBIN"):
-        return chosen
-    for folder in _SERVER_FOLDERS:
-        if os.access(f"{folder}/rabbitmq-server", os.X_OK):
-            return folder
-    found = shutil.which("rabbitmq-server")
-    if found is None:
-        raise BrokerNodeError("RabbitMQ is not installed on this machine", hint="apt-get install rabbitmq-server")
-    return os.path.dirname(os.path.realpath(found))
-
-
-def _answers_amqp(port: int) -> bool:
-    """Return whether a broker answers the AMQP greeting. RabbitMQ opens its port only when it is fully started."""
-    try:
-        with socket.create_connection(("127.0.0.1", port), timeout=2.0) as connection:
-            connection.sendall(b"AMQP\x00\x00\x09\x01")
-            return connection.recv(1) == b"\x01"
-    except OSError:
-        return False

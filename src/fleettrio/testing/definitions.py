@@ -5,9 +5,6 @@ The permissions come from `fleettrio.core.model.topology` and match the output o
 
 from __future__ import annotations
 
-import base64
-import hashlib
-import secrets
 from collections.abc import Mapping
 from typing import Any
 
@@ -15,14 +12,13 @@ from fleettrio.config.broker import QueueType
 from fleettrio.core.model.topology import (
     COORDINATOR_EXCHANGES,
     EXCHANGES,
+    Permissions,
     coordinator_permissions_of,
     permissions_of,
-    shared_queues,
 )
+from fleettrio.managed.definitions import password_hash, permission_definitions, topology_definitions, user_definitions
 
 __all__ = ("definitions",)
-
-_FIXED: Mapping[str, Any] = {"auto_delete": False, "arguments": {}}
 
 
 def definitions(
@@ -40,65 +36,16 @@ def definitions(
     coordinator's virtual host. The host `reporter` may also read dead letters. The user `admin`, which must already
     exist, gets all permissions.
     """
-    queues, bindings = shared_queues()
-    permissions, topics = [], []
-    for host, (user, _) in logins.items():
-        allowed = permissions_of(host, is_reporter=host == reporter)
-        if coord_ids is not None:
-            allowed = coordinator_permissions_of(host, coord_ids[host], is_reporter=host == reporter)
-        permissions.append(
-            {"user": user, "vhost": vhost, "configure": allowed.configure, "write": allowed.write, "read": allowed.read}
-        )
-        topics += [
-            {
-                "user": user,
-                "vhost": vhost,
-                "exchange": allowed.topic_exchange,
-                "write": allowed.topic_write,
-                "read": allowed.topic_read,
-            }
-        ] * bool(allowed.topic_exchange)
+    rights = {
+        user: permissions_of(host, is_reporter=host == reporter)
+        if coord_ids is None
+        else coordinator_permissions_of(host, coord_ids[host], is_reporter=host == reporter)
+        for host, (user, _) in logins.items()
+    }
     if admin:
-        permissions.append({"user": admin, "vhost": vhost, "configure": ".*", "read": ".*", "write": ".*"})
-    return {
-        "vhosts": [{"name": vhost}],
-        "users": [_user(user, password) for user, password in logins.values()],
-        "permissions": permissions,
-        "topic_permissions": topics,
-        "exchanges": [
-            {"name": e.name, "vhost": vhost, "type": e.type, "durable": e.durable, **_FIXED, "internal": False}
-            for e in (EXCHANGES if coord_ids is None else COORDINATOR_EXCHANGES)
-        ],
-        "queues": [
-            {
-                "name": q.name,
-                "vhost": vhost,
-                "durable": q.durable,
-                **_FIXED,
-                "arguments": dict(q.of_type(queue_type).arguments),
-            }
-            for q in queues
-        ],
-        "bindings": [
-            {
-                "source": b.exchange,
-                "vhost": vhost,
-                "destination": b.queue,
-                "destination_type": "queue",
-                "routing_key": b.routing_key,
-                "arguments": {},
-            }
-            for b in bindings
-        ],
-    }
-
-
-def _user(name: str, password: str) -> dict[str, Any]:
-    salt = secrets.token_bytes(4)
-    digest = hashlib.sha256(salt + password.encode()).digest()
-    return {
-        "name": name,
-        "password_hash": base64.b64encode(salt + digest).decode(),
-        "hashing_algorithm": "rabbit_password_hashing_sha256",
-        "tags": "",
-    }
+        rights[admin] = Permissions(".*", ".*", ".*")
+    return (
+        topology_definitions(vhost, EXCHANGES if coord_ids is None else COORDINATOR_EXCHANGES, queue_type)
+        | user_definitions({user: password_hash(password) for user, password in logins.values()})
+        | permission_definitions(vhost, rights)
+    )
