@@ -13,7 +13,7 @@ ALLOWED = {
     "processes.py": "the one implementation",
     "bench/many_agents.py": "peak memory, which psutil does not report",
 }
-NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/fd", "/proc/self/mounts"}
+NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/cwd", "/proc/self/fd", "/proc/self/mounts"}
 
 
 def unportable(tree):

@@ -6,7 +6,7 @@ it. Both certificates have the extensions that strict verification (Python 3.13 
 
 from __future__ import annotations
 
-import datetime
+import datetime as dt
 import ipaddress
 import secrets
 from collections.abc import Sequence
@@ -22,12 +22,12 @@ from fleettrio.managed.settings import BrokerFiles
 
 __all__ = ("RENEW_BEFORE", "SERVER_LIFE", "ensure_certificates", "server_expiry")
 
-SERVER_LIFE = datetime.timedelta(days=365)
-RENEW_BEFORE = datetime.timedelta(days=120)
-_CLOCK_SKEW = datetime.timedelta(days=2)
+SERVER_LIFE = dt.timedelta(days=365)
+RENEW_BEFORE = dt.timedelta(days=120)
+_CLOCK_SKEW = dt.timedelta(days=2)
 _CA_VALIDITY = (
-    datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC),
-    datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC),  # "no expiration date" in RFC 5280
+    dt.datetime(2020, 1, 1, tzinfo=dt.UTC),
+    dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC),  # "no expiration date" in RFC 5280
 )
 """Fixed dates, so that a wrong clock at set-up does no lasting harm."""
 _PEM = serialization.Encoding.PEM
@@ -35,7 +35,7 @@ _PEM = serialization.Encoding.PEM
 _Key = ec.EllipticCurvePrivateKey
 
 
-def ensure_certificates(files: BrokerFiles, names: Sequence[str], now: datetime.datetime) -> bool:
+def ensure_certificates(files: BrokerFiles, names: Sequence[str], now: dt.datetime) -> bool:
     """Create the CA at first use, and issue a server certificate unless the current one is good for `names`.
 
     Return whether one was issued. Raise `ConfigError` if the CA is damaged. The caller serialises calls.
@@ -61,7 +61,7 @@ def ensure_certificates(files: BrokerFiles, names: Sequence[str], now: datetime.
     return True
 
 
-def server_expiry(files: BrokerFiles) -> datetime.datetime | None:
+def server_expiry(files: BrokerFiles) -> dt.datetime | None:
     """Return when the server certificate expires, or None if it is missing or damaged."""
     certificate = _server_certificate(files)
     return None if certificate is None else certificate.not_valid_after_utc
@@ -109,7 +109,7 @@ def _is_good(
     certificate: x509.Certificate,
     authority: x509.Certificate,
     names: x509.SubjectAlternativeName,
-    now: datetime.datetime,
+    now: dt.datetime,
 ) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
@@ -120,7 +120,7 @@ def _is_good(
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: _Key, start: datetime.datetime, end: datetime.datetime
+    subject: x509.Name, issuer: x509.Name, key: _Key, start: dt.datetime, end: dt.datetime
 ) -> x509.CertificateBuilder:
     serial = secrets.randbits(63) + 1
     builder = x509.CertificateBuilder(issuer, subject, key.public_key(), serial, start, end)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import secrets
+import shlex
 import shutil
 import socket
 import subprocess
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 __all__ = ("Node", "answers_amqp", "binary", "log_tail")
 
 _LOOPBACK_ONLY = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"
+_WORKING_DIRECTORY = "/proc/self/cwd"
 _CONNECT_LIMIT_S = 10.0
 _RETRY_DELAY_S = 0.2
 
@@ -47,6 +49,8 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     def environment(self) -> dict[str, str]:
         """The environment in which RabbitMQ's programs address this node."""
         folder = self.folder
+        # RabbitMQ 3.10 passes its data folder to `df` unquoted. The node's working directory is an alias for it.
+        needs_alias = shlex.quote(folder) != folder and os.path.isdir(_WORKING_DIRECTORY)
         return {
             "PATH": f"{self.server_folder}:{self.search_path}",
             "HOME": folder,
@@ -56,7 +60,7 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
             "ERL_EPMD_PORT": str(self.epmd_port),
             "RABBITMQ_NODENAME": self.name,
             "RABBITMQ_DIST_PORT": str(self.dist_port),
-            "RABBITMQ_MNESIA_BASE": f"{folder}/data",
+            "RABBITMQ_MNESIA_BASE": f"{_WORKING_DIRECTORY if needs_alias else folder}/data",
             "RABBITMQ_LOG_BASE": folder,
             "RABBITMQ_LOGS": f"{folder}/broker.log",
             "RABBITMQ_CONFIG_FILE": f"{folder}/rabbitmq.conf",

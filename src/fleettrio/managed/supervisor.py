@@ -6,7 +6,7 @@ that has died: it exits with an error, and leaves that to the service manager.
 
 from __future__ import annotations
 
-import datetime
+import datetime as dt
 import os
 import ssl
 import subprocess
@@ -34,18 +34,18 @@ _NODE_NAME = "fleettrio@localhost"
 _START_LIMIT_S = 300.0
 _START_POLL_S = 0.05
 _POLL_S = 0.5
-_RENEWAL_INTERVAL = datetime.timedelta(hours=1)
+_RENEWAL_INTERVAL = dt.timedelta(hours=1)
 
 
-def _utc_now() -> datetime.datetime:
-    return datetime.datetime.now(datetime.UTC)
+def _utc_now() -> dt.datetime:
+    return dt.datetime.now(dt.UTC)
 
 
 class Supervisor:
     """The owner of the node's processes. `log` receives a line for each event."""
 
     def __init__(
-        self, files: BrokerFiles, log: Callable[[str], None], now: Callable[[], datetime.datetime] = _utc_now
+        self, files: BrokerFiles, log: Callable[[str], None], now: Callable[[], dt.datetime] = _utc_now
     ) -> None:
         self._files = files
         self._log = log

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime as dt
 import pathlib
 import re
 import shutil
@@ -17,7 +18,7 @@ from fleettrio.cli.admin.setup import display_path
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.uris import parse_uri
-from fleettrio.errors import ConfigError, StoreError
+from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.private_files import private_problem
 from fleettrio.integrations.harnesses.programs import can_run, hook_argv, mcp_command
 from fleettrio.integrations.setup.changes import Setup
@@ -25,6 +26,9 @@ from fleettrio.integrations.setup.conflicts import find_conflicts
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.locations import SocketAddress
+from fleettrio.managed import running
+from fleettrio.managed.installation import server_folder
+from fleettrio.managed.settings import BrokerFiles, files_of
 from fleettrio.schema import Check
 from fleettrio.store.health import StoreHealth
 from fleettrio.store.integrity import check_store
@@ -55,6 +59,7 @@ def offline_checks(env: Mapping[str, str]) -> list[Check]:
     ]
     checks += _check_secrets(config, paths)
     checks += _check_harnesses(env, paths)
+    checks += _check_managed_broker(paths)
     checks += _check_brokers(config)
     checks.append(_check_lock(paths))
     checks += _check_store(paths)
@@ -158,6 +163,37 @@ def _check_programs(env: Mapping[str, str]) -> Iterator[Check]:
         fix = "" if ok else "reinstall fleettrio, then run `fleettrio doctor --fix setup`"
         detail = program if ok else f"{program} cannot start: it or its Python is missing"
         yield Check(name, ok=ok, detail=detail, fix=fix)
+
+
+def _check_managed_broker(paths: Paths) -> Iterator[Check]:
+    files, name = files_of(paths), "managed broker"
+    try:
+        settings = files.read_settings()
+        if settings is None:
+            return
+        server_folder(settings.server_folder)
+        if running.is_ready(files):
+            reach = f"advertised as {', '.join(settings.advertise)}" if settings.advertise else "not advertised"
+            yield Check(name, ok=True, detail=f"running on port {settings.port}, {reach}")
+        elif running.supervisor_pid(files):
+            fix = f"wait, or see the logs in {files.folder}"
+            yield Check(name, ok=False, detail="starting", fix=fix, reason="broker-starting")
+        else:
+            yield Check(name, ok=False, detail="not running", fix="fleettrio up", reason="broker-stopped")
+        yield _check_broker_certificate(files)
+    except FleetTrioError as problem:
+        yield Check(name, ok=False, detail=str(problem), fix=problem.hint)
+
+
+def _check_broker_certificate(files: BrokerFiles) -> Check:
+    from fleettrio.managed.certificates import RENEW_BEFORE, server_expiry  # slow to import
+
+    name, expiry = "broker certificate", server_expiry(files)
+    if expiry is not None and expiry - dt.datetime.now(dt.UTC) > RENEW_BEFORE / 2:
+        return Check(name, ok=True, detail=f"valid until {expiry:%Y-%m-%d}, and renewed automatically")
+    detail = "is missing or damaged" if expiry is None else f"has not been renewed; it is valid until {expiry:%Y-%m-%d}"
+    fix = "fleettrio up --with-broker"
+    return Check(name, ok=False, detail=f"{files.server_file} {detail}", fix=fix, reason="broker-certificate")
 
 
 def _check_brokers(config: Config) -> list[Check]:

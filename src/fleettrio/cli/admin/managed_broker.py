@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import datetime
+import datetime as dt
 import os
 import secrets
 import shutil
@@ -80,7 +80,7 @@ def set_up_broker(advertise: Sequence[str] | None, port: int | None) -> None:
     with locked(files.folder):
         if not read_private(files.password_file):
             write_private(files.password_file, f"{secrets.token_urlsafe(32)}\n".encode(), replace=True)
-        ensure_certificates(files, settings.certificate_names, datetime.datetime.now(datetime.UTC))
+        ensure_certificates(files, settings.certificate_names, dt.datetime.now(dt.UTC))
         _write_section(paths, files, settings)
         _found_fleet(paths, settings.user)
         files.write_settings(settings)
@@ -94,8 +94,14 @@ def _refuse_other_set_up(config: Config, files: BrokerFiles) -> None:
     from fleettrio.identity.host import load_fleet
     from fleettrio.identity.keys import read_owner_key
 
-    fleet = load_fleet(config.paths)
-    if fleet is not None and read_owner_key(config.paths) is None:
+    fleet, owner = load_fleet(config.paths), read_owner_key(config.paths)
+    if fleet is None and owner is not None:
+        raise ConfigError(
+            [f"this host owns fleet {owner.fleet}, but its fleet file {config.paths.fleet_file} is missing"],
+            hint=f"import it from another host with `fleettrio host import`, or delete {config.paths.owner_key_file}"
+            " to found a new fleet",
+        )
+    if fleet is not None and owner is None:
         raise ConfigError(
             [f"this host is a member of fleet {fleet.fleet_id}, and only the owner's host can run its managed broker"],
             hint="run `fleettrio up` without --with-broker, or use another FLEETTRIO_HOME for a new fleet",
@@ -158,7 +164,7 @@ def _write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None
 def _found_fleet(paths: Paths, host: str) -> None:
     from fleettrio.clock import SystemClock
     from fleettrio.identity.host import load_fleet
-    from fleettrio.identity.keys import make_host_key, make_operator_token, read_owner_key
+    from fleettrio.identity.keys import make_host_key, make_operator_token
     from fleettrio.identity.owner import create_fleet
     from fleettrio.ids import FleetId, HostId
     from fleettrio.wire.fingerprint import words
@@ -166,9 +172,7 @@ def _found_fleet(paths: Paths, host: str) -> None:
     make_host_key(paths, HostId(host))
     make_operator_token(paths)
     if load_fleet(paths) is None:
-        owner = read_owner_key(paths)  # left by an interrupted attempt
-        name = f"fleet-{secrets.token_hex(3)}" if owner is None else owner.fleet
-        fleet = create_fleet(paths, FleetId(name), SystemClock().wall())
+        fleet = create_fleet(paths, FleetId(f"fleet-{secrets.token_hex(3)}"), SystemClock().wall())
         echo(f"fleet {fleet.fleet_id}: created, owned by {host}. Owner phrase:")
         echo(f"  {words(fleet.owner_key)}")
 

@@ -1,0 +1,253 @@
+"""The managed broker on real RabbitMQ. The tests share one node, and leave it running."""
+
+import contextlib
+import datetime as dt
+import os
+import signal
+import ssl
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+
+import psutil
+import pytest
+
+from fleettrio.cli.admin.checks import offline_checks
+from fleettrio.cli.admin.managed_broker import broker_pid, set_up_broker, start_broker, stop_broker, wait_for_broker
+from fleettrio.config.paths import resolve_paths
+from fleettrio.core.model.topology import DEAD_LETTERS, DLX, Permissions, permissions_of
+from fleettrio.environment import HARNESS_MARKS
+from fleettrio.errors import FAILED
+from fleettrio.managed.admin import find_broker, password_hash
+from fleettrio.managed.certificates import RENEW_BEFORE, SERVER_LIFE
+from fleettrio.managed.node import binary
+from fleettrio.managed.running import read_record
+from fleettrio.managed.settings import VHOST, files_of
+from fleettrio.managed.supervisor import Supervisor
+from fleettrio.processes import is_running
+from fleettrio.testing.ports import held_port
+from fleettrio.testing.raw_client import RawClient, RawClientError, properties
+from fleettrio.testing.waiting import BOUND_S, wait_until
+
+pytestmark = pytest.mark.slow
+
+RUN = [sys.executable, "-m", "fleettrio", "broker", "run"]
+REFUSED = (RawClientError, ssl.SSLError, ConnectionError)
+
+
+class Client(RawClient):
+    """A TLS connection to the managed broker, by default with the owner's login."""
+
+    def __init__(self, paths, user="", password="secret", name="localhost"):  # noqa: S107
+        files = files_of(paths)
+        settings = files.read_settings()
+        if not user:
+            user, password = settings.user, files.password_file.read_text().strip()
+        self._tls, self._server_name = ssl.create_default_context(cafile=files.ca_file), name
+        self._tls.verify_flags |= ssl.VERIFY_X509_STRICT
+        super().__init__(settings.port, VHOST, user=user, password=password)
+
+    def _log_in(self, user, password, vhost):
+        self._socket = self._tls.wrap_socket(self._socket, server_hostname=self._server_name)
+        self.serial = self._socket.getpeercert()["serialNumber"]
+        super()._log_in(user, password, vhost)
+
+
+@pytest.fixture(scope="module")
+def shared_home():
+    with (
+        tempfile.TemporaryDirectory(prefix="ft-", dir="/tmp") as folder,
+        pytest.MonkeyPatch.context() as patch,
+        held_port() as held,
+    ):
+        patch.setenv("FLEETTRIO_HOME", f"{folder}/o'brien's home #é")
+        for name in (*HARNESS_MARKS, "FLEETTRIO_TOKEN"):
+            patch.delenv(name, raising=False)
+        paths, port = resolve_paths(os.environ), held.getsockname()[1]
+        if sys.platform != "linux":
+            held.close()
+        set_up_broker(None, port)
+        try:
+            yield paths
+        finally:
+            stop_broker(paths)
+
+
+@pytest.fixture
+def paths(shared_home):
+    start_broker(shared_home)
+    return shared_home
+
+
+def evaluate(paths, expression):
+    return read_record(files_of(paths)).node.evaluate(expression, limit_s=BOUND_S)
+
+
+def queues(paths):
+    names = "[binary_to_list(element(4, amqqueue:get_name(Q))) || Q <- rabbit_amqqueue:list()]"
+    return set(evaluate(paths, f"{names}.").split('"')[1::2])
+
+
+def processes(paths):
+    supervisor = psutil.Process(broker_pid(paths))
+    return [supervisor, *supervisor.children(recursive=True)]
+
+
+def listeners(paths):
+    found = set()
+    for process in processes(paths):
+        with contextlib.suppress(psutil.NoSuchProcess):
+            found |= {tuple(c.laddr) for c in process.net_connections() if c.status == psutil.CONN_LISTEN}
+    return found
+
+
+def test_node_is_private(paths):
+    files = files_of(paths)
+    node = read_record(files).node
+    assert {address for address, _ in listeners(paths)} <= {"127.0.0.1", "::1"}
+    assert {port for _, port in listeners(paths)} == {files.read_settings().port, node.dist_port, node.epmd_port}
+    assert "guest" not in evaluate(
+        paths, "[binary_to_list(U) || [{user, U} | _] <- rabbit_auth_backend_internal:list_users()]."
+    )
+    with pytest.raises(REFUSED):
+        Client(paths, "guest", "guest")
+    with pytest.raises(REFUSED):
+        RawClient(files.read_settings().port, VHOST)
+    cookie = (files.folder / ".erlang.cookie").read_text()
+    assert not any(cookie in " ".join(process.cmdline()) for process in processes(paths)[:3])
+
+
+def test_unusual_home_path_keeps_the_disk_alarm_working(paths):
+    assert "true" in evaluate(paths, "is_integer(rabbit_disk_monitor:get_disk_free()).")
+
+
+def test_doctor_finds_no_problem(paths):
+    checks = {check.name: check.ok for check in offline_checks(os.environ)}
+    assert checks["managed broker"]
+    assert checks["broker certificate"]
+
+
+def test_second_supervisor_is_refused(paths):
+    pid = broker_pid(paths)
+    assert subprocess.run(RUN, capture_output=True).returncode == FAILED
+    start_broker(paths)
+    assert broker_pid(paths) == pid
+
+
+@pytest.mark.parametrize("has_erl_call", [True, False])
+def test_logins_are_set_changed_and_removed(paths, monkeypatch, has_erl_call):
+    if not has_erl_call:
+        monkeypatch.setattr("fleettrio.managed.node.shutil.which", lambda *_, **__: None)
+    commands, run = [], subprocess.run
+    monkeypatch.setattr(
+        subprocess, "run", lambda command, **options: commands.append(command) or run(command, **options)
+    )
+    broker, hashed = find_broker(paths), password_hash("secret")
+    broker.set_login("laptop", password_hash("old"), permissions_of("laptop", is_reporter=True))
+    broker.set_login("laptop", hashed, permissions_of("laptop"))
+    with pytest.raises(REFUSED):
+        Client(paths, "laptop", "old")
+    with Client(paths, "laptop") as client, pytest.raises(RawClientError, match="403"):
+        client.get(DEAD_LETTERS)
+    with Client(paths, "laptop") as client, pytest.raises(RawClientError, match="403"):
+        client.publish("fleet.roster", "roster.desk.x", properties())
+    broker.set_permissions("laptop", Permissions("", r"^fleet\.roster$", ""))
+    with Client(paths, "laptop") as client:
+        assert client.publish("fleet.roster", "roster.desk.x", properties()) == "ack"
+        broker.remove_login("laptop")
+        with pytest.raises(RawClientError, match="320"):
+            client.verdict()
+    broker.remove_login("laptop")
+    broker.set_permissions("laptop", permissions_of("laptop"))
+    with pytest.raises(REFUSED):
+        Client(paths, "laptop")
+    cookie = (files_of(paths).folder / ".erlang.cookie").read_text()
+    assert not any(secret in " ".join(command) for command in commands for secret in (cookie, hashed, binary(hashed)))
+
+
+def test_only_the_queues_of_the_host_are_removed(paths):
+    removed = {"control.box", "agent.a.inbox.v2.box", "roster.box.1"}
+    for name in (*removed, "control.box2", "agent.box.inbox.v2.my-box"):
+        queue = f"rabbit_misc:r({binary(VHOST)}, queue, {binary(name)})"
+        evaluate(paths, f'rabbit_amqqueue:declare({queue}, true, false, [], none, <<"test">>), ok.')
+    before = queues(paths)
+    find_broker(paths).remove_queues("box")
+    assert before - queues(paths) == removed
+
+
+def test_logins_and_messages_survive_sigkill_and_orphans_are_replaced(paths):
+    broker, files = find_broker(paths), files_of(paths)
+    owner = files.read_settings().user
+    with Client(paths) as client:
+        assert client.publish(DLX, "", properties(), b"queued") == "ack"
+    for user in ("kept", "removed", owner):
+        broker.set_login(user, password_hash("secret"), permissions_of(user, is_reporter=True))
+    broker.remove_login("removed")
+    supervisor, (epmd, server) = broker_pid(paths), read_record(files).processes
+    for pid in (supervisor, server):
+        os.kill(pid, signal.SIGKILL)
+    wait_until("both have exited", lambda: not is_running(supervisor) and not is_running(server))
+    start_broker(paths)
+    assert not is_running(epmd)
+    Client(paths, owner).close()
+    with Client(paths, "kept") as client:
+        assert client.get(DEAD_LETTERS).body == b"queued"
+    with pytest.raises(REFUSED):
+        Client(paths, "removed")
+    broker.set_login(
+        owner, password_hash(files.password_file.read_text().strip()), permissions_of(owner, is_reporter=True)
+    )
+
+
+def test_running_supervisor_applies_a_new_name_and_port(paths):
+    pid = broker_pid(paths)
+    with held_port() as held:
+        port = held.getsockname()[1]
+    files_of(paths).password_file.unlink()
+    set_up_broker(["desk.localhost"], port)
+    wait_for_broker(paths)
+    assert broker_pid(paths) == pid
+    assert {address for address, number in listeners(paths) if number == port} == {"127.0.0.1"}
+    Client(paths, name="desk.localhost").close()
+
+
+def test_orphaned_node_is_replaced_and_certificate_renewed_without_dropping_connections(paths):
+    files, killed = files_of(paths), broker_pid(paths)
+    orphans = read_record(files).processes
+    os.kill(killed, signal.SIGKILL)
+    wait_until("the supervisor has exited", lambda: not is_running(killed))
+    set_up_broker(None, None)  # the orphan's port does not count as in use
+    clock, lines = [dt.datetime.now(dt.UTC) - SERVER_LIFE + RENEW_BEFORE / 2], []
+    supervisor = Supervisor(files, lines.append, lambda: clock[0])
+
+    def serial():
+        with Client(paths) as fresh:
+            return fresh.serial
+
+    with ThreadPoolExecutor(1) as pool:
+        result = pool.submit(supervisor.run)
+        try:
+            wait_for_broker(paths)
+            assert not any(map(is_running, orphans))
+            with Client(paths) as client:
+                clock[0] = dt.datetime.now(dt.UTC)
+                wait_until("new connections get the new certificate", lambda: serial() != client.serial)
+                assert client.publish("fleet.msg", "nobody", properties()) == "ack"
+        finally:
+            supervisor.stop()
+        result.result()
+
+
+@pytest.mark.parametrize("node_dies", [False, True])
+def test_exit_code_tells_a_stop_from_a_dead_node(shared_home, node_dies):
+    stop_broker(shared_home)
+    with subprocess.Popen(RUN) as supervisor:
+        try:
+            wait_for_broker(shared_home)
+            children = read_record(files_of(shared_home)).processes
+            os.kill(*((children[-1], signal.SIGKILL) if node_dies else (supervisor.pid, signal.SIGTERM)))
+            assert supervisor.wait(BOUND_S) == (FAILED if node_dies else 0)
+        finally:
+            supervisor.terminate()
+    assert not any(map(is_running, children))
