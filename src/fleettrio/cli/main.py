@@ -43,7 +43,8 @@ COMMANDS = {
     "cli.admin.status": ("status",),
     "cli.admin.doctor": ("doctor",),
     "cli.admin.store": ("backup", "restore"),
-    "cli.admin.daemon": ("up", "down", "demo"),
+    "cli.admin.daemon": ("up", "down", "restart", "demo"),
+    "cli.admin.service": ("service",),
     "bench.command": ("bench",),
     "cli.agents.mcp": ("mcp",),
     "cli.admin.setup": ("setup",),
@@ -65,6 +66,8 @@ HELP_SECTIONS = {
     "Operations": (
         "up",
         "down",
+        "restart",
+        "service",
         "status",
         "doctor",
         "backup",
