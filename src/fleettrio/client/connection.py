@@ -166,7 +166,7 @@ class Client:
         except msgspec.DecodeError as problem:
             raise ConnectionLost(
                 f"unexpected response to {method} from the daemon: {problem}",
-                hint="the daemon may be a different version; run `fleettrio down`, then `fleettrio up`",
+                hint="the daemon may be a different version; run `fleettrio restart`",
             ) from None
 
     def close(self) -> None:

@@ -44,7 +44,7 @@ def bridge_checks(gateway: Gateway, config: Config, now: WallMs) -> list[Check]:
         checks.append(Check("routes", True, f"no broker or bridge leads to {', '.join(others)}"))
     for host in status.unknown_senders:
         detail = f"messages from {host} are left unread until it is in both the fleet file and [bridge] hosts"
-        checks.append(Check(f"bridge {host}", False, detail, "add it to both, then fleettrio down and fleettrio up"))
+        checks.append(Check(f"bridge {host}", False, detail, "add it to both, then fleettrio restart"))
     hosts = sorted((bridged & members).difference(status.unknown_senders))
     return checks + [_host_check(gateway, root, host, now) for host in hosts if not is_revoked(gateway.fleet, host)]
 

@@ -37,7 +37,7 @@ STUCK_MS = 60_000
 """Report a message that has been undeliverable for this long."""
 
 SAFE_FIX = "fix the cause shown in the log, then run: fleettrio doctor --fix safe"
-RESTART = "fleettrio config check, then fleettrio down and fleettrio up (agents keep running, messages stay queued)"
+RESTART = "fleettrio config check, then fleettrio restart (agents keep running, messages stay queued)"
 SCREEN_FIX = (
     "close any menu in its pane; if the client was updated, submit one prompt there so that fleettrio can use the "
     "client's own channel, and update fleettrio (docs/reference/clients.md)"
@@ -212,7 +212,7 @@ class Diagnostics:
         """Check the connection to the coordinator's broker, and the identity and mailbox of this fleet's lead."""
         leads, settings = self._gateway.leads, self._gateway.settings
         if settings.coordinator_error:
-            fix = "fleettrio host import --coordinator FILE, then fleettrio down and fleettrio up"
+            fix = "fleettrio host import --coordinator FILE, then fleettrio restart"
             return [Check("coordinator", False, settings.coordinator_error, fix)]
         if leads.problem:
             return [Check("coordinator", False, *leads.problem)]

@@ -60,7 +60,7 @@ class RegionMethods:
     async def reload(self, _params: Empty, caller: Caller, _connection: Connection) -> RegionsReloaded:
         require_operator(caller, "reload the relay")
         if self._relay is None:
-            hint = "run it on the relay; after adding [regions], run `fleettrio down`, then `fleettrio up`"
+            hint = "run it on the relay; after adding [regions], run `fleettrio restart`"
             raise CallError(FAILED, "not-a-relay", f"{self._host} is not running as a relay", hint)
         try:
             return self._relay.reload()

@@ -50,7 +50,7 @@ class RelayAdmin:
         written = written_settings(self._paths.config_file) or {}
         section, gateway = load_config(self._env, self._paths).regions, self._gateway
         if not section.name:
-            hint = "to stop relaying, run `fleettrio down`, then `fleettrio up`"
+            hint = "to stop relaying, run `fleettrio restart`"
             raise ConfigError([f"regions: the section is missing from {self._paths.config_file}"], hint=hint)
         problems = [*link_problems(section), *relay_trust_problems(section, gateway.settings.me.host, gateway.fleet)]
         if problems:

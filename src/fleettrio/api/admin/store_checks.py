@@ -36,7 +36,7 @@ def disk_problems(folder: Path) -> list[Check]:
     try:
         free = shutil.disk_usage(folder).free
     except OSError as error:
-        fix = "put the folder back, then run `fleettrio down` and `fleettrio up`"
+        fix = "put the folder back, then run `fleettrio restart`"
         return [Check("disk", False, f"{folder}: {error.strerror}", fix, "io")]
     detail = f"only {free // (1024 * 1024)} MiB are free on the disk that holds the store"
     return [Check("disk", False, detail, SPACE_FIX, "disk-low")] if free < DISK_LOW else []

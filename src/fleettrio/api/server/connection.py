@@ -292,6 +292,4 @@ def log_internal_errors(method: str) -> Iterator[None]:
 
 
 async def _unserved(_params: Any, _caller: Caller, _connection: Connection) -> Any:
-    raise CallError(
-        USAGE, "no-such-method", "this daemon does not serve that method", "fleettrio down, then fleettrio up"
-    )
+    raise CallError(USAGE, "no-such-method", "this daemon does not serve that method", "fleettrio restart")

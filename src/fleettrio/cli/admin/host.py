@@ -183,7 +183,7 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
     click.echo(f"fleet {fleet.fleet_id}, revision {fleet.rev}: {' '.join(sorted(fleet.hosts))}")
     if coordinator and is_first:
         echo(
-            "next: if the daemon is running, restart it with `fleettrio down` and `fleettrio up`",
+            "next: if the daemon is running, restart it with `fleettrio restart`",
             indent=_NEXT_INDENT,
         )
     problem = "" if coordinator else _require_key(config).problem

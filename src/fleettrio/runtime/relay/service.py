@@ -88,7 +88,7 @@ class RelayService:
     def reload(self, section: RegionsSection) -> None:
         """Apply new settings without interrupting the links that stay the same."""
         if section.name != self._section.name:
-            hint = "restart the daemon: `fleettrio down`, then `fleettrio up`"
+            hint = "restart the daemon: `fleettrio restart`"
             raise ConfigError(["regions.name: cannot change while the daemon runs"], hint=hint)
         self._section = section
         self._post(model.Reconfigured(section))
