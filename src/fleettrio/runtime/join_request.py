@@ -78,7 +78,7 @@ def _explain(error: BaseException, invitation: Invitation, is_sent: bool) -> Bas
     if is_login_refused(error) and not invitation.user:
         return JoinRefused(
             "used",
-            "the invitation has already been used, or it has expired or been replaced on the owner's host",
+            "the invitation has already been used, or a newer one has replaced it",
             f"run `fleettrio invite {invitation.host}` on the owner's host",
         )
     if is_login_refused(error) or isinstance(error, ConsumerLocked):

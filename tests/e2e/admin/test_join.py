@@ -119,7 +119,7 @@ def test_wrapped_line_joins_once_with_a_least_privilege_login(desk, laptop):
             declare_control_queue(BrokerSettings(uris=(uri,), ca_file=own.ca_file), "first")
     with machine("other") as other:
         assert refusal(desk, other, line) == (FAILED, "used")
-    laptop.ok("join", line)
+    assert laptop.cli("join", line, "--json").json()["reason"] == "used"
 
 
 def test_bad_invitations_change_nothing_and_leave_the_good_one_usable(desk, laptop):

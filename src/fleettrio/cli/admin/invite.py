@@ -147,7 +147,8 @@ def _temporary_permissions(host: str) -> Permissions:
 
 
 def _advise(invitation: Invitation, fleet: Fleet) -> None:
-    note(f"next: within 15 minutes, run `fleettrio join LINE` on {invitation.host}; keep the line secret")
+    note(f"next: run `fleettrio join LINE` on {invitation.host} within 15 minutes")
+    note("Keep the line secret, and this host online until then.")
     if invitation.host in fleet.hosts:
         note(f"note: {invitation.host} is already in the fleet; only the machine that has its key can use the line")
     if all(is_loopback(parse_uri(uri).host) for uri in invitation.uris):

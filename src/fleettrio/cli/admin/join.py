@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import importlib
 import os
 import secrets
 import ssl
@@ -71,6 +72,7 @@ def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int
             echo(f"joined fleet {invitation.fleet_id} as {invitation.host}")
             code = restart_daemon(wait_ready=True)
             if code == 0:
+                save_progress(config.paths, JoinProgress(invitation.id))
                 _wait_for_agents()
     except JoinRefused as refusal:
         if as_json:
@@ -97,9 +99,11 @@ def _read_from_stdin() -> Invitation:
     """Read all input, or at a terminal until the invitation is complete or an empty line follows it."""
     if not sys.stdin.isatty():
         return read_invitation(decode_text(sys.stdin.buffer.read(MAX_PASTE)))
+    with contextlib.suppress(ImportError):
+        importlib.import_module("readline")  # without it, macOS limits a typed line to 1,024 characters
     click.echo("Paste the invitation, then press Enter:", err=True)
     pasted = ""
-    while (more := sys.stdin.readline(MAX_PASTE)).strip() and len(pasted) < MAX_PASTE:
+    while len(pasted) < MAX_PASTE and (more := input()).strip():
         pasted += more
         with contextlib.suppress(JoinRefused):
             return read_invitation(pasted)
@@ -110,7 +114,7 @@ def _join(config: Config, invitation: Invitation, password_file: str | None) -> 
     paths = config.paths
     earlier = read_progress(paths)
     if earlier == JoinProgress(invitation.id):
-        return
+        raise JoinRefused("used", "this host has already joined with this invitation", "fleettrio status")
     progress = begin_join(paths, invitation, earlier)
     key = progress.key
     assert key is not None
@@ -131,7 +135,6 @@ def _join(config: Config, invitation: Invitation, password_file: str | None) -> 
         install_identity(paths, invitation, key, progress.fleet_file)
         failpoint("J3-identity")
         _write_settings(config, invitation, progress.password)
-    save_progress(paths, JoinProgress(invitation.id))
 
 
 def _check_settings(config: Config, invitation: Invitation) -> None:
