@@ -162,7 +162,7 @@ def rabbitmq(work: Path, version: str, prefix: Path | None) -> Iterator[tuple[Br
 
 
 def send_between_two_hosts(program: Path, node: BrokerNode, work: Path) -> None:
-    """Follow the tutorial with the installed command, and compare the received body with the one that was sent."""
+    """Add a host by hand with the installed command, and compare the received body with the one that was sent."""
     vhost = secrets.token_hex(4)
     node.add_vhost(vhost)
     uri = node.uri(vhost=vhost, password="guest")  # noqa: S106 - the default login of a private loopback node

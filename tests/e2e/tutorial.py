@@ -2,8 +2,9 @@
 
 An HTML comment before a code block says how to treat it:
 
-- `<!-- run: desk -->` runs the block on the machine `desk`. Add `, answer: y` to answer its confirmation prompts, or
-  `, until: TEXT` to repeat it until its output contains TEXT, for state that takes time to reach another host.
+- `<!-- run: desk -->` runs the block on the machine `desk`. Add `, paste: WORD` to replace WORD with the invitation
+  that the previous block printed, or `, until: TEXT` to repeat the block until its output contains TEXT, for state that
+  takes time to reach another host.
 - `<!-- prints -->` marks the expected output of the previous block. A line with only `…` matches any number of lines,
   and values that differ between runs (`VOLATILE_PATTERNS`) are ignored.
 """
@@ -21,24 +22,23 @@ import signal
 import sys
 import termios
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Self
 
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import HostTrouble
 
-__all__ = ("Block", "Machine", "install_fake_claude", "output_matches", "parse_blocks")
+__all__ = ("INVITATION", "Block", "Machine", "install_fake_claude", "output_matches", "parse_blocks")
 
 TIMEOUT_S = 300.0
 _BLOCK = re.compile(r"^<!-- (run: [^>]+|prints) -->\n```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+INVITATION = r"(?m)^ft-invite-1:\S+$"
 VOLATILE_PATTERNS = (
+    (INVITATION, "INVITATION"),
     (r"\b(?:[0-9a-f]{8}|[0-9a-f]{32})\b", "ID"),
     (r"\b\d\d:\d\d\b", "TIME"),
     (r"\bprocess \d+", "PROCESS"),
     (r"[+-]?\b[\d.]+ m?s\b", "DURATION"),
-    (r"(?m)^  (?:[a-z]+ ){5}[a-z]+$", "WORDS"),
-    (r"(?m)^  (?:[0-9a-f]{4} ){7}[0-9a-f]{4}$", "FINGERPRINT"),
     (r"%\d+", "PANE"),
 )
 
@@ -50,7 +50,7 @@ class Block:
     machine: str
     script: str
     prints: str = ""
-    answer: str = ""
+    paste: str = ""
     until: str = ""
 
 
@@ -82,7 +82,7 @@ def _normalise(text: str) -> str:
 
 
 class Machine:
-    """An interactive shell with its own terminal and home directory. Use it as a context manager."""
+    """An interactive shell with its own terminal and home directory."""
 
     def __init__(self, name: str, folder: Path, env: Mapping[str, str]) -> None:
         self.name = name
@@ -91,22 +91,19 @@ class Machine:
         self.bin = self.home / "bin"
         self.bin.mkdir()
         self.install("fleettrio", f'exec {shlex.join(COMMAND)} "$@"')
-        # Fake `scp FILE MACHINE:` by copying the file to that machine's home directory.
-        self.install("scp", f'[ "$1" = -q ] && shift; exec cp "$1" "{folder}/${{2%:}}/"')
         git = {f"GIT_{role}_{key}": "ann@example.org" for role in ("AUTHOR", "COMMITTER") for key in ("NAME", "EMAIL")}
         self.env = {
             **env,
             **git,
             "GIT_CONFIG_NOSYSTEM": "1",
             "HOME": str(self.home),
-            "FLEETTRIO_HOME": str(self.home / "ft"),
             "PATH": f"{self.bin}{os.pathsep}{env['PATH']}",
             "PS1": "",
             "PS2": "",
             "TERM": "dumb",
             "COLUMNS": "80",
         }
-        self._pid, self._terminal = 0, -1
+        self._terminal = -1
         self._count = 0
 
     def install(self, name: str, script: str) -> None:
@@ -114,39 +111,44 @@ class Machine:
         (self.bin / name).write_text(f"#!/bin/sh\n{script}\n", "utf-8")
         (self.bin / name).chmod(0o755)
 
-    def __enter__(self) -> Self:
-        self._pid, self._terminal = pty.fork()
-        if not self._pid:
-            os.chdir(self.home)
-            os.execvpe("bash", ["bash", "--norc", "--noprofile", "--noediting", "-i"], self.env)  # noqa: S606
-        termios.tcsetwinsize(self._terminal, (40, 80))
-        self._type("stty -echo; set +m")
-        self.run("true")
-        return self
+    @contextlib.contextmanager
+    def log_in(self, prefix: Sequence[str]) -> Iterator[None]:
+        """Run the shell for the duration of the block. `prefix` is the command that enters the machine."""
+        pid, self._terminal = pty.fork()
+        if not pid:
+            try:
+                os.execvpe(prefix[0], [*prefix, "bash", "--norc", "--noprofile", "--noediting", "-i"], self.env)  # noqa: S606
+            finally:
+                os._exit(127)
+        try:
+            termios.tcsetwinsize(self._terminal, (40, 80))
+            self._type("stty -echo; set +m; cd")
+            self.run("true")
+            yield
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
+            os.close(self._terminal)
 
-    def __exit__(self, *_: object) -> None:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(self._pid, signal.SIGKILL)
-        os.waitpid(self._pid, 0)
-        os.close(self._terminal)
-
-    def run(self, script: str, answer: str = "") -> str:
-        """Run a script, answer its prompts and return its output. Raises `HostTrouble` if any command fails."""
+    def run(self, script: str) -> str:
+        """Run a script and return its output. Raises `HostTrouble` if any command fails."""
         self._count += 1
         file, end = self.home / f".block-{self._count}", f"@end-{self._count}@"
         file.write_text(script, "utf-8")
+        file.chmod(0o644)
         self._type(f'trap \'echo @fail""ed@\' ERR; . {file}; trap - ERR; echo {end[:4]}""{end[4:]}')
-        printed = self._read(end, answer)
+        printed = self._read(end)
         if "@failed@" in printed:
             raise HostTrouble(f"{self.name}$ {script}\n{printed}")
         return printed
 
-    def run_until(self, script: str, text: str, answer: str = "") -> str:
+    def run_until(self, script: str, text: str) -> str:
         """Repeat a script until it succeeds and its output contains `text`."""
         deadline = time.monotonic() + TIMEOUT_S
         while True:
             try:
-                printed = self.run(script, answer)
+                printed = self.run(script)
             except HostTrouble as error:
                 printed = str(error)
                 if time.monotonic() > deadline:
@@ -160,9 +162,9 @@ class Machine:
     def _type(self, line: str) -> None:
         os.write(self._terminal, line.encode() + b"\n")
 
-    def _read(self, end: str, answer: str) -> str:
+    def _read(self, end: str) -> str:
         """Read output up to the marker `end`, omitting progress lines that were overwritten."""
-        data, deadline, answered = b"", time.monotonic() + TIMEOUT_S, 0
+        data, deadline = b"", time.monotonic() + TIMEOUT_S
         while f"{end}\r\n".encode() not in data:
             if time.monotonic() > deadline:
                 raise HostTrouble(
@@ -170,11 +172,7 @@ class Machine:
                 )
             if select.select([self._terminal], [], [], 0.2)[0]:
                 data += os.read(self._terminal, 65_536)
-            if answer and data.count(b"[y/N]: ") > answered:
-                answered += 1
-                self._type(answer)
         text = data.decode("utf-8", "replace").partition(end)[0].replace("\r\n", "\n")
-        text = re.sub(r"\[y/N\]: ", f"[y/N]: {answer}\n", text) if answer else text
         return re.sub(r"[^\n\r]*\r(?:\x1b\[[0-9;]*[A-Za-z])*", "", text)
 
 
