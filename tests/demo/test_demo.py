@@ -93,6 +93,24 @@ def test_scenario_passes_and_nothing_is_left_behind(env, temp_dir, scenario):
     assert list(temp_dir.iterdir()) == []
 
 
+def test_join_scenario_passes_and_nothing_is_left_behind(env, temp_dir):
+    with demo(env, "--scenario", "join") as running:
+        output, _ = running.communicate(timeout=TIMEOUT_S)
+    assert (running.returncode, output.splitlines()[-1]) == (0, "demo: 4 of 4 stories passed"), output
+    assert_all_exited(temp_dir)
+    assert list(temp_dir.iterdir()) == []
+
+
+def test_join_scenario_leaves_nothing_behind_if_interrupted_while_the_broker_starts(env, temp_dir):
+    with demo(env, "--scenario", "join") as running:
+        wait_until("the broker is starting", lambda: any("beam" in each for each in demo_processes(temp_dir)))
+        running.send_signal(signal.SIGINT)
+        output, _ = running.communicate(timeout=300)
+    assert running.returncode == 130, output
+    assert_all_exited(temp_dir)
+    assert list(temp_dir.iterdir()) == []
+
+
 def test_bridge_scenario_fails_when_beta_is_offline(env, temp_dir):
     with demo(env, "--scenario", "bridge", "--without-beta") as running:
         output, _ = running.communicate(timeout=TIMEOUT_S)

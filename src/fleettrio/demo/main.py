@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from fleettrio.demo import bridge, regions
+from fleettrio.demo import bridge, join, regions
 from fleettrio.demo.lead import Lead
 from fleettrio.demo.narrate import Narrator
 from fleettrio.demo.stage import Stage
@@ -96,6 +96,7 @@ def _fleet_scenario(folder: Path, narrator: Narrator, with_beta: bool) -> Iterat
 _SCENARIOS = {
     "fleet": (_fleet_scenario, [story.__doc__ for story in STORIES]),
     "bridge": (bridge.scenario, [story.__doc__ for story in bridge.STORIES]),
+    "join": (join.scenario, [story.__doc__ for story in join.STORIES]),
     "regions": (regions.scenario, [story.__doc__ for story in regions.STORIES]),
 }
 """The set-up and the story titles of each scenario."""
