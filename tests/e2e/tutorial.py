@@ -36,6 +36,7 @@ INVITATION = r"(?m)^ft-invite-1:\S+$"
 VOLATILE_PATTERNS = (
     (INVITATION, "INVITATION"),
     (r"\b(?:[0-9a-f]{8}|[0-9a-f]{32})\b", "ID"),
+    (r"\bfleet-[0-9a-f]{6}\b", "FLEET"),
     (r"\b\d\d:\d\d\b", "TIME"),
     (r"\bprocess \d+", "PROCESS"),
     (r"[+-]?\b[\d.]+ m?s\b", "DURATION"),
