@@ -43,7 +43,8 @@ class _Scene:
         # An interrupt waits for the command, which could otherwise start a process after the clean-up.
         with self.narrator.progress(f"waiting for `fleettrio {arguments[0]}`"), ThreadPoolExecutor(1) as pool:
             result = pool.submit(host.cli, *arguments).result()
-        for line in (*result.text.splitlines(), *result.err.splitlines()):
+        out, err = result.text.splitlines(), result.err.splitlines()
+        for line in (*err, *out) if arguments[0] == "send" else (*out, *err):  # the order on a terminal
             self.narrator.say(f"  {line[:40]}…" if line.startswith("ft-invite-") else f"  {line}")
         if result.code != expected:
             raise CommandFailed(f"fleettrio {command}: expected exit code {expected}, got {result.code}")
