@@ -53,12 +53,11 @@ async def adopt_identity(store: Store, identity: Identity, paths: Paths) -> None
 async def remove_former_inboxes(executor: Executor, _lanes: Lanes) -> None:
     """Remove the queues that release 0.1.0 declared under old gids, which would keep collecting broadcasts.
 
-    This is a task of each broker session. A queue is forgotten once a session finds it missing.
+    This is a task of each broker session. A queue is forgotten once a session finds it missing, so the next one
+    makes up for any failure.
     """
     store, session, host = executor.store, executor.session, executor.gateway.settings.me.host
-    with contextlib.suppress(
-        StoreError, ConsumerLocked, QueueUnavailable, trio.WouldBlock
-    ):  # the next session tries again
+    with contextlib.suppress(StoreError, ConsumerLocked, QueueUnavailable, trio.WouldBlock):
         gids = [Gid(gid) for gid in (await store.setting(INBOXES_SETTING) or "").split()]
         if not gids or session is None:
             return

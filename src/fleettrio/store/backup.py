@@ -23,6 +23,7 @@ from fleettrio.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.store.health import StoreHealth
 from fleettrio.store.integrity import open_read_only, verify
 from fleettrio.store.lock import hold_lock
+from fleettrio.store.rekey import recorded_ids
 from fleettrio.store.rollback import BACKUP_SETTING, read_setting, write_setting
 from fleettrio.store.schema import schema_version
 
@@ -40,10 +41,11 @@ def back_up(store: Path, target: Path, host: str) -> None:
         sync_folder(target.parent)
 
 
-def restore(store: Path, backup: Path, host: str) -> Path | None:
+def restore(store: Path, backup: Path, host: str, solo: str = "") -> Path | None:
     """Replace the store by `backup`, and return the new path of the old store, if there was one.
 
-    Raise `StoreError`, and change nothing, if a daemon is running or `backup` is damaged or from another host.
+    Raise `StoreError`, and change nothing, if a daemon is running or `backup` is damaged or from another host. A
+    backup from the host's own fleet `solo` is accepted under any host id, because joining a fleet can change the id.
     """
     make_private_folder(store.parent)
     has_wal = backup.with_name(f"{backup.name}-wal").exists()
@@ -51,7 +53,7 @@ def restore(store: Path, backup: Path, host: str) -> Path | None:
         try:
             # Without `immutable`, SQLite cannot open a plain copy of a store in a read-only folder.
             with open_read_only(backup, "" if has_wal else "&immutable=1") as source:
-                _copy(source, backup, draft, host)
+                _copy(source, backup, draft, host, solo)
         except (*STATEMENT_ERRORS, StoreError) as error:
             problem = error if isinstance(error, StoreError) else store_error(error, f"restoring {backup}")
             if problem.reason in ("corrupt", "foreign"):
@@ -60,12 +62,13 @@ def restore(store: Path, backup: Path, host: str) -> Path | None:
         return replace_store(store, draft)
 
 
-def _copy(source: sqlite3.Connection, path: Path, draft: Path, host: str) -> None:
+def _copy(source: sqlite3.Connection, path: Path, draft: Path, host: str, solo: str = "") -> None:
     """Copy the store `source`, which is at `path`, to `draft`. Verify, mark and flush the copy."""
     if not schema_version(source, path):
         raise StoreError(f"{path} is empty", reason="foreign", hint="run `fleettrio doctor`")
     owner = read_setting(source, BACKUP_SETTING)
-    if owner not in (None, host):
+    ids = recorded_ids(source)
+    if owner not in (None, host) and not (ids and ids.fleet == solo):
         hint = f"restore it on {owner}, or copy that host's keys and settings here first (docs/operations.md)"
         raise StoreError(f"{path} is a backup of host {owner}, but this is {host}", reason="other-host", hint=hint)
     source.execute("VACUUM INTO ?", (str(draft.absolute()),))

@@ -34,7 +34,7 @@ from fleettrio.store.rollback import read_setting, write_setting
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid, is_gid
 from fleettrio.wire.plain import dump_plain, load_plain
 
-__all__ = ("INBOXES_SETTING", "HostIds", "Rekeying", "plan_rekeying", "rekey")
+__all__ = ("INBOXES_SETTING", "HostIds", "Rekeying", "plan_rekeying", "recorded_ids", "rekey")
 
 SETTING = "host-ids"
 INBOXES_SETTING = "former-inboxes"
@@ -87,6 +87,12 @@ class Rekeying(msgspec.Struct, frozen=True):
     """The old gids of entities that also exist under their new gid."""
 
 
+def recorded_ids(connection: sqlite3.Connection) -> HostIds | None:
+    """Return the ids that the store's rows use, or None if they were never recorded."""
+    stored = read_setting(connection, SETTING)
+    return msgspec.json.decode(stored, type=HostIds) if stored else None
+
+
 def plan_rekeying(
     connection: sqlite3.Connection, ids: HostIds, solo: FleetId, likely_hosts: Iterable[HostId]
 ) -> Rekeying | None:
@@ -95,8 +101,7 @@ def plan_rekeying(
     A store of release 0.1.0 records no ids. Its old rows belong to the fleet `solo`, and to a host that the store
     mentions or that is in `likely_hosts`.
     """
-    stored = read_setting(connection, SETTING)
-    recorded = msgspec.json.decode(stored, type=HostIds) if stored else None
+    recorded = recorded_ids(connection)
     if recorded == ids:
         return None
     salts: dict[Gid, bytes] = dict(connection.execute("SELECT gid, salt FROM entity"))

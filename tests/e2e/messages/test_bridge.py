@@ -166,19 +166,22 @@ def test_every_request_crosses_the_rendezvous(fleet, hosts, tmp_path):
             assert [(tcp_sockets(host.pid), host.status().refused) for host in hosts] == [([], {})] * 2
 
 
-def test_doctor_names_an_agent_from_before_the_join_and_its_advice_works():
+def test_an_agent_from_before_the_join_is_reachable_over_the_bridge():
     with Fleet(None, "near", later=["far"]) as fleet:
         fleet["far"].up()
         fleet["far"].attach_filter("old", "cat")
         fleet.add(fleet["far"])
         fleet.carry(fleet["far"])
         near, far = bridge(fleet["near"], fleet["far"])
-        assert "agent ids" in problems(far)
-        far.ok("detach", "old", "--forget")
-        far.attach_filter("old", "cat")
-        carry_files(far, near)
         wait_until("near knows the agent", lambda: near.agent("old@far"))
-        assert "agent ids" not in problems(far)
+        near.ok("send", "old@far", "hello")
+
+        def has_reply():
+            carry_files(near, far)
+            carry_files(far, near)
+            return [view.sender for view in messages(near) if view.kind == "REPLY"] == ["old@far"]
+
+        wait_until("the reply arrives", has_reply)
 
 
 def test_broadcast_reaches_hosts_behind_the_broker_and_the_bridge(broker):

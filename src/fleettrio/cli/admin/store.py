@@ -13,7 +13,7 @@ from fleettrio.cli.common.output import echo
 from fleettrio.clock import SystemClock
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import FleetTrioError, StoreError
-from fleettrio.identity.keys import read_host_key
+from fleettrio.identity.keys import HostKeyFile, read_host_key
 from fleettrio.store import backup as backups
 from fleettrio.store.health import StoreHealth
 from fleettrio.store.integrity import check_store
@@ -35,7 +35,7 @@ def backup(file: pathlib.Path, force: bool) -> int:
     The daemon can keep running. The copy is verified, and holds the agents, messages and claims, but not the keys or
     settings.
     """
-    paths, host = _this_host()
+    paths, key = _this_host()
     target = file.resolve()
     if not paths.store.exists():
         raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
@@ -43,8 +43,8 @@ def backup(file: pathlib.Path, force: bool) -> int:
         raise FleetTrioError(f"{file} is reserved for the store's own files", hint="choose another folder or name")
     if target.exists() and not (force and target.is_file()):
         raise FleetTrioError(f"{file} exists", hint="choose another name, or overwrite a regular file with --force")
-    backups.back_up(paths.store, target, host)
-    echo(f"backed up the store of {host} to {target} ({target.stat().st_size / 2**20:.1f} MiB)")
+    backups.back_up(paths.store, target, key.host)
+    echo(f"backed up the store of {key.host} to {target} ({target.stat().st_size / 2**20:.1f} MiB)")
     return 0
 
 
@@ -57,27 +57,27 @@ def restore(file: pathlib.Path) -> int:
     may have been delivered already, so they are never injected: they end as unconfirmed, and pull clients get them
     marked as repeats.
     """
-    paths, host = _this_host()
+    paths, key = _this_host()
     source = file.resolve()
     if not source.is_file():
         raise FleetTrioError(f"there is no file {file}", hint="name a file that `fleettrio backup` wrote")
     _require_stopped(paths)
-    kept = backups.restore(paths.store, source, host)
-    echo(f"restored the store of {host} from {source}")
+    kept = backups.restore(paths.store, source, key.host, key.solo)
+    echo(f"restored the store of {key.host} from {source}")
     _print_outcome(paths, kept, is_in_doubt=True)
     return 0
 
 
 def fix_store() -> int:
     """Repair the store if it is damaged, and close its incidents."""
-    paths, host = _this_host()
+    paths, key = _this_host()
     try:
         check_store(paths.store)
     except StoreError as error:
         if error.reason != "corrupt":
             raise
         _require_stopped(paths)
-        repaired = repair(paths.store, host, SystemClock().wall())
+        repaired = repair(paths.store, key.host, SystemClock().wall())
         echo("rebuilt the store from its readable rows; messages without a body will fail")
         _print_outcome(paths, repaired.damaged_file, is_in_doubt=repaired.lost_state)
     else:
@@ -86,15 +86,15 @@ def fix_store() -> int:
     return 0
 
 
-def _this_host() -> tuple[Paths, str]:
-    """Return the paths and the host id, after checking that the caller is the operator."""
+def _this_host() -> tuple[Paths, HostKeyFile]:
+    """Return the paths and the host key, after checking that the caller is the operator."""
     paths = resolve_paths(os.environ)
     require_operator(paths)
     key = read_host_key(paths)
     if key is None:
         hint = "for a new host, run `fleettrio up`; to recover one, copy its keys folder back first"
         raise FleetTrioError(f"there is no host key in {paths.keys_dir}", hint=hint)
-    return paths, key.host
+    return paths, key
 
 
 def _require_stopped(paths: Paths) -> None:

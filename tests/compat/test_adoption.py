@@ -1,0 +1,88 @@
+"""Agents and messages that the released version stored under the solo fleet id move to the fleet's gids."""
+
+import pytest
+
+from fleettrio.core.model.topology import inbox_name
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.joining import addresses, attach, join, send, take, wait_state
+
+pytestmark = pytest.mark.slow
+
+REMOTE_ROWS = (
+    "SELECT * FROM ledger WHERE from_host = 'desk'",
+    "SELECT bus.* FROM bus JOIN ledger USING (msg_id, gid) WHERE from_host = 'desk'",
+    "SELECT * FROM outbox WHERE to_host = 'desk'",
+)
+
+
+@pytest.fixture
+def fleet(broker, released):
+    with Fleet(broker, "desk", later=["laptop"]) as fleet:
+        fleet["laptop"].env["PYTHONPATH"] = str(released)
+        yield fleet
+
+
+def queues(fleet):
+    return set(fleet.broker.rabbitmqctl("list_queues", "-p", fleet.vhost, "name").split())
+
+
+def test_a_released_standalone_store_joins_under_another_id(fleet, current):
+    host = fleet["laptop"]
+    host.name = "ubuntu"
+    host.configure()
+    host.up()
+    reader = attach(host, "reader")
+    sent = send(host, None, "reader", "before")
+    host.kill()
+
+    host.env["PYTHONPATH"] = str(current)
+    join(fleet, host, "laptop")
+
+    assert addresses(host) == ["human@laptop", "reader@laptop"]
+    assert take(host, reader) == {"before": sent}
+    host.ok("reply", sent, "after", token=reader)
+    wait_state(host, None, sent, "answered")
+    assert list(take(host, None)) == ["after"]
+
+
+def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current):
+    desk, host = fleet["desk"], fleet["laptop"]
+    host.configure()
+    host.up()
+    old, _ = attach(host, "old"), attach(host, "again")
+    for_old, for_again = send(host, None, "old", "for old"), send(host, None, "again", "for again")
+    early = send(host, old, "human", "early")
+    join(fleet, host, "laptop")
+    old_queue = inbox_name("laptop", host.agent("old@laptop").gid)
+    new, again = attach(host, "new"), attach(host, "again")
+    late = send(host, old, "human", "late")
+    wait_until("desk knows the new agent", lambda: desk.agent("new@laptop"))
+    incoming, outgoing = send(desk, None, "new@laptop", "incoming"), send(host, new, "human@desk", "outgoing")
+    wait_state(desk, None, incoming, "held")
+    assert take(desk, None) == {"outgoing": outgoing}
+    wait_state(host, new, outgoing, "drained")
+    assert desk.agent("old@laptop") is None
+    assert old_queue in queues(fleet)
+    host.stop()
+    remote = [host.rows(query) for query in REMOTE_ROWS]
+
+    host.env["PYTHONPATH"] = str(current)
+    host.up()
+    host.stop()
+    assert [host.rows(query) for query in REMOTE_ROWS] == remote
+    host.up()
+
+    assert addresses(host) == ["again@laptop", "human@laptop", "new@laptop", "old@laptop"]
+    assert take(host, None, 2) == {"early": early, "late": late}
+    assert take(host, again) == {"for again": for_again}
+    assert take(host, new) == {"incoming": incoming}
+    assert take(host, old) == {"for old": for_old}
+    host.ok("reply", for_old, "done", token=old)
+    wait_state(host, None, for_old, "answered")
+    wait_until("desk knows the old agent", lambda: desk.agent("old@laptop"))
+    remote_task = send(desk, None, "old@laptop", "remote")
+    assert take(host, old) == {"remote": remote_task}
+    host.ok("reply", remote_task, "done", token=old)
+    wait_state(desk, None, remote_task, "answered")
+    wait_until("the old queue is removed", lambda: old_queue not in queues(fleet))
