@@ -253,6 +253,7 @@ class Gateway:
             self.components.stops.handlers,
             self.components.spawn_client.handlers,
             self.components.trust.handlers,
+            self.components.fleet_files.handlers,
             self.components.store_failure.handlers,
             self.components.rpc.handlers,
             self.components.dead_letters.handlers,

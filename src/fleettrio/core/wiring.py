@@ -36,6 +36,7 @@ from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.fleet_files import FleetFileCarrier
 from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
@@ -68,7 +69,6 @@ from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import StoreFailureHandler
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import Kind
-from fleettrio.wire.kinds import FLEET_FILE
 
 __all__ = ("Components",)
 
@@ -147,6 +147,7 @@ class Components:
             callbacks=self,
         )
         self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links.bridge)
+        self.fleet_files = FleetFileCarrier(settings.me, self.link, self.trust, settings.trace_id)
 
     def _build_fleet(self, settings: Settings) -> None:
         me = settings.me
@@ -161,7 +162,7 @@ class Components:
             self.epochs,
             version=settings.version,
             trace_id=settings.trace_id,
-            kinds=(*SUPPORTED_KINDS, FLEET_FILE),
+            kinds=SUPPORTED_KINDS,
             profiles=tuple(profile.name for profile in settings.profiles),
         )
 
@@ -411,6 +412,7 @@ class Components:
                 Kind.ROSTER_ASK: self.presence.on_roster_ask,
                 Kind.ROSTER: self.peer_tracker.on_roster,
                 Kind.DIRECTORY: self.directories.on_directory,
+                Kind.FLEET_FILE: self.fleet_files.arrive,
                 Kind.RPC: self.rpc.arrive,
                 Kind.TRACE: self.traces.on_trace,
                 Kind.TRACED: self.traces.on_traced,

@@ -1,4 +1,4 @@
-"""Operations of the fleet's owner: create the fleet, add hosts and revoke them. Each signs a new revision."""
+"""Operations of the fleet's owner: create the fleet and change its hosts. Each signs a new revision."""
 
 from __future__ import annotations
 
@@ -17,7 +17,16 @@ from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet, FleetHost, HostKey
 from fleettrio.wire.fleetfile import sign_fleet
 
-__all__ = ("FLEET_LIFE_MS", "add_host", "create_fleet", "owned_fleet", "revising", "revoke_host")
+__all__ = (
+    "FLEET_LIFE_MS",
+    "add_host",
+    "change_grants",
+    "create_fleet",
+    "owned_fleet",
+    "remove_host",
+    "revising",
+    "revoke_host",
+)
 
 FLEET_LIFE_MS = 365 * 24 * 60 * 60 * 1000
 """How long a signed fleet file is valid. Expiry causes warnings, but stops nothing."""
@@ -83,16 +92,42 @@ def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, 
 def revoke_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
     """Revoke every key of `host` and sign the next revision. Raise `ConfigError` without the owner key."""
     with revising(paths, now) as (fleet, sign):
-        entry = fleet.hosts.get(host)
-        if entry is None:
-            raise ConfigError([f"no host {host!r} in this fleet (hosts: {' '.join(sorted(fleet.hosts))})"])
-        if all((host, key.gen) in fleet.revoked for key in entry.keys):
-            raise ConfigError([f"host {host!r} is already revoked"], hint="fleettrio host export > fleet.cbor")
-        own = read_host_key(paths)
-        if own is not None and own.host == host:
-            raise ConfigError([f"cannot revoke {host!r}: it is the owner's host"])
-        revoked = {(key.host, key.gen) for key in entry.keys}
-        return sign(msgspec.structs.replace(fleet, revoked=fleet.revoked | revoked))
+        entry = _entry(fleet, host)
+        if not fleet.trusts(host):
+            raise ConfigError([f"host {host!r} is already revoked"], hint="fleettrio host list")
+        return sign(_revoked(paths, fleet, entry, "revoke"))
+
+
+def remove_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
+    """Revoke `host` and drop its entry. Its revoked keys stay listed. Sign nothing if it was removed before."""
+    with revising(paths, now) as (fleet, sign):
+        if host not in fleet.hosts and any(name == host for name, _ in fleet.revoked):
+            return fleet
+        revoked = _revoked(paths, fleet, _entry(fleet, host), "remove")
+        return sign(msgspec.structs.replace(revoked, hosts={k: v for k, v in fleet.hosts.items() if k != host}))
+
+
+def change_grants(paths: Paths, host: HostId, grants: frozenset[str], now: WallMs, *, remove: bool = False) -> Fleet:
+    """Add grants to a trusted host, or remove them. Sign nothing if that changes nothing."""
+    with revising(paths, now) as (fleet, sign):
+        entry = _entry(fleet, host)
+        if not fleet.trusts(host):
+            raise ConfigError([f"cannot change the grants of {host!r}: it is revoked"], hint="fleettrio host list")
+        changed = msgspec.structs.replace(entry, grants=entry.grants - grants if remove else entry.grants | grants)
+        return fleet if changed == entry else sign(msgspec.structs.replace(fleet, hosts={**fleet.hosts, host: changed}))
+
+
+def _entry(fleet: Fleet, host: HostId) -> FleetHost:
+    if host not in fleet.hosts:
+        raise ConfigError([f"no host {host!r} in this fleet (hosts: {' '.join(sorted(fleet.hosts))})"])
+    return fleet.hosts[host]
+
+
+def _revoked(paths: Paths, fleet: Fleet, entry: FleetHost, action: str) -> Fleet:
+    own = read_host_key(paths)
+    if own is not None and own.host == entry.host:
+        raise ConfigError([f"cannot {action} {entry.host!r}: it is the owner's host"])
+    return msgspec.structs.replace(fleet, revoked=fleet.revoked | {(key.host, key.gen) for key in entry.keys})
 
 
 def owned_fleet(paths: Paths) -> tuple[OwnerKeyFile, Fleet]:

@@ -9,12 +9,14 @@ Invariants:
 3. The queue has no consumer. An empty fetch therefore proves that no file is on its way, and a dead connection cannot
    keep a file from the next session. A transient queue receives copies, which only signal that it is time to fetch.
 4. A revision that was signed or imported here is published to all hosts once. A host that misses it gets it from a
-   peer (`core.fleet.repair`).
+   peer (`core.fleet.repair`), as do the hosts of other regions (`core.inbound.fleet_files`).
 """
 
 from __future__ import annotations
 
+import contextlib
 import secrets
+from collections import Counter
 from collections.abc import Awaitable, Callable
 
 import trio
@@ -23,7 +25,7 @@ from fleettrio.broker.port import BrokerSession, Lanes, QueueMismatch, RawDelive
 from fleettrio.config.paths import Paths
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S
 from fleettrio.core.fleet.repair import RepairSchedule
-from fleettrio.core.model.events import FleetFileChecked, HeartbeatDue
+from fleettrio.core.model.events import FleetFileChecked, FleetFileDue, HeartbeatDue
 from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, FLEET_FILES_KEPT, fleet_file_key, fleet_file_queues
@@ -31,13 +33,15 @@ from fleettrio.errors import ConfigError, SessionLost
 from fleettrio.identity.host import update_fleet
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private
 from fleettrio.ids import HostId
-from fleettrio.observe import COUNTERS, get_logger
+from fleettrio.observe import get_logger
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.executor import Executor
 from fleettrio.wire.fleetfile import read_fleet
 
 __all__ = ("Distributor",)
 
+ADOPTION_S = 1.0
+"""The time that hosts are given to install a file and announce its revision."""
 _NEVER_EXPIRES = 0
 
 log = get_logger("distribution")
@@ -61,8 +65,9 @@ class Distributor:
         self._published_rev = executor.fleet.rev
         """The highest revision that this host need not publish to all."""
         self._repairs = RepairSchedule(self._host, executor.gateway.roster, beat_s)
-        self.unreachable: set[HostId] = set()
-        """The hosts that had no queue on this broker when a file was last sent to them."""
+        self._published = trio.Event()
+        self.refused: Counter[str] = Counter()
+        """The number of refused files for each reason."""
 
     async def open(self, broker: BrokerSession) -> None:
         """Declare this host's queues for a new session, and apply the files that are waiting."""
@@ -87,19 +92,26 @@ class Distributor:
         if self._executor.gateway.awaits_fleet_file:
             await self._executor.handle(FleetFileChecked())
 
-    async def run(self, lanes: Lanes) -> None:
-        """Fetch new files and repair peers that have missed one, until the session ends."""
-        broker = lanes.control
-        await self.publish()
+    @property
+    def tasks(self) -> tuple[Callable[[Lanes], Awaitable[None]], ...]:
+        """The tasks to run while the session is open."""
+        return self._run_fetches, self._run_repairs
+
+    async def _run_fetches(self, lanes: Lanes) -> None:
+        async for signals in self._signals:
+            for signal in signals:
+                lanes.control.ack(signal.tag)
+            await self.fetch(lanes.control)
+
+    async def _run_repairs(self, _lanes: Lanes) -> None:
         while True:
-            with trio.move_on_after(self._beat_s) as idle:
-                signals = await self._signals.receive()
-            if not idle.cancelled_caught:
-                for signal in signals:
-                    broker.ack(signal.tag)
-                await self.fetch(broker)
             await self.publish()
-            for host in self._repairs.due(self._executor.clock.now()):
+            with trio.move_on_after(self._beat_s):
+                await self._published.wait()
+            if at_once := self._published.is_set():
+                self._published = trio.Event()
+                await trio.sleep(ADOPTION_S)
+            for host in self._repairs.due(self._executor.clock.now(), at_once=at_once):
                 await self._repair(host)
 
     async def fetch(self, broker: BrokerSession) -> None:
@@ -120,12 +132,12 @@ class Distributor:
         try:
             fleet = read_fleet(data, pinned_owner=current.owner_key)
         except ConfigError as error:
-            _refuse("forged", str(error))
+            self._refuse("forged-fleet-file", str(error))
             return
         if fleet.fleet_id != current.fleet_id:
-            _refuse("wrong-fleet", f"it is for fleet {fleet.fleet_id}")
+            self._refuse("forged-fleet-file", f"it is for fleet {fleet.fleet_id}")
         elif fleet.rev < current.rev:
-            _refuse("older", f"it is revision {fleet.rev}, and this host has revision {current.rev}")
+            self._refuse("older-fleet-file", f"it is revision {fleet.rev}, and this host has revision {current.rev}")
         elif fleet.rev > current.rev:
             try:
                 await trio.to_thread.run_sync(update_fleet, self._paths, data)
@@ -136,36 +148,46 @@ class Distributor:
             log.info("fleet file installed", rev=fleet.rev)
 
     async def publish(self) -> None:
-        """Publish a new revision to all hosts and wait briefly for the confirm. `run` repeats a failed attempt."""
+        """Publish a new revision to all hosts and wait briefly for the confirm. A failed attempt is repeated later."""
         rev = self._executor.fleet.rev
-        if rev > self._published_rev and await self._send(fleet_file_key()) == "confirmed":
+        if (
+            rev > self._published_rev
+            and (data := self._read())
+            and await self._send(fleet_file_key(), data) == "confirmed"
+        ):
             self._published_rev = max(self._published_rev, rev)
+            self._published.set()
             log.info("fleet file published", rev=rev)
             await self._executor.handle(HeartbeatDue())
 
     async def _repair(self, host: HostId) -> None:
-        result = await self._send(fleet_file_key(host))
-        log.info("fleet file sent", host=host, rev=self._executor.fleet.rev, result=result)
-        (self.unreachable.add if result == "unroutable" else self.unreachable.discard)(host)
+        """Send the file to a peer's queue or, if that is on another broker, through the relays."""
+        rev, peer = self._executor.fleet.rev, self._executor.gateway.roster.peers.get(host)
+        if peer is None or peer.trust_rev >= rev or not (data := self._read()):
+            return
+        log.info("fleet file sent", host=host, rev=rev)
+        if await self._send(fleet_file_key(host), data) == "unroutable":
+            await self._executor.handle(FleetFileDue(host, data))
+            await trio.sleep(ADOPTION_S)  # it passes the file on, so the rest of its region needs no copy
 
-    async def _send(self, key: str) -> object:
-        """Publish the fleet file on disk. Return the result, or None if there is none in time."""
+    def _read(self) -> bytes | None:
+        try:
+            return read_private(self._paths.fleet_file, FLEET_FILE_LIMIT)
+        except ConfigError as error:
+            log.error("fleet file not published", problem=str(error))
+            return None
+
+    async def _send(self, key: str, data: bytes) -> object:
+        """Publish a fleet file. Return the result, or None if there is none in time."""
         executor = self._executor
         if executor.link.send_error():
             return None
-        try:
-            data = read_private(self._paths.fleet_file, FLEET_FILE_LIMIT)
-            if data is None:
-                return None
-            call = executor.calls.new()
-            await executor.handle(RepublishRequested(call, CONTROL, key, True, _NEVER_EXPIRES, {}, data, Lane.CONTROL))
-            with trio.move_on_after(CONFIRM_LIMIT_S):
-                return await executor.calls.result(call)
-        except (ConfigError, CallFailed) as error:
-            log.error("fleet file not published", problem=str(error))
+        call = executor.calls.new()
+        await executor.handle(RepublishRequested(call, CONTROL, key, True, _NEVER_EXPIRES, {}, data, Lane.CONTROL))
+        with trio.move_on_after(CONFIRM_LIMIT_S), contextlib.suppress(CallFailed):  # the store is failing
+            return await executor.calls.result(call)
         return None
 
-
-def _refuse(reason: str, detail: str) -> None:
-    COUNTERS.count("fleet-file-refused", reason)
-    log.warning("fleet file refused", reason=reason, detail=detail)
+    def _refuse(self, reason: str, detail: str) -> None:
+        self.refused[reason] += 1
+        log.warning("fleet file refused", reason=reason, detail=detail)

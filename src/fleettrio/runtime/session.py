@@ -180,7 +180,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                 await _consume_own(session, lanes.control, list(owners), control_send)
                 await realm.handle(ev.SessionOpened(epoch))
                 await intake.start(run_dead_letters, lanes.data, realm, session.verifier, session.body_limit)
-                for task in (*session.tasks, *([session.distributor.run] if session.distributor else [])):
+                for task in (*session.tasks, *(session.distributor.tasks if session.distributor else ())):
                     intake.start_soon(task, lanes)
                 lane, why = lanes.data.io_path
                 log.info("session open", epoch=epoch, coordinator=session.is_coordinator, lane=lane, lane_why=why)

@@ -65,6 +65,10 @@ class HostView(msgspec.Struct, kw_only=True):
     """Who paused delivery on the host; empty if it is not paused. Set only for the local host."""
     bridge: BridgeView | None = None
     """Null unless the host is reached through the bridge."""
+    fleet_rev: int | None = None
+    """The revision of the fleet file that the host last announced. Null if it is bridged or was never seen."""
+    fleet_updates: str = "unknown"
+    """How the host gets a new fleet file: `automatic`, `manual` (`host import`) or `unknown` (never seen)."""
 
 
 class LeadView(msgspec.Struct, kw_only=True):

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 
 __all__ = (
     "CONTROL_KINDS",
-    "FLEET_FILE",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
     "RECEIPT_KINDS",
@@ -17,9 +16,6 @@ __all__ = (
     "longest_lifetime_ms",
     "span_text",
 )
-
-FLEET_FILE = "FLEET_FILE"
-"""Listed among a heartbeat's `kinds` by a host that receives fleet files from the broker."""
 
 
 class Kind(enum.StrEnum):
@@ -46,6 +42,7 @@ class Kind(enum.StrEnum):
     RPC = "RPC"
     PAUSE = "PAUSE"
     DIRECTORY = "DIRECTORY"
+    FLEET_FILE = "FLEET_FILE"
     # Receipts: to the host that sent an earlier message.
     INJECTED = "INJECTED"
     FAILED = "FAILED"

@@ -224,7 +224,7 @@ def test_spawn_without_grant_is_refused(alpha: Host, beta: Host) -> None:
     done = alpha.cli("spawn", "coder@beta")
     assert done.code == 3
     assert "not-authorised" in alpha.ok("show", "@last", "--json").json()["messages"][0]["reason"]
-    assert "--grants" in done.err
+    assert "host grant" in " ".join(done.err.split())
     assert _panes(beta) == []
 
 

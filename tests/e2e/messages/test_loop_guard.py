@@ -160,7 +160,7 @@ def _wait_for_refusal(host: Host, *command: str) -> tuple[int, dict[str, Any]]:
     def attempt() -> tuple[int, dict[str, Any]] | None:
         done = host.cli(*command, "--json")
         results = {result["host"]: result for result in done.json()["hosts"]}
-        return (done.code, results) if re.search(r"--grants \S*pause", results["alpha"]["sentence"]) else None
+        return (done.code, results) if re.search(r"host grant \S+ pause", results["alpha"]["sentence"]) else None
 
     return wait_until("alpha refuses the request", attempt)
 

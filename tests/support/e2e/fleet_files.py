@@ -16,3 +16,8 @@ def resigned(owner, data, *, revisions, seed=None, **changes):
 def revision(host):
     """Return the revision of the fleet file that `host` has installed."""
     return read_fleet(host.paths.fleet_file.read_bytes(), pinned_owner=None).rev
+
+
+def host_rows(host):
+    """Return the rows of `host list --json` by host id."""
+    return {row["host"]: row for row in host.ok("host", "list", "--json").json()["hosts"]}

@@ -88,6 +88,8 @@ class FleetView:
             agents=len(gateway.roster.entities),
             profiles=list(gateway.spawns.profiles),
             paused=pause.by if (pause := gateway.pauses.for_host()) else "",
+            fleet_rev=gateway.fleet.rev,
+            fleet_updates="manual" if gateway.link.is_standalone else "automatic",
         )
 
     def _host(self, host: HostId) -> schema.HostView:
@@ -98,6 +100,7 @@ class FleetView:
         silent = gateway.roster.is_offline(host, self._executor.clock.now().wall)
         status = "left" if peer.has_left else "unknown" if silent else "up"
         status = BRIDGED if host in gateway.roster.bridged else status if peer.heard_at else "never-heard"
+        is_updated = status != BRIDGED and Kind.FLEET_FILE in peer.kinds
         return schema.HostView(
             host=host,
             is_self=False,
@@ -111,6 +114,8 @@ class FleetView:
             agents=gateway.roster.remote_entities.count(host),
             profiles=list(peer.profiles),
             bridge=bridge_view(gateway, host),
+            fleet_rev=peer.trust_rev if peer.heard_at and status != BRIDGED else None,
+            fleet_updates="unknown" if status == "never-heard" else "automatic" if is_updated else "manual",
         )
 
     def _agent(self, entity: Entity) -> schema.AgentView:
@@ -236,7 +241,9 @@ class StatusMethods:
             lane=self._executor.session.broker.io_path[0] if self._executor.session else "",
             waiting=sum(gateway.ledger.queue(gid).count for gid in gateway.roster.entities),
             outstanding=sum(1 for _ in gateway.outbox.open_rows()),
-            refused=dict(gateway.refusal_counts + gateway.coordination.refusals.by_reason),
+            refused=dict(
+                gateway.refusal_counts + self._trust.distributor.refused + gateway.coordination.refusals.by_reason
+            ),
             problems=[f"{check.detail}: {check.fix}" if check.fix else check.detail for check in problems],
             next_step=self._next_step(problems, fleet),
             out_of_date=self._diagnostics.out_of_date(),

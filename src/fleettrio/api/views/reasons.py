@@ -114,6 +114,7 @@ HELD: Mapping[str, str] = {
 
 UNCONFIRMED: Mapping[str, str] = {
     "crashed": "the daemon stopped during delivery",
+    "host-removed": "its host was removed from the fleet before it reported an outcome",
     "ledger-lost": "the recipient's store was restored or recreated, so the message may have been delivered earlier",
     "mid-turn": "it was typed while the agent was working",
     "not-observed": "the agent was not seen to start a turn",
@@ -192,14 +193,12 @@ def refusal_of(row: SentRow) -> str:
 
 
 def _not_granted(row: SentRow, gateway: Gateway) -> str:
-    """Name the missing grant and the command that adds it to this host's existing grants."""
+    """Name the missing grant and the command that adds it."""
     me, grant = gateway.settings.me.host, grant_for(row.kind)
     if row.kind == Kind.SPAWN and (named := re.search(r"spawn:[a-z0-9-]+", row.detail)):
         grant = named[0]
-    grants = ",".join(sorted(gateway.fleet.grants(me) | {grant}))
     problem = row.detail or f"{me} was not granted {grant}"
-    line = f"LINE is the output of `fleettrio init` on {me}"
-    return f"{problem}; on the owner's host: `fleettrio host add LINE --grants {grants}` ({line})"
+    return f"{problem}; on the owner's host: `fleettrio host grant {me} {grant}`"
 
 
 def _trust_fix(reason: str, row: SentRow) -> str:

@@ -1,6 +1,7 @@
 """`fleettrio host`: manage the trusted hosts and their grants.
 
-These commands edit the fleet file and then ask a running daemon to reload it. Only `forget` requires a daemon.
+These commands edit the fleet file and then ask a running daemon to reload it, which also distributes it. Only `forget`
+and `rotate` require a daemon.
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from typing import BinaryIO
 import click
 import msgspec
 
+from fleettrio.cli.admin.host_logins import remove_login, update_login
+from fleettrio.cli.admin.host_rotate import rotate
+from fleettrio.cli.admin.host_updates import Updates, distribute
 from fleettrio.cli.common.connect import connect, reload_daemon
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
@@ -48,6 +52,11 @@ class HostRow(msgspec.Struct):
     words: str
     fingerprint: str
     not_after: int
+    rev: int | None
+    """The revision of the fleet file that the host has, or null if that is unknown."""
+    updates: str
+    """How it gets a new revision: `automatic`, `manual` or `unknown`."""
+    needs_import: bool
 
 
 class HostTable(msgspec.Struct):
@@ -68,13 +77,21 @@ def host() -> None:
     """Manage trusted hosts and their grants."""
 
 
+host.add_command(rotate)
+
+
 @host.command("list", epilog="\b\nExample:\n  fleettrio host list --json")
 @json_option
 def list_hosts(as_json: bool) -> None:
-    """List trusted hosts with their fingerprint phrases and grants."""
+    """List trusted hosts with their grants and revisions.
+
+    Also names the hosts that need a manual import of the fleet file. The daemon must be running to know the revisions
+    of other hosts.
+    """
     config = load_config(os.environ)
     me = _require_key(config)
-    table = _table(me, is_owner=keys.read_owner_key(config.paths) is not None)
+    updates = Updates(config, me.fleet)
+    table = _table(me, updates, is_owner=keys.read_owner_key(config.paths) is not None)
     if as_json:
         click.echo(msgspec.json.encode(table))
         return
@@ -92,8 +109,14 @@ def list_hosts(as_json: bool) -> None:
         click.echo(f"\n{row.host}" + (f"  ({', '.join(marks)})" if marks else ""))
         click.echo(f"  {row.words}")
         click.echo(f"  grants: {' '.join(row.grants)}")
+        if not row.revoked:
+            advice = " (needs a manual import)" if row.needs_import else ""
+            click.echo(f"  revision: {'unknown' if row.rev is None else row.rev}{advice}")
         if row.coord_id:
             click.echo(f"  lead id: {row.coord_id}")
+    if any(row.needs_import for row in table.hosts):
+        click.echo()
+        updates.print_advice()
     if me.fleet.is_expired(SystemClock().wall()):
         click.echo(
             f"\nwarning: this fleet file expired on {_format_date(table.not_after)}; sign a new one on the owner's host"
@@ -129,13 +152,38 @@ def add(line: tuple[str, ...], grants: str, coord_id: str | None, yes: bool) -> 
     click.echo(f"host {added.host}, key generation {added.gen}:")
     _show_key(added.key)
     _confirm(f"Does this phrase match the one shown on {added.host}?", yes=yes)
-    fleet = owner.add_host(config.paths, added, _parse_grants(grants), SystemClock().wall(), coord_id)
+    wanted = _parse_grants(grants)
+    _, before = owner.owned_fleet(config.paths)
+    fleet = owner.add_host(config.paths, added, wanted, SystemClock().wall(), coord_id)
     click.echo(f"added host {added.host} to fleet {fleet.fleet_id}, revision {fleet.rev}")
-    echo(
-        "next: `fleettrio host export > fleet.cbor` here, then `fleettrio host import fleet.cbor` on every host",
-        indent=_NEXT_INDENT,
-    )
-    reload_daemon()
+    distribute(config, fleet, first_import=fleet.hosts.keys() - before.hosts.keys())
+    if added.host in before.hosts and "report" in wanted ^ before.grants(added.host):
+        update_login(config, fleet, added.host)
+
+
+@host.command(
+    epilog="\b\nExamples:\n  fleettrio host grant laptop stop spawn:reviewer\n"
+    "  fleettrio host grant laptop broadcast --remove"
+)
+@click.argument("host_id", metavar="HOST")
+@click.argument("grants", metavar="GRANT...", nargs=-1, required=True)
+@click.option("--remove", is_flag=True, help="Take the grants away instead.")
+def grant(host_id: str, grants: tuple[str, ...], remove: bool) -> None:
+    """Add or remove a host's grants.
+
+    Run this on the fleet owner's host. GRANT is send, ask, reply, broadcast, stop, pause, report or spawn:PROFILE. The
+    host keeps its other grants.
+    """
+    config = load_config(os.environ)
+    require_operator(config.paths)
+    named = _parse_grants(",".join(grants))
+    if not named:
+        raise click.UsageError("name at least one grant")
+    fleet = owner.change_grants(config.paths, HostId(host_id), named, SystemClock().wall(), remove=remove)
+    click.echo(f"grants of {host_id} in revision {fleet.rev}: {' '.join(sorted(fleet.grants(host_id))) or 'none'}")
+    distribute(config, fleet)
+    if "report" in named:
+        update_login(config, fleet, HostId(host_id))
 
 
 @host.command(epilog="\b\nExample:\n  fleettrio host export > fleet.cbor")
@@ -198,8 +246,8 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
 def revoke(host_id: str, yes: bool) -> None:
     """Revoke a host's keys permanently.
 
-    Run this on the fleet owner's host. Signs a new revision of the fleet file; hosts that import it reject everything
-    from HOST.
+    Run this on the fleet owner's host. Signs a new revision of the fleet file; hosts that have it reject everything
+    from HOST. Its broker login remains until `fleettrio host remove`.
     """
     config = load_config(os.environ)
     require_operator(config.paths)
@@ -207,16 +255,37 @@ def revoke(host_id: str, yes: bool) -> None:
     if known is not None and host_id not in known.hosts:
         choices = " ".join(sorted(known.hosts))
         raise ConfigError([f"host {host_id!r} is not in fleet {known.fleet_id} (hosts: {choices})"])
-    _confirm(f"Revoke all keys of {host_id}? This cannot be undone.", yes=yes)
+    _confirm(f"Revoke all keys of {host_id}? This cannot be undone.", yes=yes, advice="")
     fleet = owner.revoke_host(config.paths, HostId(host_id), SystemClock().wall())
     click.echo(f"revoked host {host_id} in fleet {fleet.fleet_id}, revision {fleet.rev}")
     if host_id in config.bridge.hosts:
-        echo(f"to hold back the messages already spooled for it: `fleettrio-bridge trust remove {host_id}`")
-    echo(
-        "next: `fleettrio host export > fleet.cbor` here, then `fleettrio host import fleet.cbor` on the others",
-        indent=_NEXT_INDENT,
-    )
-    reload_daemon()
+        _advise_on_spool(host_id)
+    elif not config.is_standalone:
+        echo(f"its broker login and queues remain until `fleettrio host remove {host_id}`")
+    distribute(config, fleet)
+
+
+@host.command("remove", epilog="\b\nExample:\n  fleettrio host remove old-laptop")
+@click.argument("host_id", metavar="HOST")
+@click.option("--yes", is_flag=True, help="Do not prompt for confirmation.")
+def remove_host(host_id: str, yes: bool) -> None:
+    """Revoke a host and delete its login and queues.
+
+    Run this on the fleet owner's host. Messages that are still queued for HOST are deleted, and their senders see them
+    as unconfirmed. With an external broker, prints the rabbitmqctl commands to run. If it fails, run it again.
+    """
+    config = load_config(os.environ)
+    require_operator(config.paths)
+    _, before = owner.owned_fleet(config.paths)
+    if host_id in before.hosts:
+        _confirm(f"Remove {host_id} and delete the messages queued for it? This cannot be undone.", yes=yes, advice="")
+    fleet = owner.remove_host(config.paths, HostId(host_id), SystemClock().wall())
+    click.echo(f"removed host {host_id} from fleet {fleet.fleet_id}, revision {fleet.rev}")
+    distribute(config, fleet)
+    if host_id in config.bridge.hosts:
+        _advise_on_spool(host_id)
+    else:
+        remove_login(config, HostId(host_id))
 
 
 @host.command(epilog="\b\nExample:\n  fleettrio host forget old-laptop")
@@ -238,19 +307,26 @@ def _require_key(config: Config) -> identity.Identity:
     return found
 
 
-def _table(me: identity.Identity, *, is_owner: bool) -> HostTable:
+def _advise_on_spool(host_id: str) -> None:
+    echo(f"to hold back the messages already spooled for it: `fleettrio-bridge trust remove {host_id}`")
+
+
+def _table(me: identity.Identity, updates: Updates, *, is_owner: bool) -> HostTable:
     fleet = me.fleet
     rows = [
         HostRow(
             host=entry.host,
             is_self=entry.host == me.host,
-            revoked=all((entry.host, key.gen) in fleet.revoked for key in entry.keys),
+            revoked=not fleet.trusts(entry.host),
             generations=[key.gen for key in entry.keys],
             grants=sorted(entry.grants),
             coord_id=entry.coord_id,
             words=words(entry.keys[-1].key),
             fingerprint=fingerprint(entry.keys[-1].key),
             not_after=entry.not_after,
+            rev=fleet.rev if entry.host == me.host else updates.revision(entry.host),
+            updates=updates.method(entry.host),
+            needs_import=updates.needs_import(entry.host),
         )
         for entry in sorted(fleet.hosts.values(), key=lambda entry: entry.host)
     ]
@@ -280,11 +356,11 @@ def _show_key(key: bytes) -> None:
     click.echo(f"  {fingerprint(key)}")
 
 
-def _confirm(question: str, *, yes: bool) -> None:
+def _confirm(question: str, *, yes: bool, advice: str = "verify the fingerprint phrase, then ") -> None:
     if yes:
         return
     if not sys.stdin.isatty():
-        raise click.UsageError("cannot prompt without a terminal; verify the fingerprint phrase, then pass --yes")
+        raise click.UsageError(f"cannot prompt without a terminal; {advice}pass --yes")
     click.confirm(question, abort=True)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.ids import HostId, Now
-from fleettrio.wire.kinds import FLEET_FILE
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("RepairSchedule",)
 
@@ -25,17 +25,20 @@ class RepairSchedule:
         self._turn_s = TURN_BEATS * beat_s
         self._due_at: dict[tuple[HostId, int], float] = {}
 
-    def due(self, now: Now) -> list[HostId]:
-        """Return the peers to send the file to now. Call this about once per heartbeat."""
+    def due(self, now: Now, *, at_once: bool = False) -> list[HostId]:
+        """Return the peers to send the file to now. Call this about once per heartbeat.
+
+        The host that has just published the revision sets `at_once`, because other regions have not received it.
+        """
         roster, rev = self._roster, self._roster.trust_rev
         online = [
             peer
             for peer in roster.peers.values()
-            if FLEET_FILE in peer.kinds and not roster.is_offline(peer.host, now.wall)
+            if Kind.FLEET_FILE in peer.kinds and not roster.is_offline(peer.host, now.wall)
         ]
         turn = 1 + sum(peer.trust_rev >= rev and peer.host < self._host for peer in online)
         outdated = [(peer.host, rev) for peer in online if peer.trust_rev < rev]
         self._due_at = {key: self._due_at.get(key, now.mono + turn * self._turn_s) for key in outdated}
-        due = [key for key, at in self._due_at.items() if at <= now.mono]
+        due = [key for key, at in self._due_at.items() if at_once or at <= now.mono]
         self._due_at.update(dict.fromkeys(due, now.mono + REPEAT_S))
         return [host for host, _ in due]

@@ -36,6 +36,7 @@ __all__ = (
     "DuplicateArrived",
     "Event",
     "FleetFileChecked",
+    "FleetFileDue",
     "FromCoordinator",
     "HeartbeatDue",
     "HookDeliveryObserved",
@@ -245,6 +246,13 @@ class TrustChanged(Event, frozen=True):
 
 class FleetFileChecked(Event, frozen=True):
     """The broker was asked for a newer fleet file for the first time, or could not be reached."""
+
+
+class FleetFileDue(Event, frozen=True):
+    """A host that has no queue on this broker lacks the fleet file `data`."""
+
+    host: HostId
+    data: bytes
 
 
 class ClockAccepted(Event, frozen=True):

@@ -75,6 +75,8 @@ _QUERYABLE_KINDS = RECALLABLE_KINDS | {Kind.SPAWN, Kind.STOP, Kind.PAUSE}
 """Kinds whose outcome can be queried. Control requests cannot be recalled; another request must undo them."""
 _RECEIPTED_KINDS = _QUERYABLE_KINDS | {Kind.COORD}
 """Kinds for which the recipient's host sends a receipt. A COORD can be neither queried nor recalled."""
+_ENDS_ELSEWHERE = frozenset({Kind.ASK, Kind.COORD})
+"""Kinds that outlast the removal of their host: a question ends with its asker's wait, and COORD has its own fleet."""
 
 
 def receipt_deadline(row: SentRow, now: Now) -> Seconds:
@@ -247,9 +249,10 @@ class Outbox:
 
         The host may have delivered them before its removal, so they are unconfirmed and not failed.
         """
-        rows = [row for row in self.rows.values() if row.to_host == host and row.kind != Kind.COORD]
+        rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in _ENDS_ELSEWHERE]
+        rows = [row for row in rows if not row.is_deferred]  # the scheduler fails these when they are due
         detail = f"{host} was removed from the fleet before it reported an outcome"
-        outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": detail, "said_by": "own"}
+        outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": detail, "said_by": ""}
         return [action for row in rows for action in self._change(row, now, recalling=False, **outcome)]
 
     def finish_ask(

@@ -85,8 +85,7 @@ def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detai
     refused = f"{REFUSED}not-authorised at beta"
     row = msgspec.structs.replace(row, kind=kind, state=SentState.FAILED, reason=refused, detail=detail, said_by="peer")
     text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert re.match(rf"beta .* alpha .* {grant}; .*`fleettrio host add ", text)
-    assert f"--grants {','.join(sorted({'ask', 'broadcast', 'reply', 'send', grant}))}`" in text
+    assert re.match(rf"beta .* alpha .* {grant}; .*`fleettrio host grant alpha {grant}`", text)
 
 
 @pytest.mark.parametrize("held", reasons.HELD)
