@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from fleettrio.config.paths import Paths
-from fleettrio.errors import USAGE, ConfigError
+from fleettrio.errors import ConfigError
 from fleettrio.services.manager import STOP_TIMEOUT_S, Manager, ManagerError, Role, Service, State
 
 __all__ = ("Systemd",)
@@ -16,10 +16,10 @@ __all__ = ("Systemd",)
 _POLICY: Mapping[Role, tuple[str, ...]] = {
     # Agents that the daemon starts stay in its control group unless they get their own scope. They must outlive it,
     # and it must outlive an agent that runs out of memory.
-    "daemon": ("KillMode=process", "OOMPolicy=continue", f"RestartPreventExitStatus={USAGE}"),
+    "daemon": ("KillMode=process", "OOMPolicy=continue"),
     # `broker run` shuts RabbitMQ down in order. If it is killed instead, systemd removes the rest of the node.
     "broker": ("KillMode=mixed",),
-    "courier": (f"RestartPreventExitStatus={USAGE}",),
+    "courier": (),
 }
 
 
