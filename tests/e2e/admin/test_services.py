@@ -1,0 +1,246 @@
+"""`up --with-broker`, `restart` and `service`, with real daemons and a real managed broker under a fake systemd."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from fleettrio.cli.admin.managed_broker import broker_pid
+from fleettrio.client.connection import ConnectionLost, DaemonMissing
+from fleettrio.errors import FAILED, NO_BROKER, USAGE
+from fleettrio.processes import environment_of, is_running
+from fleettrio.store.lock import lock_holder
+from fleettrio.testing.hosts import Host, clean_environment, end_process
+from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
+from fleettrio.testing.waiting import wait_until
+from tests.support.service_manager import FakeManager
+
+PROFILE = """
+[[profile]]
+name = "coder"
+command = ["sh", "-c", "echo $$ > agent.pid; exec {python} -P -m fleettrio.demo.worker --log log --hold hold"]
+cwd = "{work}"
+harness = "script"
+"""
+BROKER_S = 180
+
+
+@pytest.fixture
+def fake():
+    with tempfile.TemporaryDirectory(prefix="ft-") as folder:
+        yield FakeManager(Path(folder))
+
+
+@pytest.fixture
+def desk(fake):
+    host = Host("desk", fake.home / "my 100% $home", clean_environment() | fake.create())
+    host.configure(more=PROFILE.format(python=sys.executable, work=fake.home))
+    yield host
+    host.cli("down", limit_s=BROKER_S)
+    fake.kill_all()
+    host.end_panes()
+
+
+def daemon_pid(host):
+    return lock_holder(host.paths.store) or 0
+
+
+def services(host):
+    return {each["role"]: each for each in host.cli("service", "status", "--json").json()["services"]}
+
+
+def states(host):
+    return {role: each["state"] for role, each in services(host).items()}
+
+
+def run(host, *arguments):
+    result = host.cli(*arguments, limit_s=BROKER_S)
+    assert result.code == 0, result.text + result.err
+
+
+def up_with_broker(host):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    run(host, "up", "--with-broker", "--port", str(port))
+    return port
+
+
+def attach_reader(host):
+    return host.ok("attach", "--name", "reader", "--takes", "pull", "--json").json()["token"]
+
+
+def is_connected(host):
+    try:
+        return host.status().broker == "connected"
+    except (DaemonMissing, ConnectionLost):
+        return False
+
+
+def test_agent_survives_restart_takeover_and_removal_of_the_service(desk, fake):
+    desk.ok("up")
+    desk.ok("spawn", "coder", "--name", "worker")
+    agent, seen = int((fake.home / "agent.pid").read_text()), {0, daemon_pid(desk)}
+    for command in (["restart"], ["service", "install"], ["restart"]):
+        desk.ok(*command)
+        assert daemon_pid(desk) not in seen
+        seen.add(daemon_pid(desk))
+        desk.ok("send", "worker", "still there?", "--wait")
+    assert services(desk)["daemon"]["pid"] == daemon_pid(desk)
+
+    desk.ok("service", "uninstall")
+    assert (daemon_pid(desk), fake.enabled(), states(desk)) == (0, [], {"daemon": "not-installed"})
+    desk.ok("up")
+    desk.ok("send", "worker", "still there?", "--wait")
+    assert is_running(agent)
+
+
+def test_install_is_repeatable_and_up_down_and_uninstall_use_the_manager(desk, fake):
+    (fake.home / ".profile").write_text("export API_KEY=from-profile\n")
+    desk.ok("service", "install")
+    pid, report = daemon_pid(desk), desk.ok("service", "status", "--json").json()
+    assert (report["starts_at_boot"], report["problem"], report["services"][0]["pid"]) == (True, "", pid)
+    desk.ok("spawn", "coder", "--name", "worker")
+    assert environment_of(int((fake.home / "agent.pid").read_text()))["API_KEY"] == "from-profile"
+    desk.ok("service", "install")
+    assert daemon_pid(desk) == pid
+    assert desk.cli("service", "install", env={"FLEETTRIO_LOG_LEVEL": "debug"}).code == 0
+    assert environment_of(daemon_pid(desk))["FLEETTRIO_LOG_LEVEL"] == "debug"
+
+    desk.ok("down")
+    assert (states(desk), desk.cli("service", "status").code) == ({"daemon": "stopped"}, FAILED)
+    desk.ok("up")
+    assert services(desk)["daemon"]["pid"] == daemon_pid(desk) != 0
+    desk.ok("uninstall", "--yes")
+    assert (daemon_pid(desk), fake.enabled(), list(fake.units.glob("*.service"))) == (0, [], [])
+
+
+def test_unreachable_manager_installs_nothing_and_does_not_block_other_commands(desk, fake):
+    desk.ok("up")
+    pid = daemon_pid(desk)
+    fake.unreachable.touch()
+    assert (desk.cli("service", "install").code, daemon_pid(desk), fake.units.exists()) == (FAILED, pid, False)
+
+    fake.unreachable.unlink()
+    fake.refuses_lingering.touch()
+    assert "enable-linger" in desk.ok("service", "install").err
+    assert desk.ok("service", "status", "--json").json()["starts_at_boot"] is False
+
+    fake.unreachable.touch()
+    assert states(desk) == {"daemon": "unknown"}
+    desk.ok("restart")
+    desk.ok("service", "uninstall")
+    assert (fake.enabled(), list(fake.units.glob("*.service"))) == ([], [])
+
+
+def test_service_that_fails_to_start_is_reported(desk):
+    desk.ok("service", "install")
+    desk.ok("down")
+    desk.paths.key_file.write_text("damaged")
+    assert (desk.cli("up").code, states(desk)) == (FAILED, {"daemon": "failed"})
+
+
+def test_refused_commands_leave_the_daemon_running(desk, fake):
+    desk.ok("up")
+    pid = daemon_pid(desk)
+    token = attach_reader(desk)
+    for command in ("restart", "up --with-broker", "service install", "service uninstall"):
+        assert desk.cli(*command.split(), token=token).code == FAILED
+    for command in ("up --port 5671", "up --advertise a", "up --with-broker --foreground"):
+        assert desk.cli(*command.split()).code == USAGE
+    assert desk.cli("restart", "--with-broker").code == FAILED
+    desk.configure(more="no_such_key = 1")
+    assert desk.cli("restart").code == FAILED
+    assert (daemon_pid(desk), fake.enabled()) == (pid, [])
+
+
+def test_courier_service_takes_over_and_is_removed_with_the_rendezvous(desk, fake):
+    def bridge(*arguments):
+        subprocess.run([*BRIDGE, *arguments], env=desk.env, check=True)
+
+    def start_courier(*arguments):
+        process = subprocess.Popen([*BRIDGE, "run", *arguments], env=desk.env, stderr=subprocess.DEVNULL)
+        wait_until("the courier polls", alive.exists)
+        return process
+
+    desk.ok("init")
+    alive = desk.paths.default_bridge_root / "bridge" / "alive"
+    (folder := fake.home / "rendezvous").mkdir()
+    with RendezvousProcess(folder) as rendezvous:
+        bridge("init", "--rendezvous", rendezvous.url, "--ca-file", str(rendezvous.ca_file))
+        restricted = start_courier("--allow-source-host", "far")
+        try:
+            assert (desk.cli("service", "install").code, restricted.poll(), fake.enabled()) == (FAILED, None, [])
+        finally:
+            end_process(restricted)
+        manual = start_courier()
+        try:
+            desk.ok("service", "install")
+            assert manual.poll() == 0
+        finally:
+            end_process(manual)
+        wait_until("the service polls", alive.exists)
+        assert states(desk) == {"daemon": "running", "courier": "running"}
+
+        courier = services(desk)["courier"]["pid"]
+        bridge("init", "--rendezvous", "")
+        desk.ok("service", "install")
+        assert (states(desk), is_running(courier)) == ({"daemon": "running"}, False)
+
+
+def test_up_down_and_restart_cover_the_managed_broker(desk):
+    desk.ok("up")
+    up_with_broker(desk)
+    assert is_connected(desk)
+    daemon, broker = daemon_pid(desk), broker_pid(desk.paths)
+    run(desk, "up", "--with-broker")
+    assert (daemon_pid(desk), broker_pid(desk.paths)) == (daemon, broker)
+    run(desk, "restart", "--wait-ready")
+    run(desk, "down", "--keep-broker")
+    assert (daemon_pid(desk), broker_pid(desk.paths)) == (0, broker)
+
+    run(desk, "service", "install")
+    assert services(desk)["broker"]["pid"] == broker_pid(desk.paths) != broker
+    broker = broker_pid(desk.paths)
+    run(desk, "restart", "--with-broker", "--wait-ready")
+    assert services(desk)["broker"]["pid"] == broker_pid(desk.paths) != broker
+    run(desk, "uninstall", "--purge", "--yes")
+    assert (broker_pid(desk.paths), desk.paths.config_dir.exists()) == (0, False)
+
+
+def test_daemon_starts_even_if_the_managed_broker_cannot(desk):
+    port = up_with_broker(desk)
+    run(desk, "down")
+    assert (daemon_pid(desk), broker_pid(desk.paths)) == (0, 0)
+    with socket.create_server(("127.0.0.1", port)):
+        assert (desk.cli("up").code, bool(daemon_pid(desk))) == (NO_BROKER, True)
+    run(desk, "up", "--wait-ready")
+
+
+def test_units_bring_the_fleet_back_with_its_queued_messages_after_everything_is_killed(desk, fake):
+    desk.ok("service", "install")
+    up_with_broker(desk)
+    assert states(desk) == {"broker": "running", "daemon": "running"}
+    laptop = Host("laptop", fake.home / "laptop", desk.env)
+    try:
+        run(laptop, "join", desk.ok("invite", "laptop").text.strip())
+        run(laptop, "service", "install")
+        tokens = {host: attach_reader(host) for host in (desk, laptop)}
+        wait_until("desk knows the reader", lambda: desk.agent("reader@laptop"))
+        desk.ok("send", "reader@desk", "queued in the store")
+        run(laptop, "down")
+        desk.ok("send", "reader@laptop", "queued in the broker")
+
+        fake.kill_all()
+        assert (daemon_pid(desk), daemon_pid(laptop), broker_pid(desk.paths)) == (0, 0, 0)
+        fake.boot()
+
+        wait_until("both hosts are connected", lambda: is_connected(desk) and is_connected(laptop), BROKER_S)
+        for host, text in ((desk, "queued in the store"), (laptop, "queued in the broker")):
+            assert host.ok("inbox", "--take", "--wait", "30", token=tokens[host]).text.count(text) == 1
+    finally:
+        laptop.cli("down")
