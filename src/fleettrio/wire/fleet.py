@@ -27,6 +27,7 @@ _UNRESTRICTED_KINDS = RECEIPT_KINDS | {
     Kind.ROSTER_ASK,
     Kind.ROSTER,
     Kind.DIRECTORY,
+    Kind.FLEET_FILE,
     Kind.TRACE,
     Kind.TRACED,
     Kind.QUERY,

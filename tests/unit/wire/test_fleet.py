@@ -46,6 +46,7 @@ def test_each_grant_allows_its_kinds_and_no_others(grant: str, kinds: str) -> No
         "ROSTER",
         "TRACE",
         "TRACED",
+        "FLEET_FILE",
         "QUERY",
         "RECALL",
         "DIRECTORY",
