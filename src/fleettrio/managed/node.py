@@ -2,7 +2,7 @@
 
 The node keeps its configuration, data, logs and cookie in one folder, and has its own port mapper (epmd). The port
 mapper and Erlang distribution listen only on loopback. Programs read the cookie from its file and expressions from
-standard input, so no secret appears on a command line.
+standard input or a private file, so no secret appears on a command line.
 """
 
 from __future__ import annotations
@@ -101,10 +101,10 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
             except OSError as error:
                 raise BrokerNodeError(f"cannot run {command[0]}: {error.strerror}", hint=install_command()) from error
 
-    def rabbitmqctl(self, *arguments: str, limit_s: float, stdin: str = "") -> str:
+    def rabbitmqctl(self, *arguments: str, limit_s: float) -> str:
         """Run `rabbitmqctl` against this node and return its output. This takes about a second."""
         command = [f"{self.server_folder}/rabbitmqctl", "--quiet", "--node", self.name, *arguments]
-        return self._run(command, stdin, limit_s)
+        return self._run(command, "", limit_s)
 
     def evaluate(self, expression: str, *, limit_s: float) -> str:
         """Evaluate an Erlang expression on the node and return the printed result.
@@ -123,7 +123,12 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
                 if "failed to connect" not in str(error):
                     raise
                 time.sleep(_RETRY_DELAY_S)
-        return self.rabbitmqctl("eval", stdin=f"{expression}\n", limit_s=limit_s)
+        script = Path(self.folder, f"eval-{secrets.token_hex(6)}.erl")  # `rabbitmqctl eval` 4.2 hangs on a pipe
+        write_private(script, expression.encode(), replace=True)
+        try:
+            return self.rabbitmqctl("eval_file", script.name, limit_s=limit_s)
+        finally:
+            script.unlink()
 
     def _run(self, command: list[str], stdin: str, limit_s: float) -> str:
         program, hint = Path(command[0]).name, f"see {self.folder}/broker.log"
