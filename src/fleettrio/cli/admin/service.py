@@ -44,7 +44,7 @@ class _Report(msgspec.Struct):
     services: list[_Service]
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, epilog="\b\nExamples:\n  fleettrio service install\n  fleettrio service status")
 def service() -> None:
     """Start fleettrio at boot, with systemd or launchd.
 
