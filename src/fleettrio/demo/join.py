@@ -96,7 +96,8 @@ def reuse_invitation(scene: _Scene) -> None:
     if not (scene.line and scene.beta.paths.socket.exists()):
         raise StoryFailed("beta has not joined, so there is no used invitation")
     before = scene.alpha.call("host", "export").out
-    scene.run(scene.gamma, "join", scene.line, expected=FAILED)
+    refusal = scene.run(scene.gamma, "join", scene.line, "--json", expected=FAILED)
+    expect_equal("reason", refusal.json()["reason"], "used")
     if scene.alpha.call("host", "export").out != before:
         raise StoryFailed("the refused join changed the fleet file")
     scene.narrator.passed("the fleet file is unchanged")
