@@ -1,0 +1,40 @@
+"""A host of the released version ignores distributed fleet files, and is named as needing a manual import."""
+
+import pytest
+
+from fleettrio.testing.waiting import wait_until
+from tests.compat.test_release import BODY, ReleasedFleet, attach, send, take
+from tests.support.e2e.fleet_files import host_rows, revision
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_released_host_needs_an_import_until_it_is_upgraded(broker, released, current):
+    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+
+        def upgrade(host):
+            host.stop()
+            host.env["PYTHONPATH"] = str(current)
+            host.up()
+            fleet.wait_heard()
+
+        def state():
+            row = host_rows(alpha)["beta"]
+            return row["rev"], row["updates"], row["needs_import"]
+
+        upgrade(alpha)
+        assert state() == (2, "manual", False)
+        assert "host import" in " ".join(alpha.ok("host", "grant", "beta", "stop").text.split())
+        assert state() == (2, "manual", True)
+        token = attach(beta, "reader")
+        wait_until("alpha lists the reader", lambda: alpha.agent("reader@beta"))
+        msg_id = send(alpha, None, "reader@beta")
+        assert take(beta, token) == [(msg_id, BODY)]
+        assert (revision(beta), beta.status().refused) == (2, {})
+
+        fleet.carry(beta)
+        wait_until("alpha sees the import", lambda: state() == (3, "manual", False))
+        alpha.ok("host", "grant", "beta", "pause")
+        upgrade(beta)
+        wait_until("alpha repairs beta", lambda: state() == (4, "automatic", False))
