@@ -35,6 +35,7 @@ from fleettrio.core.model.topology import (
     control_queue,
     coordinator_permissions_of,
     for_lavinmq,
+    fleet_file_queues,
     inbox_queue,
     permission_commands,
     permissions_of,
@@ -310,6 +311,8 @@ def _build_plan(host: HostId, coord_id: str, shared: _Shared, queue_type: QueueT
     else:
         every_inbox = InboxQueue(Gid("<gid>"), groups=("<group>",), broadcast=True)
         own = [inbox_queue(host, every_inbox), control_queue(host), roster_queue(host, "<nonce>")]
+        fleet_files, their_bindings = fleet_file_queues(host, "<nonce>")
+        own += [(queue, tuple(one for one in their_bindings if one.queue == queue.name)) for queue in fleet_files]
     queues = [*(queue for queue, _ in own), *shared.queues]
     bindings = [*(binding for _, bound in own for binding in bound), *shared.bindings]
     return PlanView(
