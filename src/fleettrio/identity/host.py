@@ -1,7 +1,7 @@
 """This host's identity and the hosts that it trusts, loaded from its keys (`identity.keys`) and the fleet file.
 
 Invariants:
-- A host has one id for life. The id is stored with its key, so renaming the machine does not change it.
+- A host's id cannot change once it is in a fleet. The id is stored with its key, not taken from the machine.
 - Trust derives from one owner key, pinned at the first import. A fleet file with a lower revision is refused.
 - A host that has joined no fleet is the only member of its own fleet, named `solo-…`.
 """

@@ -136,7 +136,8 @@ def owned_fleet(paths: Paths) -> tuple[OwnerKeyFile, Fleet]:
     if owner is None or fleet is None:
         raise ConfigError(
             ["only the owner's host can change the fleet, and this host has no owner key"],
-            hint="run this command on the owner's host, or create a fleet here: fleettrio init --new-fleet NAME",
+            hint="run this command on the owner's host"
+            + ("" if fleet else ", or found a fleet with `fleettrio up --with-broker`"),
         )
     return owner, fleet
 
