@@ -8,12 +8,13 @@ writes the files in an order from which the rotation can continue after a crash.
 
 from __future__ import annotations
 
+import itertools
 import secrets
 
 import msgspec
 
 from fleettrio.config.paths import Paths
-from fleettrio.identity.keys import HostKeyFile, OldKey, Rotation, write_host_key, write_rotation
+from fleettrio.identity.keys import HostKeyFile, OldKey, Rotation, public_key, write_host_key, write_rotation
 from fleettrio.identity.owner import revising
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.fleet import Fleet
@@ -32,11 +33,19 @@ def next_key(key: HostKeyFile) -> HostKeyFile:
     return msgspec.structs.replace(key, gen=key.gen + 1, seed=secrets.token_bytes(32).hex())
 
 
-def pending_request(key: HostKeyFile, rotation: Rotation, now: WallMs) -> bytes:
-    """Return the request that the rotation depends on, or nothing if it only has to wait for time to pass."""
+def pending_request(key: HostKeyFile, rotation: Rotation, fleet: Fleet, now: WallMs) -> bytes:
+    """Return the next request for the owner of `fleet`, or nothing. A retirement may have been granted already.
+
+    After a forced switch, a coordinator's fleet can lack even the current key.
+    """
     host = HostId(key.host)
+    listed = fleet.hosts[host].keys if host in fleet.hosts else ()
+    chain = filter(None, (*(old.key for old in rotation.old), key, rotation.next))
+    for previous, successor in itertools.pairwise(chain):
+        if public_key(successor) not in listed:
+            return sign_request(host, successor.gen, successor.seed_bytes, previous_seed=previous.seed_bytes)
     if rotation.next is not None:
-        return sign_request(host, rotation.next.gen, rotation.next.seed_bytes, previous_seed=key.seed_bytes)
+        return b""
     due = [old.key.gen for old in rotation.old if rotation.retire or old.retire_at <= now]
     return sign_request(host, key.gen, key.seed_bytes, retire=max(due)) if due else b""
 

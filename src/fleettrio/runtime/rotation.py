@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Awaitable, Callable
 
@@ -18,11 +19,12 @@ from fleettrio.identity.keys import HostKeyFile, Rotation, public_key, read_host
 from fleettrio.identity.rotation import accept_request, next_key, pending_request, switch_key
 from fleettrio.ids import FleetId
 from fleettrio.observe import get_logger
+from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.owner_requests import serve_requests
 from fleettrio.schema.rotation import Rotate, RotationStatus
 from fleettrio.wire.fleet import Fleet
-from fleettrio.wire.rotation import ROTATE_KEY, apply_request, read_request, to_line
+from fleettrio.wire.rotation import ROTATE_KEY, apply_request, from_line, read_request, to_line
 from fleettrio.wire.signing import Signer
 
 __all__ = ("KeyRotator",)
@@ -69,7 +71,7 @@ class KeyRotator:
             try:
                 async with self._lock:
                     is_busy = (await self._advance()).state not in ("idle", "overlap")
-            except ConfigError as error:
+            except (ConfigError, OSError) as error:
                 log.error("key rotation failed", problem=str(error))
             with trio.move_on_after(BUSY_INTERVAL_S if is_busy else IDLE_INTERVAL_S):
                 await self._woken.wait()
@@ -85,9 +87,8 @@ class KeyRotator:
                         ["cannot rotate the key: this host is not in a fleet"], hint="fleettrio host list"
                     )
                 rotation = msgspec.structs.replace(rotation, next=next_key(key))
-            if params.start and rotation.next is not None:  # fail now if the owner would refuse
-                request = pending_request(key, rotation, self._executor.clock.now().wall)
-                apply_request(self._executor.gateway.fleet, read_request(request))
+            if params.start and rotation.next is not None:
+                self._request(key, rotation, self._executor.gateway.fleet)  # fail now if the owner would refuse
             rotation = msgspec.structs.replace(
                 rotation,
                 force=rotation.force or (params.force and rotation.next is not None),
@@ -106,7 +107,7 @@ class KeyRotator:
     async def _serve(self, request: bytes) -> None:
         try:
             await self._accept(request)
-        except ConfigError as error:
+        except (ConfigError, OSError) as error:
             log.warning("rotation request refused", problem=str(error))
 
     async def _accept(self, data: bytes) -> None:
@@ -131,14 +132,13 @@ class KeyRotator:
         while True:
             key, rotation = self._read()
             self._use(key)
-            request = pending_request(key, rotation, self._executor.clock.now().wall)
-            status = self._status(key, rotation, request)
-            if status.needs_owner and self._is_owner():
-                await self._accept(request)
-                if _is_lacking(self._executor.gateway.fleet, request)[0]:
-                    return status  # another reload is in progress
-            elif status.needs_owner:
-                await self._send(request)
+            status = self._status(key, rotation)
+            if status.request and self._is_owner():
+                await self._accept(from_line(status.request))
+                if self._status(key, rotation).request == status.request:
+                    return status  # the daemon has not applied that revision
+            elif status.request:
+                await self._send(from_line(status.request))
                 return msgspec.structs.replace(status, owner_unreachable=self._is_owner_unreachable)
             elif not self._step(key, rotation, status):
                 return status
@@ -147,7 +147,9 @@ class KeyRotator:
         """Take the next step that needs no owner. Return False if there is none."""
         if status.state == "distributing" and not rotation.listed_in:
             write_rotation(self._paths, msgspec.structs.replace(rotation, listed_in=self._executor.gateway.fleet.rev))
-        elif status.state == "distributing" and (rotation.force or not (status.waiting_for or status.request)):
+        elif status.state == "distributing" and (
+            rotation.force or not (status.waiting_for or status.coordinator_request)
+        ):
             switch_key(self._paths, key, rotation, self._executor.clock.now().wall)
             log.info("signing key switched", gen=status.next_generation, not_reported=status.waiting_for)
         elif len(status.old_generations) < len(rotation.old):
@@ -168,12 +170,17 @@ class KeyRotator:
         if settings.coordinator is not None:
             settings.coordinator.me.switch_key(key.gen)
 
-    def _status(self, key: HostKeyFile, rotation: Rotation, request: bytes) -> RotationStatus:
+    def _status(self, key: HostKeyFile, rotation: Rotation) -> RotationStatus:
         gateway, host = self._executor.gateway, self._identity.host
         fleet = gateway.fleet
         leads = [gateway.leads.fleet] if gateway.settings.coordinator else []
-        needs_owner, problem = _is_lacking(fleet, request)
-        needs_coordinator = any(_is_lacking(one, request)[0] for one in leads)
+        request = coordinator_request = problem = ""
+        try:
+            request = self._request(key, rotation, fleet)
+        except ConfigError as error:
+            problem = f"{error}; {error.hint}" if error.hint else str(error)
+        with contextlib.suppress(ConfigError):  # then that fleet refuses this host whichever key it uses
+            coordinator_request = self._request(key, rotation, leads[0]) if leads else ""
         valid = [
             old
             for old in rotation.old
@@ -181,8 +188,8 @@ class KeyRotator:
         ]
         waiting_for: list[str] = []
         if rotation.next is None:
-            state = "retiring" if needs_owner or needs_coordinator else "overlap" if valid else "idle"
-        elif needs_owner or problem:
+            state = "requested" if request or coordinator_request else "overlap" if valid else "idle"
+        elif request or problem:
             state = "requested"
         else:
             state, rev = "distributing", rotation.listed_in or fleet.rev
@@ -195,11 +202,15 @@ class KeyRotator:
             old_generations=[old.key.gen for old in valid],
             retire_at=max((old.retire_at for old in valid), default=0),
             waiting_for=waiting_for,
-            needs_owner=needs_owner,
-            needs_coordinator=needs_coordinator,
-            request=to_line(request) if needs_owner or needs_coordinator else "",
+            request=request,
+            coordinator_request=coordinator_request,
             problem=problem,
         )
+
+    def _request(self, key: HostKeyFile, rotation: Rotation, fleet: Fleet) -> str:
+        """Return the line for the change that `fleet` lacks, if any. Raise `ConfigError` if its owner would refuse."""
+        request = pending_request(key, rotation, fleet, self._executor.clock.now().wall)
+        return to_line(request) if request and apply_request(fleet, read_request(request)) is not fleet else ""
 
     async def _send(self, request: bytes) -> None:
         """Publish a request, unless it was just sent. It is unroutable while the owner's daemon is not connected."""
@@ -209,14 +220,6 @@ class KeyRotator:
         executor, result = self._executor, None
         call = executor.calls.new()
         await executor.handle(RepublishRequested(call, CONTROL, ROTATE_KEY, False, REQUEST_LIFETIME_MS, {}, request))
-        with trio.move_on_after(PUBLISH_LIMIT_S):
+        with trio.move_on_after(PUBLISH_LIMIT_S), contextlib.suppress(CallFailed):
             result = await executor.calls.result(call)
         self._is_owner_unreachable = result != "confirmed"
-
-
-def _is_lacking(fleet: Fleet, request: bytes) -> tuple[bool, str]:
-    """Return whether granting `request` would change `fleet`, or else why its owner would refuse."""
-    try:
-        return bool(request) and apply_request(fleet, read_request(request)) is not fleet, ""
-    except ConfigError as error:
-        return False, str(error)

@@ -24,8 +24,8 @@ class RotationStatus(msgspec.Struct, kw_only=True):
     """The progress of a key rotation. The daemon continues it in the background."""
 
     state: str
-    """`requested` (the owner has not added the next key), `distributing` (other hosts lack it), `overlap` (an old key
-    is still valid), `retiring` (an owner has not revoked it yet) or `idle`."""
+    """`requested` (an owner has yet to add or revoke a key), `distributing` (other hosts or the coordinator lack the
+    next key), `overlap` (an old key is still valid) or `idle`."""
     generation: int
     """The generation that signs new messages."""
     next_generation: int = 0
@@ -35,16 +35,14 @@ class RotationStatus(msgspec.Struct, kw_only=True):
     """When the last of them is due to be revoked."""
     waiting_for: list[str] = []
     """Hosts that have not reported a revision with the next key."""
-    needs_owner: bool = False
-    """Whether the fleet file lacks the change that `request` asks for."""
-    needs_coordinator: bool = False
-    """Whether the coordinator's fleet file lacks it."""
+    request: str = ""
+    """The change that the fleet file lacks, as a line for `fleettrio host rotate --accept` on the owner's host."""
     owner_unreachable: bool = False
     """Whether the latest attempt to send `request` to the owner's daemon failed."""
-    request: str = ""
-    """The line for `fleettrio host rotate --accept` on an owner's host."""
+    coordinator_request: str = ""
+    """Like `request`, for the coordinator's fleet file. It is always delivered by hand."""
     problem: str = ""
-    """Why the owner will refuse `request`."""
+    """Why the fleet's owner would refuse the next step."""
 
 
 METHODS: Methods = {"rotate": (Rotate, RotationStatus)}

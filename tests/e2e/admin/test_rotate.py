@@ -77,7 +77,7 @@ def test_traffic_in_both_directions_loses_nothing(broker, name):
         msg_id = send(host, f"reader@{other.name}")
         assert take(other, token, 1) == [msg_id]
         host.stop()
-        (row,) = host.rows("SELECT header FROM sent WHERE msg_id = ?", [msg_id])
+        (row,) = host.rows("SELECT header FROM outbox WHERE msg_id = ?", [msg_id])
         assert decode_envelope(row["header"]).key_gen == 3
 
 
@@ -200,14 +200,15 @@ def test_a_bridged_host_carries_its_request_by_hand():
         wait_until("the reply arrives", is_answered)
 
 
-def test_a_lead_switches_only_when_the_coordinator_has_its_key(broker, room, tmp_path):
+@pytest.mark.parametrize("force", [False, True])
+def test_a_lead_needs_its_key_in_the_coordinators_fleet(broker, room, tmp_path, force):
     with leads(broker, room) as pair:
         alpha, beta = pair.alpha, pair.beta
         hub = Host("hub", pair.gamma.paths.config_dir.with_name("hub"))
         tokens = {host: attach(host, "lead") for host in (alpha, beta)}
-        waiting = alpha.cli("host", "rotate", "--json")
-        assert (waiting.code, waiting.json()["generation"], waiting.json()["needs_coordinator"]) == (WAITING, 1, True)
-        hub.ok("host", "rotate", "--accept", waiting.json()["request"])
+        waiting = alpha.cli("host", "rotate", "--json", *["--force"] * force)
+        assert (waiting.code, waiting.json()["generation"]) == (WAITING, 2 if force else 1)
+        hub.ok("host", "rotate", "--accept", waiting.json()["coordinator_request"])
         (file := tmp_path / "leads.cbor").write_bytes(hub.ok("host", "export").out)
         for host in (beta, alpha):
             host.ok("host", "import", "--coordinator", str(file))

@@ -5,8 +5,9 @@ import pytest
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity import rotation as steps
-from fleettrio.identity.keys import Rotation, make_host_key, read_host_key, read_rotation, write_rotation
-from fleettrio.wire.rotation import read_request
+from fleettrio.identity.keys import Rotation, make_host_key, public_key, read_host_key, read_rotation, write_rotation
+from fleettrio.wire.fleet import solo_fleet
+from fleettrio.wire.rotation import apply_request, read_request
 
 
 @pytest.fixture
@@ -22,9 +23,11 @@ def state(paths):
 
 
 def test_the_old_key_is_retired_only_after_the_overlap(paths):
+    fleet = solo_fleet("test", public_key(read_host_key(paths)))
+    fleet = apply_request(fleet, read_request(steps.pending_request(*state(paths), fleet, 0)))
     steps.switch_key(paths, *state(paths), 1_000)
-    assert not steps.pending_request(*state(paths), 999 + steps.OVERLAP_MS)
-    request = read_request(steps.pending_request(*state(paths), 1_000 + steps.OVERLAP_MS))
+    assert not steps.pending_request(*state(paths), fleet, 999 + steps.OVERLAP_MS)
+    request = read_request(steps.pending_request(*state(paths), fleet, 1_000 + steps.OVERLAP_MS))
     assert (request.key.gen, request.retire) == (2, 1)
 
 

@@ -78,7 +78,7 @@ def _run(client: Client, *, force: bool, retire: bool) -> RotationStatus:
     began = time.monotonic()
     status: RotationStatus = client.call("rotate", Rotate(start=True, force=force, retire=retire))
     while status.state not in _FINISHED and (waited := time.monotonic() - began) < WAIT_S:
-        needs_operator = status.owner_unreachable or (status.needs_coordinator and not status.needs_owner)
+        needs_operator = status.owner_unreachable or (status.coordinator_request and not status.request)
         if status.problem or needs_operator:
             break
         time.sleep(POLL_S)
@@ -104,7 +104,7 @@ def _accept(paths: Paths, line: str) -> None:
 
 def _show(status: RotationStatus) -> None:
     click.echo(f"signing with key generation {status.generation}")
-    change = f"add generation {status.next_generation}" if status.next_generation else "revoke the old key"
+    change = f"add generation {status.next_generation}" if status.next_generation else "sign the change"
     if status.state == "overlap":
         date = dt.datetime.fromtimestamp(status.retire_at / 1000, dt.UTC).strftime("%d %B %Y")
         click.echo(f"the old key stays valid for messages in transit, and is revoked by {date}")
@@ -112,22 +112,19 @@ def _show(status: RotationStatus) -> None:
         click.echo("all older generations are revoked")
     if status.problem:
         echo(f"problem: {status.problem}")
-    if status.needs_owner:
+    if status.request:
         cause = "; its daemon is offline, older, or not on this broker" if status.owner_unreachable else ""
-        echo(f"waiting for the fleet's owner to {change}{cause}")
-    if status.needs_coordinator:
-        echo(
-            f"waiting for the coordinator's owner to {change}; import the new file on the other leads' hosts first, "
-            "then here, with `fleettrio host import --coordinator FILE`"
-        )
+        echo(f"waiting for the fleet's owner to {change}{cause}. To deliver the request by hand, run this there:")
+        click.echo(f"  fleettrio host rotate --accept {status.request}")
+    if status.coordinator_request:
+        echo(f"waiting for the coordinator's owner to {change}. Run this on that owner's host:")
+        click.echo(f"  fleettrio host rotate --accept {status.coordinator_request}")
+        echo("then run `fleettrio host import --coordinator FILE` on the other leads' hosts, and last on this one")
     if status.waiting_for:
         echo(f"waiting for these hosts to report generation {status.next_generation}: {' '.join(status.waiting_for)}")
         echo(
             "hint: start them, or import the fleet file there. Bridged hosts never report it: after importing, "
             "run `fleettrio host rotate --force`"
         )
-    if status.request:
-        click.echo("to deliver the request by hand, run this on the owner's host:")
-        click.echo(f"  fleettrio host rotate --accept {status.request}")
     if status.state not in _FINISHED and not status.problem:
         click.echo("the daemon continues in the background; see `fleettrio host rotate --status`")
