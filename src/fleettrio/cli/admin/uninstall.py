@@ -129,6 +129,8 @@ def _owned_paths(paths: Paths) -> list[Path]:
         paths.default_bridge_root,
         state / "setup",
         state / "output",
+        state / "streams",
+        state / "environments",
         paths.run_dir,
     ]
     return list(dict.fromkeys(path for path in candidates if os.path.lexists(path)))

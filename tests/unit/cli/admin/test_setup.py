@@ -454,8 +454,10 @@ def test_purge_deletes_only_fleettrio_files(user: User) -> None:
     (home / "state" / "keys" / "host.json").write_text("{}", "utf-8")
     (home / "state" / "thesis.txt").write_text("years of work", "utf-8")
     (home / "state" / "amq" / "bridge").mkdir(parents=True)
+    for folder in ("environments", "streams"):
+        (home / "state" / folder).mkdir()
     output = user.ok("uninstall", "--purge", "--yes")
-    assert not (home / "state" / "amq").exists()
+    assert [path.name for path in (home / "state").iterdir()] == ["thesis.txt"]
     assert not (home / "fleettrio.toml").exists()
     assert not (home / "state" / "keys").exists()
     assert (home / "state" / "thesis.txt").read_text("utf-8") == "years of work"
