@@ -105,7 +105,14 @@ def _up_with_broker(paths: Paths, advertise: Sequence[str] | None, port: int | N
             status: Status = client.call("status", Empty())
         if status.out_of_date or status.broker == "standalone":
             stop_daemon()
-    return _start_and_report(paths, wait_ready=True, keep_env=keep_env)
+    code = _start_and_report(paths, wait_ready=True, keep_env=keep_env)
+    if code == 0 and (broker := find_broker(paths)):
+        if broker.is_advertised:
+            echo(f"other hosts connect to {broker.public_uri}")
+            echo("next: `fleettrio invite HOST`; `fleettrio service install` to start at boot")
+        else:
+            echo("only this machine can reach the broker; to add hosts, use --advertise NAME")
+    return code
 
 
 def start_host(paths: Paths, *, wait_ready: bool, keep_env: bool = False) -> int:

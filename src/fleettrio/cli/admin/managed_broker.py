@@ -167,14 +167,12 @@ def _found_fleet(paths: Paths, host: str) -> None:
     from fleettrio.identity.keys import make_host_key, make_operator_token
     from fleettrio.identity.owner import create_fleet
     from fleettrio.ids import FleetId, HostId
-    from fleettrio.wire.fingerprint import words
 
     make_host_key(paths, HostId(host))
     make_operator_token(paths)
     if load_fleet(paths) is None:
         fleet = create_fleet(paths, FleetId(f"fleet-{secrets.token_hex(3)}"), SystemClock().wall())
-        echo(f"fleet {fleet.fleet_id}: created, owned by {host}. Owner phrase:")
-        echo(f"  {words(fleet.owner_key)}")
+        echo(f"fleet {fleet.fleet_id}: created, owned by {host}")
 
 
 def broker_pid(paths: Paths) -> int:
