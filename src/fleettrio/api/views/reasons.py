@@ -143,8 +143,8 @@ ENDED: Mapping[str, str] = {
 
 NOT_GRANTED = "not-authorised"
 REVOKED = (
-    "the fleet owner revoked this host's key; to rejoin, run `fleettrio init --host NEWID` in a new FLEETTRIO_HOME"
-    " and ask the owner to add that host"
+    "the fleet owner revoked this host's key; to rejoin, ask the owner to invite a new host id"
+    " and run `fleettrio join` in a new FLEETTRIO_HOME"
 )
 """The only advice to give a revoked host: importing a fleet file would not help."""
 
