@@ -18,6 +18,7 @@ from fleettrio.cli.admin.host_logins import remove_login, update_login
 from fleettrio.cli.admin.host_rotate import rotate
 from fleettrio.cli.admin.host_updates import Updates, distribute
 from fleettrio.cli.common.connect import connect, reload_daemon
+from fleettrio.cli.common.grants import parse_grants
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
@@ -31,7 +32,7 @@ from fleettrio.identity.private_files import FLEET_FILE_LIMIT
 from fleettrio.ids import HostId
 from fleettrio.schema import Done, ForgetHost
 from fleettrio.wire.fingerprint import fingerprint, words
-from fleettrio.wire.fleet import ALL_GRANTS, DEFAULT_GRANTS, Fleet, is_grant
+from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
 from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.hostline import read_host_line
 
@@ -152,7 +153,7 @@ def add(line: tuple[str, ...], grants: str, coord_id: str | None, yes: bool) -> 
     click.echo(f"host {added.host}, key generation {added.gen}:")
     _show_key(added.key)
     _confirm(f"Does this phrase match the one shown on {added.host}?", yes=yes)
-    wanted = _parse_grants(grants)
+    wanted = parse_grants(grants)
     _, before = owner.owned_fleet(config.paths)
     fleet = owner.add_host(config.paths, added, wanted, SystemClock().wall(), coord_id)
     click.echo(f"added host {added.host} to fleet {fleet.fleet_id}, revision {fleet.rev}")
@@ -176,7 +177,7 @@ def grant(host_id: str, grants: tuple[str, ...], remove: bool) -> None:
     """
     config = load_config(os.environ)
     require_operator(config.paths)
-    named = _parse_grants(",".join(grants))
+    named = parse_grants(",".join(grants))
     if not named:
         raise click.UsageError("name at least one grant")
     fleet = owner.change_grants(config.paths, HostId(host_id), named, SystemClock().wall(), remove=remove)
@@ -340,15 +341,6 @@ def _table(me: identity.Identity, updates: Updates, *, is_owner: bool) -> HostTa
         problem=me.problem,
         hosts=rows,
     )
-
-
-def _parse_grants(text: str) -> frozenset[str]:
-    grants = frozenset(part.strip() for part in text.split(",") if part.strip())
-    for grant in sorted(grants):
-        if not is_grant(grant):
-            choices = " ".join(sorted(ALL_GRANTS))
-            raise click.UsageError(f"unknown grant {grant!r} (valid grants: {choices} spawn:PROFILE)")
-    return grants
 
 
 def _show_key(key: bytes) -> None:
