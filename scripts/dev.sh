@@ -35,6 +35,7 @@ command -v tmux > /dev/null || missing+=(tmux)
 command -v screen > /dev/null || missing+=(screen) # for the tests of the example transport
 command -v node > /dev/null || missing+=(nodejs) # for the tests of the opencode plugin
 if [ -e /etc/debian_version ]; then PATH=$PATH:/usr/sbin:/sbin command -v ip > /dev/null || missing+=(iproute2); fi # for network namespaces
+if [ -e /etc/debian_version ]; then command -v systemd-analyze > /dev/null || missing+=(systemd); fi # to verify the units
 if [ -e /etc/debian_version ]; then command -v valgrind > /dev/null || missing+=(valgrind); fi # for `make gate`
 if [ "${FLEETTRIO_EXTENSIONS:-}" != no ]; then
     has_compiler || missing+=(gcc libc6-dev)
