@@ -141,8 +141,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         trust = TrustReloader(config, identity, verifier, executor)
         rotator = KeyRotator(config.paths, identity, executor, trust.reload)
         stopping = trio.Event()
-        gateway.set_safe_mode(store.crash_guard.safe_mode_reason)
-        _log_problems(identity, gateway, store)
+        _apply_problems(identity, gateway, store)
         token = read_operator_token(config.paths) or ""
         bridge = _add_bridge(config, rotator.signer(identity.fleet_id), executor, verifier)
         relay = _relay(config, rotator.signer(identity.fleet_id), executor, verifier, contents.settings)
@@ -160,9 +159,8 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
             await local.start(watch_session_files, executor)
             await local.start(_run_agents, watch_recv, executor, environments, token)
-            profiles = {profile.name: profile for profile in config.profiles}
             launcher = Launcher(config.paths, env)
-            launches = LaunchRunner(launcher, profiles, executor, env, token)
+            launches = LaunchRunner(launcher, {each.name: each for each in config.profiles}, executor, env, token)
             local.start_soon(_run_launches, launch_recv, launches)
             local.start_soon(run_pruning, store, clock, config)
             local.start_soon(rotator.run)
@@ -191,7 +189,9 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.cancel_scope.cancel()
 
 
-def _log_problems(identity: Identity, gateway: Gateway, store: Store) -> None:
+def _apply_problems(identity: Identity, gateway: Gateway, store: Store) -> None:
+    """Enter safe mode if the store asks for it, and log the problems found at start-up."""
+    gateway.set_safe_mode(store.crash_guard.safe_mode_reason)
     for kind, detail in store.health.incidents().items():
         log.error("store incident", kind=kind, problem=detail, hint="fleettrio doctor")
     if identity.problem:

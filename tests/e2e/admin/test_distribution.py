@@ -19,8 +19,6 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.fleet import DEFAULT_GRANTS
 from tests.support.e2e.fleet_files import host_rows, resigned, revision
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def fleet(broker):

@@ -29,8 +29,6 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, read_invitation
 
-pytestmark = pytest.mark.slow
-
 
 @contextlib.contextmanager
 def machine(name):

@@ -22,8 +22,6 @@ from tests.support.e2e.broker_admin import delete_queue
 from tests.support.e2e.forger import raw_client, signer_of, valid_message
 from tests.support.e2e.leads import leads
 
-pytestmark = pytest.mark.slow
-
 
 def progress(host, **params):
     with host.client() as client:
