@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import hashlib
+import shutil
 import socket
 from pathlib import Path
 
@@ -29,6 +30,7 @@ def configure(files: BrokerFiles, settings: Settings, node: Node) -> str:
     if not password:
         raise ConfigError([f"{files.password_file} is missing or empty"], hint="fleettrio up --with-broker")
     digest = hashlib.sha256(f"{settings.user}:{password}".encode()).hexdigest()
+    _prepare_database(files)
     definitions = topology_definitions(VHOST)
     if read_private(_marker(files)) != digest.encode():
         definitions |= user_definitions({settings.user: password_hash(password)})
@@ -58,7 +60,23 @@ def configure(files: BrokerFiles, settings: Settings, node: Node) -> str:
 
 def mark_imported(files: BrokerFiles, digest: str) -> None:
     """Record that the node has started with the login for which `configure` returned `digest`."""
-    write_private(_marker(files), digest.encode(), replace=True)
+    _first_start_file(files).unlink(missing_ok=True)
+    write_private(_marker(files), digest.encode(), replace=True)  # also makes the deletion durable
+
+
+def _prepare_database(files: BrokerFiles) -> None:
+    """Discard a database whose first start did not finish. It has no other logins, and RabbitMQ may not open it."""
+    flag = _first_start_file(files)
+    if flag.exists():
+        for entry in flag.parent.iterdir():
+            if entry.is_dir():
+                shutil.rmtree(entry)
+    elif not flag.parent.exists():
+        write_private(flag, b"", replace=True)
+
+
+def _first_start_file(files: BrokerFiles) -> Path:
+    return files.folder / "data" / "first-start"
 
 
 def _marker(files: BrokerFiles) -> Path:

@@ -3,6 +3,7 @@
 import contextlib
 import datetime as dt
 import os
+import shutil
 import signal
 import ssl
 import subprocess
@@ -237,6 +238,24 @@ def test_orphaned_node_is_replaced_and_certificate_renewed_without_dropping_conn
         finally:
             supervisor.stop()
         result.result()
+
+
+def test_interrupted_first_start_is_repeated(shared_home):
+    stop_broker(shared_home)
+    files = files_of(shared_home)
+    shutil.rmtree(files.folder / "data")
+    with subprocess.Popen(RUN) as supervisor:
+        try:
+            wait_until(
+                "the database is being created",
+                lambda: any(files.folder.glob("data/*/*.DAT")) or any(files.folder.glob("data/*/coordination")),
+            )
+            os.kill(read_record(files).processes[-1], signal.SIGKILL)
+            supervisor.wait(BOUND_S)
+        finally:
+            supervisor.terminate()
+    start_broker(shared_home)
+    Client(shared_home).close()
 
 
 @pytest.mark.parametrize("node_dies", [False, True])
