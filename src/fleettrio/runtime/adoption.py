@@ -42,12 +42,12 @@ async def adopt_identity(store: Store, identity: Identity, paths: Paths) -> None
     plan = await store.plan_rekeying(HostIds(identity.fleet_id, identity.host), FleetId(key.solo), [default_host_id()])
     if plan is None:
         return
+    if plan.gids:  # a large store can take longer than `fleettrio up` waits
+        log.info("moving agents and messages to new gids", fleet=identity.fleet_id, host=identity.host)
     moved = {old: new for old, new in plan.gids.items() if old not in plan.merged}
     for name in _FOLDERS if moved else ():
         _move_entries(paths.state_dir / name, moved)
     await store.rekey(plan)
-    if plan.gids:
-        log.info("agents and messages migrated", fleet=identity.fleet_id, host=identity.host)
 
 
 async def remove_former_inboxes(executor: Executor, _lanes: Lanes) -> None:

@@ -125,7 +125,7 @@ def _find_former(
 def rekey(connection: sqlite3.Connection, plan: Rekeying) -> None:
     """Apply `plan` within the caller's transaction."""
     if plan.gids:
-        names = _Names({**plan.gids, **plan.hosts})  # type: ignore[dict-item]
+        names = _Names([*plan.gids.items(), *plan.hosts.items()])
         _rekey_columns(connection, names)
         _rekey_jobs(connection, names)
         _rekey_settings(connection, names)

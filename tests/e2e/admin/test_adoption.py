@@ -14,7 +14,9 @@ from fleettrio.testing.agents.room import StandIn
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.worker_token import worker_token
+from tests.support.e2e.hooked_agent import HookedAgent
 from tests.support.e2e.joining import addresses, attach, call, join, send, shown, take, wait_state
+from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.workers import Worker, coder_config
 
 pytestmark = pytest.mark.slow
@@ -167,3 +169,19 @@ def test_a_backup_from_before_the_join_can_be_restored(fleet, tmp_path):
     host.up()
     assert addresses(host) == ["human@laptop", "reader@laptop"]
     assert take(host, reader) == {"before": sent}
+
+
+def test_a_turn_and_an_mcp_session_continue_across_the_join(fleet, room):
+    host = standalone(fleet, "ubuntu")
+    agent, bot = HookedAgent.start(room, host, "claude", "--hold"), attach(host, "bot")
+    with raw_mcp_client(host, bot) as shim:
+        shim.initialize()
+        assert shim.call("fleet_list")["structuredContent"]["you"] == "bot@ubuntu"
+        task = send(host, bot, "claude", "think")
+        wait_state(host, bot, task, "injected")
+
+        join(fleet, host, "laptop")
+
+        assert shim.call("fleet_list")["structuredContent"]["you"] == "bot@laptop"
+        agent.finish()
+        wait_state(host, bot, task, "answered")
