@@ -243,7 +243,7 @@ def test_orphaned_node_is_replaced_and_certificate_renewed_without_dropping_conn
 def test_interrupted_first_start_is_repeated(shared_home):
     stop_broker(shared_home)
     files = files_of(shared_home)
-    shutil.rmtree(files.folder / "data")
+    shutil.rmtree(files.folder / "data", ignore_errors=True)
     with subprocess.Popen(RUN) as supervisor:
         try:
             wait_until(
