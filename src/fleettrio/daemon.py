@@ -333,7 +333,7 @@ async def _run_sessions(
     from fleettrio.broker.amqp import open_adapter, open_lanes  # a standalone daemon never loads the AMQP libraries
 
     enrolment = Enrolment(config.paths, executor, trust)
-    tasks = (rotator.serve_owner, functools.partial(remove_former_inboxes, executor), *enrolment.tasks)
+    clean_up = functools.partial(remove_former_inboxes, executor)
 
     def session(settings: BrokerSettings, realm: Realm, fleet_id: FleetId, verifier: Verifier) -> Session:
         return Session(
@@ -347,7 +347,7 @@ async def _run_sessions(
             grace_s=config.timers.grace_s,
             stopping=stopping,
             distributor=trust.distributor if realm is executor else None,
-            tasks=tasks if realm is executor else (),
+            tasks=(rotator.serve_owner, clean_up, *enrolment.tasks) if realm is executor else (),
         )
 
     if fleet is not None:
