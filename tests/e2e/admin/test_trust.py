@@ -22,10 +22,10 @@ def one_way(broker: BrokerNode) -> Iterator[Fleet]:
     with Fleet(broker, "alpha", "beta", later=("gamma",)) as fleet:
         gamma = fleet["gamma"]
         before = fleet["alpha"].paths.fleet_file.read_bytes()
-        fleet["beta"].paths.fleet_file.write_bytes(resigned(fleet["alpha"], before, revisions=1))
         fleet["beta"].stop()
-        fleet["beta"].up()
         fleet.add(gamma)
+        fleet["beta"].paths.fleet_file.write_bytes(resigned(fleet["alpha"], before, revisions=1))
+        fleet["beta"].up()
         fleet.carry(gamma)
         gamma.up()
         # gamma accepts beta's announcements, but beta does not answer gamma's requests.
