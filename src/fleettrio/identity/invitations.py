@@ -82,14 +82,15 @@ def admit(paths: Paths, request: JoinRequest, mac: bytes, epochs: dict[HostId, i
         _check(record, request, mac, now)
         key, fleet = HostKey(record.host, request.gen, request.key), owned_fleet(paths)[1]
         listed = fleet.hosts.get(record.host)
-        if fleet.key(key.host, key.gen) == "revoked":
+        if fleet.is_revoked(key.host) or (key.host, key.gen) in fleet.revoked:
             raise JoinRefused("revoked", f"host {record.host!r} was revoked")
         if listed is not None and key not in listed.keys:
             raise JoinRefused("host-id-taken", f"host {record.host!r} is already in the fleet with a different key")
-        if not record.used_by:  # first, so that a crash cannot leave the invitation open to a second key
+        is_first = not record.used_by
+        if is_first:  # first, so that a crash cannot leave the invitation open to a second key
             record = msgspec.structs.replace(record, used_by=request.key, epoch=epochs.get(record.host, 0))
             _write(paths, record)
-        if listed is None or record.grants not in (None, listed.grants):
+        if listed is None or (is_first and record.grants not in (None, listed.grants)):
             add_host(paths, key, DEFAULT_GRANTS if record.grants is None else record.grants, now)
         return record
 

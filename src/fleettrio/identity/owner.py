@@ -67,7 +67,7 @@ def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, 
     with revising(paths, now) as (fleet, sign):
         known = fleet.hosts.get(added.host)
         new_id = "the machine needs another host id: run `fleettrio init --host ID` there with a new FLEETTRIO_HOME"
-        if (added.host, added.gen) in fleet.revoked:
+        if fleet.is_revoked(added.host) or (added.host, added.gen) in fleet.revoked:
             raise ConfigError([f"host {added.host!r} was revoked"], hint=new_id)
         if known is not None and added not in known.keys:
             raise ConfigError(

@@ -17,6 +17,7 @@ from fleettrio._accel import verify_many
 from fleettrio.errors import ConfigError
 from fleettrio.wire.fields import load, octets
 from fleettrio.wire.plain import dump_plain
+from fleettrio.wire.rotation import MAX_GENERATION
 
 __all__ = (
     "JOIN_KEY",
@@ -42,7 +43,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     invitation: _Token
     digest: bytes
     key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
-    gen: Annotated[int, msgspec.Meta(ge=1, lt=2**31)]
+    gen: Annotated[int, msgspec.Meta(ge=1, le=MAX_GENERATION)]
     password_hash: Annotated[str, msgspec.Meta(pattern=r"^([A-Za-z0-9+/]{48})?\Z")]
     """The salted hash of the random password that the host chose for a managed broker."""
     nonce: _Token

@@ -94,6 +94,10 @@ class Fleet(msgspec.Struct, frozen=True):
         entry = self.hosts.get(HostId(host))
         return entry is not None and any((host, key.gen) not in self.revoked for key in entry.keys)
 
+    def is_revoked(self, host: str) -> bool:
+        """Return whether `host` was revoked or removed. Its id cannot be used again."""
+        return not self.trusts(host) and any(name == host for name, _ in self.revoked)
+
     def grants(self, host: str) -> frozenset[str]:
         """Return the grants of `host`, or an empty set if it is not in the fleet."""
         entry = self.hosts.get(HostId(host))

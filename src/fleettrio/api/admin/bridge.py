@@ -6,7 +6,6 @@ import contextlib
 import os
 
 from fleettrio.amq.root import Root
-from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.times import ago
 from fleettrio.config.settings import Config
 from fleettrio.core.gateway import Gateway
@@ -46,7 +45,7 @@ def bridge_checks(gateway: Gateway, config: Config, now: WallMs) -> list[Check]:
         detail = f"messages from {host} are left unread until it is in both the fleet file and [bridge] hosts"
         checks.append(Check(f"bridge {host}", False, detail, "add it to both, then fleettrio restart"))
     hosts = sorted((bridged & members).difference(status.unknown_senders))
-    return checks + [_host_check(gateway, root, host, now) for host in hosts if not is_revoked(gateway.fleet, host)]
+    return checks + [_host_check(gateway, root, host, now) for host in hosts if not gateway.fleet.is_revoked(host)]
 
 
 def _root_check(gateway: Gateway, root: Root) -> Check:

@@ -15,7 +15,6 @@ from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.admin.link_checks import QUEUE_FIXES, link_problem
 from fleettrio.api.admin.relay import RelayAdmin
 from fleettrio.api.admin.store_checks import disk_problems, incident_problems, store_problem
-from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.reasons import REVOKED
 from fleettrio.api.views.status_text import describe_pause
 from fleettrio.api.views.times import ago
@@ -261,7 +260,7 @@ class Diagnostics:
     def _peers(self) -> list[Peer]:
         """Return the peers to check, excluding those that the local fleet file revokes."""
         fleet = self._gateway.fleet
-        return [peer for peer in self._gateway.roster.peers.values() if not is_revoked(fleet, peer.host)]
+        return [peer for peer in self._gateway.roster.peers.values() if not fleet.is_revoked(peer.host)]
 
     def _peer_problems(self) -> list[Check]:
         problems = []

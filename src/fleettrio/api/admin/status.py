@@ -14,7 +14,6 @@ from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.admin.relay import RelayAdmin
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
-from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.reasons import REVOKED
 from fleettrio.api.views.times import clock
 from fleettrio.config.paths import Paths
@@ -96,7 +95,7 @@ class FleetView:
         gateway = self._gateway
         peer = gateway.roster.peers.get(host, Peer(host=host))
         keys = gateway.fleet.hosts[host].keys if host in gateway.fleet.hosts else ()
-        revoked = is_revoked(gateway.fleet, host)
+        revoked = gateway.fleet.is_revoked(host)
         silent = gateway.roster.is_offline(host, self._executor.clock.now().wall)
         status = "left" if peer.has_left else "unknown" if silent else "up"
         status = BRIDGED if host in gateway.roster.bridged else status if peer.heard_at else "never-heard"
@@ -302,7 +301,7 @@ class StatusMethods:
 
     def _check_reachable(self, host: HostId) -> None:
         """Raise `CallError` immediately if a ping to `host` cannot be answered."""
-        if is_revoked(self._gateway.fleet, host):
+        if self._gateway.fleet.is_revoked(host):
             hint = "it can only rejoin under a new host id, added by the fleet owner"
             raise CallError(FAILED, "revoked", f"{host} is revoked, so its messages are refused", hint)
         if self._diagnostics.own_key_is_revoked:

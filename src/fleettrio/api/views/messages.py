@@ -20,10 +20,9 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.schema import JournalLine, MessageView, SentStatus
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
-from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("PREVIEW", "Viewer", "inbox_view", "is_revoked", "journal_line", "sent_status", "sent_view")
+__all__ = ("PREVIEW", "Viewer", "inbox_view", "journal_line", "sent_status", "sent_view")
 
 _EXIT: dict[str, int] = {
     SentState.FAILED: FAILED,
@@ -40,13 +39,6 @@ _NO_ANSWER = {ENDED: "no answer", AUTO: "auto"}
 _NO_BROKER = ("broker-unreachable", "broker-blocked", "host-silent", "queue-unavailable")
 
 MAX_JOURNAL_LINES = 200
-
-
-def is_revoked(fleet: Fleet, host: HostId) -> bool:
-    """Return whether the fleet file revokes every key of `host`."""
-    revoked = {gen for name, gen in fleet.revoked if name == host}
-    entry = fleet.hosts.get(host)
-    return bool(revoked) and (entry is None or all(key.gen in revoked for key in entry.keys))
 
 
 def sent_view(

@@ -120,8 +120,7 @@ def _fleet_to_join(config: Config, host: HostId) -> Fleet:
     fleet, own = owned_fleet(config.paths)[1], read_host_key(config.paths)
     if own is not None and own.host == host:
         raise ConfigError([f"{host!r} is this host"], hint="choose another id for the new host")
-    keys = fleet.hosts[host].keys if host in fleet.hosts else ()
-    if any(name == host for name, _ in fleet.revoked) and all((host, key.gen) in fleet.revoked for key in keys):
+    if fleet.is_revoked(host):
         raise ConfigError([f"host {host!r} was revoked, and its id cannot be used again"], hint="choose another id")
     return fleet
 

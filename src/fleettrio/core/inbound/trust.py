@@ -36,7 +36,7 @@ class Trust:
 
     def start(self, now: Now) -> list[Action]:
         """Apply the revocations and removals that were installed while the daemon was stopped."""
-        revoked = {host for host, _ in self.fleet.revoked if not _is_trusted(self.fleet, host)}
+        revoked = {host for host, _ in self.fleet.revoked if not self.fleet.trusts(host)}
         return self._cut_off(sorted(revoked), now)
 
     def check(self, row: InboxRow, now: Now) -> Hold | None:
@@ -71,7 +71,7 @@ class Trust:
     def _trusted_hosts(self) -> list[HostId]:
         """Return the trusted hosts. There are none if this host joined the fleet after the daemon started."""
         has_joined = self.fleet.fleet_id == self._fleet_id
-        return [host for host in self.fleet.hosts if has_joined and _is_trusted(self.fleet, host)]
+        return [host for host in self.fleet.hosts if has_joined and self.fleet.trusts(host)]
 
     def changed(self, event: TrustChanged, now: Now) -> list[Action]:
         """Adopt a new fleet file: fail queued messages from revoked hosts and clear outdated refusals.
@@ -83,21 +83,16 @@ class Trust:
         self._bridge.set_trusted(self._trusted_hosts())
         actions = self._cut_off(revoked_hosts(before, self.fleet), now)
         for peer in list(self._roster.peers.values()):
-            if peer.we_refuse and _is_trusted(self.fleet, peer.host):
+            if peer.we_refuse and self.fleet.trusts(peer.host):
                 actions.append(RecordPeer(self._roster.note_refusal(peer.host, by_us="")))
         return actions
 
 
 def revoked_hosts(before: Fleet, after: Fleet) -> list[HostId]:
     """Return the hosts that are trusted in `before` but not in `after`."""
-    return [host for host in before.hosts if _is_trusted(before, host) and not _is_trusted(after, host)]
+    return [host for host in before.hosts if before.trusts(host) and not after.trusts(host)]
 
 
 def _removed_hosts(fleet: Fleet) -> set[HostId]:
     """Return the hosts of which only the revoked keys remain."""
     return {host for host, _ in fleet.revoked if host not in fleet.hosts}
-
-
-def _is_trusted(fleet: Fleet, host: HostId) -> bool:
-    entry = fleet.hosts.get(host)
-    return entry is not None and any((host, key.gen) not in fleet.revoked for key in entry.keys)

@@ -1,0 +1,96 @@
+"""The owner's decision on a join request."""
+
+from __future__ import annotations
+
+import secrets
+
+import msgspec
+import nacl.signing
+import pytest
+
+from fleettrio.config.paths import resolve_paths
+from fleettrio.identity import invitations, owner
+from fleettrio.identity.host import load_fleet
+from fleettrio.identity.keys import make_host_key
+from fleettrio.wire.enrolment import JoinRequest, read_request, sign_request
+from fleettrio.wire.invitation import Invitation, JoinRefused
+
+NOW, EXPIRY, DAY = 1_000, 2_000, 24 * 60 * 60 * 1000
+SEED = b"\1" * 32
+
+
+@pytest.fixture
+def paths(home):
+    paths = resolve_paths({"FLEETTRIO_HOME": str(home)})
+    make_host_key(paths, "desk")
+    owner.create_fleet(paths, "home", NOW)
+    return paths
+
+
+def issue(paths, grants=None):
+    invitation = Invitation(
+        fleet_id="home", host="laptop", owner=bytes(32), secret=secrets.token_bytes(32), expires_at=EXPIRY, uris=()
+    )
+    invitations.issue(paths, invitation, grants)
+    return invitation
+
+
+def ask(paths, invitation, *, seed=SEED, gen=1, now=NOW, mac_key=None):
+    """Return "admitted" or the reason for the refusal, which must leave the fleet file alone."""
+    key = bytes(nacl.signing.SigningKey(seed).verify_key)
+    request = JoinRequest(
+        invitation=invitation.id, digest=invitation.digest, key=key, gen=gen, password_hash="", nonce="0" * 16
+    )
+    before = load_fleet(paths)
+    try:
+        invitations.admit(paths, *read_request(sign_request(request, seed, mac_key or invitation.mac_key)), {}, now)
+    except JoinRefused as refusal:
+        reason = refusal.reason
+    else:
+        return "admitted"
+    assert load_fleet(paths) == before
+    return reason
+
+
+def test_only_the_first_key_may_repeat_its_request_until_the_invitation_is_closed(paths):
+    invitation = issue(paths)
+    assert [ask(paths, invitation), ask(paths, invitation)] == ["admitted", "admitted"]
+    assert load_fleet(paths).rev == 2
+    assert ask(paths, invitation, seed=b"\2" * 32) == "used"
+    invitations.close(paths, *invitations.list_invitations(paths))
+    assert ask(paths, invitation) == "used"
+
+
+def test_refused_requests_do_not_use_up_the_invitation(paths):
+    replaced, invitation = issue(paths), issue(paths)
+    assert ask(paths, replaced) == "withdrawn"
+    assert ask(paths, msgspec.structs.replace(invitation, secret=bytes(32))) == "withdrawn"
+    assert ask(paths, invitation, mac_key=bytes.fromhex(invitation.temporary_login[1])) == "altered"
+    assert ask(paths, msgspec.structs.replace(invitation, host="other")) == "altered"
+    assert ask(paths, invitation, now=EXPIRY + 1) == "expired"
+    assert ask(paths, invitation, seed=b"\2" * 32, now=EXPIRY) == "admitted"
+
+
+@pytest.mark.parametrize("gen", [1, 2])
+@pytest.mark.parametrize("end", [owner.revoke_host, owner.remove_host])
+def test_open_invitation_cannot_undo_a_revocation(paths, end, gen):
+    invitation = issue(paths)
+    ask(paths, invitation)
+    end(paths, "laptop", NOW)
+    assert ask(paths, invitation, gen=gen) == "revoked"
+
+
+def test_repeated_request_does_not_restore_a_removed_grant(paths):
+    invitation = issue(paths, frozenset({"send", "stop"}))
+    ask(paths, invitation)
+    owner.change_grants(paths, "laptop", frozenset({"stop"}), NOW, remove=True)
+    assert ask(paths, invitation) == "admitted"
+    assert load_fleet(paths).grants("laptop") == {"send"}
+
+
+def test_closed_record_is_deleted_a_day_after_its_expiry(paths):
+    issue(paths)
+    invitations.close(paths, *invitations.list_invitations(paths))
+    for now, left in ((EXPIRY + DAY, 1), (EXPIRY + DAY + 1, 0)):
+        invitations.prune(paths, *invitations.list_invitations(paths), now)
+        assert len(list(invitations.list_invitations(paths))) == left
