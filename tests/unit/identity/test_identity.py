@@ -230,8 +230,8 @@ def test_only_the_owners_host_changes_the_fleet(home: Path) -> None:
         add_host(beta.paths, public(solo), DEFAULT_GRANTS, NOW)
     with pytest.raises(ConfigError) as revoking:
         revoke_host(beta.paths, HostId("alpha"), NOW)
-    assert "--new-fleet" in adding.value.hint
-    assert "--new-fleet" in revoking.value.hint
+    assert adding.value.hint == revoking.value.hint
+    assert "fleettrio" not in adding.value.hint  # no command on a member can help
 
 
 def test_host_missing_from_the_fleet_file_reports_a_problem(home: Path) -> None:

@@ -99,11 +99,10 @@ def relay_trust_problems(regions: RegionsSection, host: str, fleet: Fleet | None
         return
     neighbours = {f"regions.link[{index}].relay": link.relay for index, link in enumerate(regions.link)}
     for key, relay in {"regions": host, **neighbours}.items():
-        grants = ",".join(sorted(fleet.grants(relay) | {"reply", "report"}))
-        fix = f"run `fleettrio host add LINE --grants {grants}` on the owner's host, and import the new fleet file"
+        fix = f"run `fleettrio host grant {relay} reply report` on the owner's host, and import the new fleet file"
         if relay == host and key in neighbours:
             yield f"{key}: {relay!r} is this host; name the relay at the other end"
         elif relay not in fleet.hosts:
-            yield f"{key}: host {relay!r} is not in the fleet file; correct the name, or {fix}"
+            yield f"{key}: host {relay!r} is not in the fleet file; correct the name, or add that host and {fix}"
         elif "report" not in fleet.grants(relay):
             yield f"{key}: host {relay!r} lacks the `report` grant, which a relay needs; {fix}"

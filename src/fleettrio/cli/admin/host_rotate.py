@@ -9,13 +9,15 @@ import time
 import click
 import msgspec
 
-from fleettrio.cli.common.connect import connect, reload_daemon
+from fleettrio.cli.admin.host_updates import distribute
+from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo
 from fleettrio.client.connection import Client
 from fleettrio.clock import SystemClock
-from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.config.paths import resolve_paths
+from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.identity.rotation import accept_request
 from fleettrio.schema.rotation import Rotate, RotationStatus
@@ -57,7 +59,7 @@ def rotate(status_only: bool, force: bool, retire: bool, accept: str | None, as_
     paths = resolve_paths(os.environ)
     require_operator(paths)
     if accept is not None:
-        _accept(paths, accept)
+        _accept(load_config(os.environ), accept)
         return 0
     with connect() as client:
         before: RotationStatus = client.call("rotate", Rotate())
@@ -88,9 +90,9 @@ def _run(client: Client, *, force: bool, retire: bool) -> RotationStatus:
     return status
 
 
-def _accept(paths: Paths, line: str) -> None:
+def _accept(config: Config, line: str) -> None:
     request = read_request(from_line(line))
-    fleet, is_new = accept_request(paths, request, SystemClock().wall())
+    fleet, is_new = accept_request(config.paths, request, SystemClock().wall())
     key = request.key
     if not is_new:
         click.echo(f"fleet {fleet.fleet_id}, revision {fleet.rev}, already has this change")
@@ -98,8 +100,7 @@ def _accept(paths: Paths, line: str) -> None:
     change = f"revoked generations up to {request.retire}" if request.retire else f"added generation {key.gen}"
     click.echo(f"host {key.host}: {change} in fleet {fleet.fleet_id}, revision {fleet.rev}")
     click.echo(f"  {words(key.key)}")
-    echo("next: `fleettrio host export > fleet.cbor` here, and import it on the hosts that do not get it by themselves")
-    reload_daemon()
+    distribute(config, fleet)
 
 
 def _show(status: RotationStatus) -> None:

@@ -30,9 +30,9 @@ def pause(target: str, all_hosts: bool, as_json: bool) -> int:
     Messages are still accepted, and stay queued until you resume or they expire. A pause survives restarts. A paused
     agent can still send: its messages are held on hosts where it is paused and delivered on the others.
 
-    To pause other hosts, this host needs the `pause` grant. Add it on the owner's host with `fleettrio host add LINE
-    --grants ask,broadcast,pause,reply,send`. For --all or a conversation, the output lists the hosts that refused
-    because the grant is missing.
+    To pause other hosts, this host needs the `pause` grant. Add it on the owner's host with `fleettrio host grant HOST
+    pause`. For --all or a conversation, the output lists the hosts that refused because the
+    grant is missing.
     """
     return _request("pause", target, all_hosts, as_json=as_json)
 
