@@ -6,8 +6,8 @@ from fleettrio.errors import NO_BROKER
 from fleettrio.managed.running import read_record
 from fleettrio.managed.settings import VHOST, files_of
 from fleettrio.testing.waiting import BOUND_S, wait_until
-from tests.e2e.admin.test_join import free_port, invite, machine
 from tests.support.e2e.fleet_files import revision
+from tests.support.e2e.machines import free_port, invite, machine
 
 pytestmark = pytest.mark.slow
 
@@ -26,6 +26,13 @@ def test_the_managed_login_follows_the_report_grant_and_is_removed_with_the_queu
         assert "dlq" in rabbitmqctl(desk, "list_user_permissions", "laptop")
         desk.ok("host", "grant", "laptop", "report", "--remove")
         assert "dlq" not in rabbitmqctl(desk, "list_user_permissions", "laptop")
+
+        with machine("phone") as phone:
+            phone.ok("join", invite(desk, "phone"))
+            before = revision(desk)
+            desk.ok("host", "remove", "phone", "--yes")
+            assert revision(desk) == before + 2  # one before its login was deleted, and one after
+            assert "phone" not in rabbitmqctl(desk, "list_users")
 
         desk.ok("down")
         assert desk.cli("host", "remove", "laptop", "--yes").code == NO_BROKER

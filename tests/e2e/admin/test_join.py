@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
-import socket
 import ssl
-import tempfile
 import textwrap
 from pathlib import Path
 
@@ -25,24 +22,9 @@ from fleettrio.identity.invitations import list_invitations
 from fleettrio.identity.private_files import write_private
 from fleettrio.observe import FAILPOINT_EXIT
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, read_invitation
-
-
-@contextlib.contextmanager
-def machine(name):
-    with tempfile.TemporaryDirectory(prefix="ft-") as folder:
-        host = Host(name, Path(folder))
-        try:
-            yield host
-        finally:
-            host.cli("down")
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
+from tests.support.e2e.machines import free_port, invite, machine
 
 
 @pytest.fixture(scope="module")
@@ -58,10 +40,6 @@ def desk():
 def laptop():
     with machine("laptop") as host:
         yield host
-
-
-def invite(owner, name, *options):
-    return owner.ok("invite", name, *options).text.strip()
 
 
 def files_of(host):

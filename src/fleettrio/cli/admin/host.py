@@ -14,7 +14,7 @@ from typing import BinaryIO
 import click
 import msgspec
 
-from fleettrio.cli.admin.host_logins import remove_login, update_login
+from fleettrio.cli.admin.host_logins import lock_out, remove_login, update_login
 from fleettrio.cli.admin.host_rotate import rotate
 from fleettrio.cli.admin.host_updates import Updates, distribute
 from fleettrio.cli.common.connect import connect, reload_daemon
@@ -280,6 +280,8 @@ def remove_host(host_id: str, yes: bool) -> None:
     _, before = owner.owned_fleet(config.paths)
     if host_id in before.hosts:
         _confirm(f"Remove {host_id} and delete the messages queued for it? This cannot be undone.", yes=yes, advice="")
+    if before.trusts(host_id):
+        lock_out(config, HostId(host_id))
     fleet = owner.remove_host(config.paths, HostId(host_id), SystemClock().wall())
     click.echo(f"removed host {host_id} from fleet {fleet.fleet_id}, revision {fleet.rev}")
     distribute(config, fleet)

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 import shlex
 
 import click
 
+from fleettrio.cli.common.connect import reload_daemon
 from fleettrio.cli.common.output import echo
+from fleettrio.clock import SystemClock
 from fleettrio.config.settings import Config
 from fleettrio.config.uris import parse_uri
 from fleettrio.core.model.topology import permissions_of
 from fleettrio.errors import BrokerUnavailable
+from fleettrio.identity.owner import revoke_host
 from fleettrio.ids import HostId
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("remove_login", "update_login")
+__all__ = ("lock_out", "remove_login", "update_login")
 
 _REPEAT = "the fleet file is already changed; start the broker with `fleettrio up`, then run `{}`"
 
@@ -33,6 +38,22 @@ def update_login(config: Config, fleet: Fleet, host: HostId) -> None:
     elif not config.is_standalone:
         command = f"fleettrio broker permissions {host}" + (" --reporter" if is_reporter else "")
         echo(f"next: update its broker login with the commands that `{command}` prints", indent=" " * len("next: "))
+
+
+def lock_out(config: Config, host: HostId) -> None:
+    """Revoke a host of the managed broker and delete its login, ahead of the revision that removes it.
+
+    The revocation tells the host why it is disconnected. But while it has a login, it could push that revision out of
+    an offline host's queue, so the removal must be published afterwards.
+    """
+    from fleettrio.managed.admin import find_broker
+
+    if broker := find_broker(config.paths):
+        revoke_host(config.paths, host, SystemClock().wall())
+        with contextlib.redirect_stdout(io.StringIO()):
+            reload_daemon()
+        with contextlib.suppress(BrokerUnavailable):  # `remove_login` reports it
+            broker.remove_login(host)
 
 
 def remove_login(config: Config, host: HostId) -> None:
