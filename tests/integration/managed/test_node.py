@@ -31,7 +31,6 @@ from fleettrio.testing.ports import held_port
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
 from fleettrio.testing.waiting import BOUND_S, wait_until
 
-
 RUN = [sys.executable, "-m", "fleettrio", "broker", "run"]
 REFUSED = (RawClientError, ssl.SSLError, ConnectionError)
 
