@@ -78,7 +78,7 @@ from fleettrio.broker.standard_path import StandardChannel, discard_result
 from fleettrio.broker.stepped_loop import SteppedLoop
 from fleettrio.broker.streams import ABORT_S, Streams
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.errors import CallTimedOut, ConfigError, ProtocolMisuse, QueueUnavailable, SessionLost
+from fleettrio.errors import NODE_DOWN_FIX, CallTimedOut, ConfigError, ProtocolMisuse, QueueUnavailable, SessionLost
 from fleettrio.ids import Seconds
 
 __all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_lanes", "open_session", "open_topology_channel")
@@ -251,9 +251,7 @@ class _Link:
 
         setattr(self._connection, BLOCKED, aio_blocked)
         setattr(self._connection, UNBLOCKED, aio_unblocked)
-        self._connection.closing.add_done_callback(
-            lambda closing: on_lost(SessionLost(f"the {self._role} connection was closed: {_close_reason(closing)}"))
-        )
+        self._connection.closing.add_done_callback(lambda closing: on_lost(_closed_error(self._role, closing)))
 
     async def call(self, what: str, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` on the asyncio loop, with the errors and shielding described in `AmqpChannel.call`."""
@@ -376,6 +374,14 @@ async def _run_on_loop(
         if not task.done():
             _abandon(task)
     return task.result()
+
+
+def _closed_error(role: str, closing: asyncio.Future[Any]) -> SessionLost:
+    message = f"the {role} connection was closed: {_close_reason(closing)}"
+    # RabbitMQ answers a `basic.get` on a quorum queue without a majority by closing the connection.
+    if "INTERNAL_ERROR - Cannot get a message from" in message:
+        return QueueUnavailable(message, hint=NODE_DOWN_FIX)
+    return SessionLost(message)
 
 
 def _close_reason(closing: asyncio.Future[Any]) -> str:
