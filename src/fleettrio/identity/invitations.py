@@ -25,7 +25,7 @@ from fleettrio.wire.invitation import Invitation, JoinRefused
 __all__ = ("InvitationRecord", "admit", "close", "issue", "list_invitations", "prune")
 
 _KEEP_MS = 24 * 60 * 60 * 1000
-"""How long a record outlives its invitation, so that a late request gets the right reason."""
+"""The retention of a record after its expiry, so that a late request gets the right reason."""
 
 
 class InvitationRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -101,7 +101,7 @@ def revoke_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
 def remove_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
     """Revoke `host` and drop its entry. Its revoked keys stay listed. Sign nothing if it was removed before."""
     with revising(paths, now) as (fleet, sign):
-        if host not in fleet.hosts and any(name == host for name, _ in fleet.revoked):
+        if host not in fleet.hosts and fleet.is_revoked(host):
             return fleet
         revoked = _revoked(paths, fleet, _entry(fleet, host), "remove")
         return sign(msgspec.structs.replace(revoked, hosts={k: v for k, v in fleet.hosts.items() if k != host}))

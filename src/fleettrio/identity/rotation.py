@@ -25,7 +25,7 @@ from fleettrio.wire.signing import SKEW_MS
 __all__ = ("OVERLAP_MS", "accept_request", "next_key", "pending_request", "switch_key")
 
 OVERLAP_MS = max(map(longest_lifetime_ms, Kind)) + SKEW_MS
-"""How long the old key stays valid after the switch. By then every message that it signed has expired."""
+"""The old key's validity after the switch. By then every message that it signed has expired."""
 
 
 def next_key(key: HostKeyFile) -> HostKeyFile:

@@ -31,7 +31,7 @@ __all__ = ("KeyRotator",)
 
 BUSY_INTERVAL_S = 1.0
 IDLE_INTERVAL_S = 60.0
-"""How often to check whether an old key is due to be revoked."""
+"""The interval between checks for an old key that is due to be revoked."""
 RESEND_S = 5.0
 PUBLISH_LIMIT_S = 5.0
 REQUEST_LIFETIME_MS = 60_000

@@ -6,8 +6,6 @@ digits after the prefix, which mail and chat programs leave alone. The length id
 
 from __future__ import annotations
 
-import base64
-import binascii
 import hashlib
 import re
 
@@ -15,6 +13,7 @@ import msgspec
 
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, ConfigError, FleetTrioError
 from fleettrio.ids import FleetId, HostId, WallMs
+from fleettrio.wire.base32 import from_base32, to_base32
 from fleettrio.wire.fields import load
 from fleettrio.wire.gids import is_fleet_id, is_name
 from fleettrio.wire.plain import dump_plain
@@ -90,7 +89,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit
                 hint="keep only the certificate of the broker's CA in broker.ca_file",
             )
         data = len(body).to_bytes(2, "big") + body
-        return _PREFIX + _to_text(data + _checksum(data))
+        return _PREFIX + to_base32(data + _checksum(data))
 
     def _encode(self) -> bytes:
         return dump_plain(msgspec.to_builtins(self, builtin_types=(bytes,)))
@@ -109,12 +108,12 @@ def read_invitation(pasted: str) -> Invitation:
         raise JoinRefused("not-an-invitation", problem, _COPY_AGAIN)
     text = re.sub("[^a-z0-9]", "", lines[0].lower())
     size = int.from_bytes(_from_text(text[:8].ljust(8, "a"))[:2], "big")
-    length = len(_to_text(bytes(2 + size + _CHECKSUM_SIZE)))
+    length = len(to_base32(bytes(2 + size + _CHECKSUM_SIZE)))
     if size <= MAX_INVITATION and len(text) < length:
         raise JoinRefused("truncated", "the invitation is incomplete: part of the line is missing", _COPY_AGAIN)
     data = _from_text(text[:length])
     signed = data[:-_CHECKSUM_SIZE]
-    if _to_text(signed + _checksum(signed)) != text[:length]:
+    if to_base32(signed + _checksum(signed)) != text[:length]:
         raise _altered()
     try:
         found = msgspec.convert(load(signed[2:], "invitation", MAX_INVITATION), Invitation, builtin_types=(bytes,))
@@ -133,12 +132,8 @@ def _checksum(data: bytes) -> bytes:
     return hashlib.blake2b(data, digest_size=_CHECKSUM_SIZE).digest()
 
 
-def _to_text(data: bytes) -> str:
-    return base64.b32encode(data).decode().rstrip("=").lower()
-
-
 def _from_text(text: str) -> bytes:
     try:
-        return base64.b32decode(text + "=" * (-len(text) % 8), casefold=True)
-    except binascii.Error:
+        return from_base32(text)
+    except ValueError:
         raise _altered() from None

@@ -6,7 +6,6 @@ applying it twice changes nothing. An invalid request raises `ConfigError`.
 
 from __future__ import annotations
 
-import base64
 import re
 
 import msgspec
@@ -15,6 +14,7 @@ from nacl.bindings import crypto_sign, crypto_sign_seed_keypair
 from fleettrio._accel import verify_many
 from fleettrio.errors import ConfigError
 from fleettrio.ids import HostId
+from fleettrio.wire.base32 import from_base32, to_base32
 from fleettrio.wire.fields import fail, load, number, octets, text
 from fleettrio.wire.fleet import Fleet, HostKey
 from fleettrio.wire.plain import dump_plain
@@ -106,7 +106,7 @@ def apply_request(fleet: Fleet, request: RotationRequest) -> Fleet:
 
 def to_line(request: bytes) -> str:
     """Format an encoded request as one line of text."""
-    return _LINE_PREFIX + base64.b32encode(request).decode().rstrip("=").lower()
+    return _LINE_PREFIX + to_base32(request)
 
 
 def from_line(line: str) -> bytes:
@@ -116,7 +116,7 @@ def from_line(line: str) -> bytes:
         fail(f"{_WHAT}: must begin with {_LINE_PREFIX}", _HINT)
     encoded = re.sub("[^a-z2-7]", "", rest.lower())
     try:
-        return base64.b32decode(encoded + "=" * (-len(encoded) % 8), casefold=True)
+        return from_base32(encoded)
     except ValueError:
         fail(f"{_WHAT}: damaged or incomplete", _HINT)
 

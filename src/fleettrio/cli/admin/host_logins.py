@@ -17,6 +17,7 @@ from fleettrio.core.model.topology import permissions_of
 from fleettrio.errors import BrokerUnavailable
 from fleettrio.identity.owner import revoke_host
 from fleettrio.ids import HostId
+from fleettrio.managed.admin import find_broker
 from fleettrio.wire.fleet import Fleet
 
 __all__ = ("lock_out", "remove_login", "update_login")
@@ -26,8 +27,6 @@ _REPEAT = "the fleet file is already changed; start the broker with `fleettrio u
 
 def update_login(config: Config, fleet: Fleet, host: HostId) -> None:
     """Let the login of `host` read dead letters exactly if the host has the `report` grant."""
-    from fleettrio.managed.admin import find_broker
-
     is_reporter = "report" in fleet.grants(host)
     if broker := find_broker(config.paths):
         try:
@@ -46,8 +45,6 @@ def lock_out(config: Config, host: HostId) -> None:
     The revocation tells the host why it is disconnected. But while it has a login, it could push that revision out of
     an offline host's queue, so the removal must be published afterwards.
     """
-    from fleettrio.managed.admin import find_broker
-
     if broker := find_broker(config.paths):
         revoke_host(config.paths, host, SystemClock().wall())
         with contextlib.redirect_stdout(io.StringIO()):
@@ -58,8 +55,6 @@ def lock_out(config: Config, host: HostId) -> None:
 
 def remove_login(config: Config, host: HostId) -> None:
     """Delete the login of `host` and then its queues, which it could otherwise declare again."""
-    from fleettrio.managed.admin import find_broker
-
     if broker := find_broker(config.paths):
         try:
             broker.remove_login(host)

@@ -32,7 +32,7 @@ __all__ = ("broker_pid", "run", "set_up_broker", "start_broker", "stop_broker", 
 
 _START_LIMIT_S = 180.0
 _LAUNCH_LIMIT_S = 20.0
-"""How long a service manager may take to start the supervisor."""
+"""The timeout for a service manager to start the supervisor."""
 _POLL_S = 0.05
 
 
