@@ -13,7 +13,7 @@ PYTEST := $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) 
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev demo test test-all test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate peers bench lock clean
+.PHONY: help dev test-tools demo test test-all test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate peers bench lock clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 14
@@ -25,13 +25,16 @@ $(READY): requirements.lock pyproject.toml setup.py $(FAST) scripts/dev.sh
 	@bash scripts/dev.sh
 	@touch $@
 
+test-tools: dev ## also install the system packages that only the tests need, such as Chromium
+	@bash scripts/dev.sh test-tools
+
 demo: dev ## run a demo fleet on this machine
 	@$(BIN)/fleettrio demo
 
-test: dev ## run the quick tests, with a real broker and tmux
+test: test-tools ## run the quick tests, with a real broker and tmux
 	$(PYTEST) -m 'not slow and not timing' tests
 
-test-all: dev ## run the quick and the slow tests
+test-all: test-tools ## run the quick and the slow tests
 	$(PYTEST) -m 'not timing' tests
 
 test-pure: dev ## test an installation built without a compiler
@@ -84,7 +87,7 @@ FUZZ_SECONDS := 600
 fuzz: dev ## fuzz the compiled decoders under AddressSanitizer, FUZZ_SECONDS each; needs clang
 	bash scripts/fuzz.sh $(FUZZ_SECONDS)
 
-gate: dev ## check performance against benchmarks/gates.toml; PLANT=fast or PLANT=hop must fail
+gate: test-tools ## check performance against benchmarks/gates.toml; PLANT=fast or PLANT=hop must fail
 	$(BIN)/python -m fleettrio.bench.gate $(if $(PLANT),--plant $(PLANT))
 	$(if $(PLANT),,$(BIN)/python -m pytest -q -m timing tests)
 

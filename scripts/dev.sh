@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Installs the system packages, the locked Python packages and an editable fleettrio for `make demo` and `make test`.
+# Installs the system packages, the locked Python packages and an editable fleettrio. With the argument `test-tools`, it
+# installs only system packages, including those that just the tests need.
 #
 # On Debian and its derivatives, missing packages are installed as root or with sudo. Elsewhere they are listed.
 # PYTHON=/path/to/python3 chooses the interpreter; FLEETTRIO_EXTENSIONS=no leaves the compiled extension out.
@@ -32,11 +33,17 @@ missing=()
 if [ -z "$python" ] || ! "$python" -c 'import ensurepip, venv' 2> /dev/null; then missing+=(python3-venv); fi
 has_broker || missing+=(rabbitmq-server)
 command -v tmux > /dev/null || missing+=(tmux)
-command -v screen > /dev/null || missing+=(screen) # for the tests of the example transport
-command -v node > /dev/null || missing+=(nodejs) # for the tests of the opencode plugin
 if [ -e /etc/debian_version ]; then PATH=$PATH:/usr/sbin:/sbin command -v ip > /dev/null || missing+=(iproute2); fi # for network namespaces
-if [ -e /etc/debian_version ]; then command -v systemd-analyze > /dev/null || missing+=(systemd); fi # to verify the units
-if [ -e /etc/debian_version ]; then command -v valgrind > /dev/null || missing+=(valgrind); fi # for `make gate`
+if [ "${1:-}" = test-tools ]; then
+    command -v screen > /dev/null || missing+=(screen) # for the example transport
+    command -v node > /dev/null || missing+=(nodejs) # for the opencode plugin
+    command -v chromium > /dev/null || missing+=(chromium) # for the dashboard
+    command -v promtool > /dev/null || missing+=(prometheus) # for the metrics and alert rules
+    if [ -e /etc/debian_version ]; then
+        command -v systemd-analyze > /dev/null || missing+=(systemd) # to verify the units
+        command -v valgrind > /dev/null || missing+=(valgrind) # for `make gate`
+    fi
+fi
 if [ "${FLEETTRIO_EXTENSIONS:-}" != no ]; then
     has_compiler || missing+=(gcc libc6-dev)
     if [ -z "$python" ] || ! has_headers "$python"; then missing+=(python3-dev); fi
@@ -80,6 +87,7 @@ if [ ${#missing[@]} -gt 0 ]; then
         has_broker && command -v tmux > /dev/null || fail "RabbitMQ and tmux are needed for the demo and the tests"
     fi
 fi
+[ "${1:-}" != test-tools ] || exit 0
 
 # --- the environment ----------------------------------------------------------------------------
 export PIP_DISABLE_PIP_VERSION_CHECK=1
