@@ -37,6 +37,7 @@ def normalise(command: click.Command, ctx: click.Context, args: list[str]) -> li
     seen: dict[click.Option, str] = {}
     rest = collections.deque(args)
     while rest and (arg := rest.popleft()) != "--":
+        arg = _unbundle(arg, options, rest)
         name, equals, value = arg.partition("=")
         option, following = options.get(name), rest[0] if rest else ""
         if option is None:
@@ -51,13 +52,23 @@ def normalise(command: click.Command, ctx: click.Context, args: list[str]) -> li
         elif _takes_value(option, equals, following):
             if not equals and not rest:
                 return [*named, arg]  # click reports the missing value
-            arg = f"{name}={_option_value(option, value if equals else rest.popleft(), rest, ctx)}"
+            long_name = name if name.startswith("--") else max(option.opts, key=len)  # `-n=5` would mean "=5"
+            arg = f"{long_name}={_option_value(option, value if equals else rest.popleft(), rest, ctx)}"
         earlier = seen.get(option, arg)
         if earlier != arg and not option.multiple and (not option.is_flag or option.secondary_opts):
             warn_ignored(f"the earlier {earlier.partition('=')[0]}", f"because {name} overrides it")
         seen[option] = arg
         named.append(arg)
     return [*named, "--", *_positional_values(command, [*positional, *rest], ctx)]
+
+
+def _unbundle(arg: str, options: dict[str, click.Option], rest: collections.deque[str]) -> str:
+    """Split bundled short options, as in `-fn 5`: return the first flag, and put the others back into `rest`."""
+    first = options.get(arg[:2])
+    if first is None or not first.is_flag or f"-{arg[2:3]}" not in options:
+        return arg
+    rest.appendleft(f"-{arg[2:]}")
+    return arg[:2]
 
 
 def _has_dash(arg: str) -> bool:
