@@ -1,4 +1,4 @@
-"""Keep the daemon's log small: rotate its file, and collapse repeated warnings."""
+"""Log files: rotate them, read them across rotations, and collapse repeated warnings."""
 
 from __future__ import annotations
 
@@ -7,18 +7,21 @@ import itertools
 import os
 import stat
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from structlog import DropEvent
-from structlog.typing import EventDict, Processor, WrappedLogger
+if TYPE_CHECKING:
+    from structlog.typing import EventDict, Processor, WrappedLogger
 
-__all__ = ("RepeatCollapser", "RotatingFile")
+__all__ = ("LogReader", "RepeatCollapser", "RotatingFile", "log_tail")
 
 MAX_BYTES = 10 * 1024 * 1024
 OLDER_FILES = 2
 REPEAT_WINDOW_S = 60.0
 MAX_TRACKED = 256
+_CHUNK_BYTES = 1024 * 1024
+_OVERLAP_BYTES = 256
 _VARYING = frozenset({"timestamp", "epoch"})
 """The keys in which repeats of one warning differ."""
 
@@ -57,14 +60,110 @@ class RotatingFile:
         return os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
 
     def _rotate(self) -> None:
-        names = [str(self._path), *(f"{self._path}.{number}" for number in range(1, OLDER_FILES + 1))]
-        for newer, older in reversed([*itertools.pairwise(names)]):
+        for newer, older in reversed([*itertools.pairwise(_names(self._path))]):
             with contextlib.suppress(FileNotFoundError):
                 os.replace(newer, older)
         previous, self._file = self._file, self._open()
         os.close(previous)
         for follower in self._followers:
             os.dup2(self._file, follower)
+
+
+def _names(path: Path) -> list[str]:
+    """Return the names of a log's files, newest first."""
+    return [str(path), *(f"{path}.{number}" for number in range(1, OLDER_FILES + 1))]
+
+
+class LogReader:
+    """Reads each line of a `RotatingFile` once, oldest first, while it is being written. The files need not exist.
+
+    Files are identified by inode and kept open, so a rename neither hides nor repeats their lines.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._names = _names(Path(os.path.realpath(path)))
+        self._files: list[_OpenFile] = []
+        """Oldest first."""
+
+    def read(self, *, final: bool = False) -> Iterator[bytes]:
+        """Yield the lines written since the last call. Hold back an unfinished last line, unless `final` is set."""
+        # Look for new files first: once one exists, its predecessors are complete.
+        present = self._open_new_files()
+        for file in [*self._files]:
+            yield from file.read()
+            if final or file is not self._files[-1]:
+                yield from file.take_unfinished()
+            if file.inode not in present and file is not self._files[-1]:
+                self._files.remove(file)
+                file.close()
+
+    def close(self) -> None:
+        while self._files:
+            self._files.pop().close()
+
+    def _open_new_files(self) -> list[tuple[int, int] | None]:
+        """Open the files that are newer than all open ones, and return the inode that each name now has."""
+        known = {file.inode for file in self._files}
+        while True:
+            with contextlib.ExitStack() as stack:
+                present, new = [*map(_inode, self._names)], list[_OpenFile]()
+                for name, inode in zip(self._names, present, strict=True):
+                    if inode in known:
+                        break
+                    with contextlib.suppress(FileNotFoundError):
+                        new.append(stack.enter_context(contextlib.closing(_OpenFile(name))))
+                if present == [*map(_inode, self._names)]:  # otherwise a rotation interfered
+                    stack.pop_all()
+                    self._files += reversed(new)
+                    return present
+
+
+def _inode(file: str | int) -> tuple[int, int] | None:
+    try:
+        found = os.stat(file)
+    except FileNotFoundError:
+        return None
+    return found.st_dev, found.st_ino
+
+
+class _OpenFile:
+    """A position in one file of a log."""
+
+    def __init__(self, name: str) -> None:
+        self._file = open(name, "rb", buffering=0)  # noqa: SIM115 - closed by `close`
+        self.inode = _inode(self._file.fileno())
+        self._overlap = b""
+        """The last bytes read. If they have changed, the file was truncated, even if it has since grown again."""
+        self._unfinished = b""
+
+    def read(self) -> Iterator[bytes]:
+        """Yield the new complete lines."""
+        size = len(self._overlap)
+        if os.pread(self._file.fileno(), size, self._file.tell() - size) != self._overlap:
+            yield from self.take_unfinished()
+            self._file.seek(0)
+            self._overlap = b""
+        while chunk := self._file.read(_CHUNK_BYTES):
+            self._overlap = (self._overlap + chunk)[-_OVERLAP_BYTES:]
+            *lines, self._unfinished = (self._unfinished + chunk).split(b"\n")
+            yield from lines
+
+    def take_unfinished(self) -> list[bytes]:
+        line, self._unfinished = self._unfinished, b""
+        return [line] if line else []
+
+    def close(self) -> None:
+        self._file.close()
+
+
+def log_tail(*logs: Path, offset: int = 0) -> str:
+    """Return the last non-empty lines of the concatenated logs, which may be missing, after byte `offset` of each."""
+    text = ""
+    for log in logs:
+        with contextlib.suppress(OSError), log.open("rb") as file:
+            file.seek(max(offset, file.seek(0, os.SEEK_END) - 16_384))
+            text += file.read().decode(errors="replace")
+    return "\n".join([line for line in text.splitlines() if line.strip()][-20:])
 
 
 class RepeatCollapser:
@@ -85,6 +184,8 @@ class RepeatCollapser:
         if not self._is_repeat(event, now):
             events.append(event)
         if not events:
+            from structlog import DropEvent  # not at start-up: commands that only read a log do not need it
+
             raise DropEvent
         return "\n".join(str(self._render(logger, method, one)) for one in events)
 

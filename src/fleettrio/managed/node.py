@@ -7,7 +7,6 @@ standard input or a private file, so no secret appears on a command line.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import secrets
 import shlex
@@ -26,7 +25,7 @@ from fleettrio.managed.installation import BrokerNodeError, install_command
 if TYPE_CHECKING:
     import ssl
 
-__all__ = ("Node", "answers_amqp", "binary", "log_tail")
+__all__ = ("Node", "answers_amqp", "binary")
 
 _LOOPBACK_ONLY = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"
 _WORKING_DIRECTORY = "/proc/self/cwd"
@@ -170,13 +169,3 @@ def answers_amqp(port: int, tls: ssl.SSLContext | None = None) -> bool:
             return connection.recv(1) == b"\x01"
     except OSError:
         return False
-
-
-def log_tail(*logs: Path, offset: int = 0) -> str:
-    """Return the last non-empty lines of the concatenated logs, which may be missing, after byte `offset` of each."""
-    text = ""
-    for log in logs:
-        with contextlib.suppress(OSError), log.open("rb") as file:
-            file.seek(max(offset, file.seek(0, os.SEEK_END) - 16_384))
-            text += file.read().decode(errors="replace")
-    return "\n".join([line for line in text.splitlines() if line.strip()][-20:])

@@ -18,11 +18,12 @@ import msgspec
 
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.files import locked
+from fleettrio.logfile import log_tail
 from fleettrio.managed.admin import ManagedBroker
 from fleettrio.managed.certificates import ensure_certificates
 from fleettrio.managed.configuration import check_port, configure, mark_imported
 from fleettrio.managed.installation import BrokerNodeError, server_folder
-from fleettrio.managed.node import Node, answers_amqp, log_tail
+from fleettrio.managed.node import Node, answers_amqp
 from fleettrio.managed.ports import held_port
 from fleettrio.managed.running import Record, hold_lock, stop_node, write_record
 from fleettrio.managed.settings import BrokerFiles, Settings

@@ -19,6 +19,7 @@ from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.environment import inheritable, login_environment
 from fleettrio.errors import BrokerUnavailable, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder
+from fleettrio.logfile import log_tail
 from fleettrio.managed.admin import find_broker
 from fleettrio.managed.settings import files_of
 from fleettrio.processes import has_open, is_running
@@ -42,7 +43,6 @@ START_TIMEOUT_S = 30.0
 POLL_S = 0.05
 _STOP_TIMEOUT_S = 30.0
 _SERVICE_POLL_S = 0.25
-_LOG_LINES = 12
 
 
 def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
@@ -119,22 +119,14 @@ def _await_daemon(log: pathlib.Path, offset: int, exit_detail: Callable[[], str]
                 return client
             if detail := exit_detail():
                 line.clear()
-                _print_log(log, offset)
+                for text in log_tail(log, offset=offset).splitlines():
+                    note(text)
                 raise FleetTrioError(
-                    f"the daemon exited during start-up {detail}", hint=f"fleettrio doctor; log: {log}"
+                    f"the daemon exited during start-up {detail}", hint="fleettrio doctor, or fleettrio logs"
                 )
             line.show(f"starting ({waited:.0f} s)")
             time.sleep(POLL_S)
-    raise FleetTrioError(f"the daemon did not respond within {START_TIMEOUT_S:.0f} s", hint=f"see {log}")
-
-
-def _print_log(log: pathlib.Path, offset: int) -> None:
-    """Print the last lines that the daemon logged after byte `offset`."""
-    with log.open("rb") as file:
-        file.seek(max(offset, file.seek(0, os.SEEK_END) - 16_384))
-        lines = file.read().decode("utf-8", "replace").splitlines()
-    for text in lines[-_LOG_LINES:]:
-        note(text)
+    raise FleetTrioError(f"the daemon did not respond within {START_TIMEOUT_S:.0f} s", hint="fleettrio logs")
 
 
 def stop_daemon() -> str:

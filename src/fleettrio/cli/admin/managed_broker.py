@@ -23,9 +23,9 @@ from fleettrio.environment import inheritable
 from fleettrio.errors import BrokerUnavailable, ConfigError, FleetTrioError
 from fleettrio.files import locked
 from fleettrio.identity.private_files import make_private_folder, read_private, write_private
+from fleettrio.logfile import log_tail
 from fleettrio.managed import running
 from fleettrio.managed.installation import server_folder
-from fleettrio.managed.node import log_tail
 from fleettrio.managed.settings import BrokerFiles, Settings, advertised_name, files_of
 
 __all__ = ("broker_pid", "run", "set_up_broker", "start_broker", "stop_broker", "wait_for_broker")
