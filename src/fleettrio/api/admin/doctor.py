@@ -35,7 +35,7 @@ __all__ = ("Diagnostics", "agent_checks", "broker_status", "reporter_permission_
 STUCK_MS = 60_000
 """Report a message that has been undeliverable for this long."""
 
-SAFE_FIX = "fix the cause shown in the log, then run: fleettrio doctor --fix safe"
+SAFE_FIX = "fix the cause that `fleettrio logs` shows, then run: fleettrio doctor --fix safe"
 RESTART = "fleettrio config check, then fleettrio restart (agents keep running, messages stay queued)"
 SCREEN_FIX = (
     "close any menu in its pane; if the client was updated, submit one prompt there so that fleettrio can use the "
@@ -312,7 +312,7 @@ class Diagnostics:
                 problems.append(Check(f"screen {entity.name}", False, f"{entity.name}: {problem}", SCREEN_FIX))
             problems += self._queue_problems(entity, now)
         if self._gateway.refusal_counts["conflict"]:
-            problems.append(Check("conflict", False, "a message reused an id with different content", "read the log"))
+            problems.append(Check("conflict", False, "a message reused an id with different content", "fleettrio logs"))
         return problems
 
     def _queue_problems(self, entity: Entity, now: WallMs) -> list[Check]:

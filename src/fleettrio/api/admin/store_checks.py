@@ -23,7 +23,7 @@ _INCIDENT_FIXES: dict[IncidentKind, str] = {
 
 
 def store_problem(error: StoreError, name: str = "store") -> Check:
-    return Check(name, False, str(error), error.hint or "read the log: fleettrio config path log", error.reason)
+    return Check(name, False, str(error), error.hint or "read the log: fleettrio logs", error.reason)
 
 
 def incident_problems(health: StoreHealth) -> list[Check]:

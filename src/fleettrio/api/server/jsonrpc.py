@@ -176,7 +176,7 @@ def busy(detail: str) -> ErrorBody:
 
 def internal_error(method: str) -> ErrorBody:
     """Build the error for a bug. Details go only to the log, because they may contain other callers' data."""
-    hint = "see the daemon's log (`fleettrio config path` shows its location)"
+    hint = "see the daemon's log: fleettrio logs"
     return ErrorBody(_INTERNAL, f"{method[:80]} failed in the daemon", ErrorData("internal-error", hint, FAILED))
 
 

@@ -88,7 +88,7 @@ REFUSALS: Mapping[str, str] = {
     "crash-suspect": "the daemon crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",
     "expired": "the message expired before it arrived",
     "future": "the timestamp is in the future, so one of the clocks is wrong; run `fleettrio doctor` on both hosts",
-    "internal-error": "internal error; see the log on {host}",
+    "internal-error": "internal error; run `fleettrio logs` on {host}",
     "malformed": "the message is malformed; check that both hosts run the same version",
     "not-an-agent": "only agents can be stopped, not a host's operator or daemon",
     "not-a-person": "only an operator can resume, or pause a host or the whole fleet",
