@@ -10,6 +10,7 @@ import trio
 from fleettrio.api.admin.dead_letters import DeadLetterMethods
 from fleettrio.api.admin.hosts import HostMethods, TrustReloader
 from fleettrio.api.admin.operator import OperatorMethods
+from fleettrio.api.admin.overview import OverviewMethods
 from fleettrio.api.admin.pause import PauseMethods
 from fleettrio.api.admin.regions import RegionMethods
 from fleettrio.api.admin.relay import RelayAdmin
@@ -81,6 +82,7 @@ async def run_local_socket(
         PruneMethods(executor, launcher),
         DeadLetterMethods(executor),
         PauseMethods(executor),
+        OverviewMethods(executor),
         operator,
         hooks,
     )

@@ -20,6 +20,7 @@ from fleettrio.schema import (
     mcp,
     messages,
     operator,
+    overview,
     pauses,
     regions,
     rotation,
@@ -162,6 +163,7 @@ METHODS: base.Methods = {
     **hooks.METHODS,
     **mcp.METHODS,
     **operator.METHODS,
+    **overview.METHODS,
 }
 
 

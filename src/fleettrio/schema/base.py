@@ -48,13 +48,15 @@ class Done(msgspec.Struct):
     """A one-sentence summary for display."""
 
 
-class Hello(msgspec.Struct, forbid_unknown_fields=True):
+class Hello(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Identify the client. Call this first on a new connection."""
 
     token: Line = ""
     """An agent's or the operator's token. Without one, the caller is identified by its process and terminal."""
     version: Line = ""
     """The client's version."""
+    background: bool = False
+    """Set this in a client that polls, so that its requests do not count as the operator being present."""
 
 
 class Welcome(msgspec.Struct):

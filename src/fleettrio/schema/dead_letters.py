@@ -38,7 +38,8 @@ class DeadLetter(msgspec.Struct, kw_only=True):
 class ListLetters(msgspec.Struct, forbid_unknown_fields=True):
     """List dead letters, oldest first."""
 
-    limit: Annotated[int, Meta(ge=1, le=1000)] = 50
+    limit: Annotated[int, Meta(ge=0, le=1000)] = 50
+    """0 returns only the totals, without fetching anything from the broker."""
     coordinator: bool = False
     """Use the coordinator's dead-letter queue instead of the fleet's."""
 

@@ -128,6 +128,8 @@ class Status(msgspec.Struct, kw_only=True):
     fleet: Fleet
     out_of_date: str = ""
     """Describes changes that need a daemon restart; empty if there are none."""
+    checks: list[Check] = []
+    """The failing checks from which `problems` is derived."""
 
 
 class ForgetHost(msgspec.Struct, forbid_unknown_fields=True):

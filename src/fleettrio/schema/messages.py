@@ -154,6 +154,8 @@ class Pull(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     limit: Annotated[int, Meta(ge=1, le=200)] = 20
     wait_s: Seconds = 0.0
     """Seconds to wait if no message is queued; at most 50."""
+    id: Line | msgspec.UnsetType = msgspec.UNSET
+    """Fetch only the message with this full id, out of order and without waiting. `failed` is then empty."""
 
 
 class Pulled(msgspec.Struct):

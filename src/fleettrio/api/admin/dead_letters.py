@@ -62,7 +62,7 @@ class DeadLetterMethods:
                 totals = []
             found: list[schema.DeadLetter] = []
             # A quorum queue shuffles the letters that earlier requests requeued, but keeps them ahead of the rest.
-            while len(found) < max(params.limit, MAX_SCANNED) and (raw := await broker.get(REPORTED_DEAD_LETTERS)):
+            while params.limit and len(found) < MAX_SCANNED and (raw := await broker.get(REPORTED_DEAD_LETTERS)):
                 found.append(self._letter(raw, realm))
                 if len(found) >= params.limit and not (raw.redelivered and broker.queue_type == "quorum"):
                     break

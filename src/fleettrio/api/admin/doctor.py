@@ -287,7 +287,7 @@ class Diagnostics:
             detail = f"{what} is paused by {pause.by} ({ago(pause.at, now)})"
             problems.append(Check("paused", False, detail, f"fleettrio resume {target}"))
         loops: dict[str, list[InboxRow]] = {}
-        for row in gateway.ledger.waiting():
+        for row in gateway.ledger.waiting() if gateway.components.loop_guard.held_traces() else ():
             if row.held == LOOP:
                 loops.setdefault(row.trace_id, []).append(row)
         for trace_id, rows in loops.items():

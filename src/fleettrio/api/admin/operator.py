@@ -41,7 +41,7 @@ class OperatorMethods:
     async def on_call(self, method: str, caller: Caller, connection: Connection) -> None:
         """Record operator activity if the request comes from the operator's terminal. Runs before every request."""
         terminal = connection.ancestors[0].tty if connection.ancestors else ""
-        if not caller.is_operator or not terminal or method in ("hello", "beside"):
+        if not caller.is_operator or not terminal or connection.is_background or method in ("hello", "beside"):
             return
         self._notifier.set_terminal(terminal)
         if self._now() >= self._gateway.operator_seen_at + ACTIVITY_INTERVAL_MS:

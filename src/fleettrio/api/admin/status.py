@@ -247,6 +247,7 @@ class StatusMethods:
             next_step=self._next_step(problems, fleet),
             out_of_date=self._diagnostics.out_of_date(),
             fleet=fleet,
+            checks=problems,
         )
 
     async def fleet(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Fleet:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import msgspec
 import trio
 
 from fleettrio import schema
@@ -23,7 +24,7 @@ from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.rows import Key
 from fleettrio.errors import FAILED, USAGE
-from fleettrio.ids import Gid, short_id
+from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.bodies import load_for_delivery
 from fleettrio.runtime.tasks.drift import announce_worktree
@@ -85,15 +86,21 @@ class WaitMethods:
         sender = self._sender_gid(params.sender) if params.sender else None
         limit = max(1, min(params.limit, 200))
         interface = _TOOLS if caller.uses_tools else SHELL
+        msg_id = None if isinstance(params.id, msgspec.UnsetType) else MsgId(params.id)
+        if msg_id is not None and (entity := self._gateway.roster.entities.get(gid)) and entity.takes == "push":
+            raise CallError(USAGE, "usage", "a push agent cannot fetch a message by id", "omit `id`")
         await announce_worktree(gid, self._executor)
         call = self._executor.calls.new()
-        wait = params.wait_s > 0 and not self._gateway.unreported_failures(gid)  # report failures without waiting
-        await self._executor.handle(ask.PullRequested(call, connection.session, gid, limit, wait, sender))
+        has_failures = bool(self._gateway.unreported_failures(gid))  # they are reported without waiting
+        wait = params.wait_s > 0 and msg_id is None and not has_failures
+        await self._executor.handle(ask.PullRequested(call, connection.session, gid, limit, wait, sender, msg_id))
         limit_s = min(params.wait_s, MAX_WAIT_S) if wait else MAX_WAIT_S
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
             async with abandon_on_cancel(self._executor, (call,), connection):
                 messages = await self._load_messages(result.keys)
+                if msg_id is not None:
+                    return schema.Pulled(messages, result.cursor)
                 if messages or not result.keys:
                     return schema.Pulled(messages, result.cursor, await self._digests.take_failures(gid, interface))
             return None

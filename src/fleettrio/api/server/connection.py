@@ -240,7 +240,7 @@ class ConnectionHandler:
     async def _result(self, method: str, params: Any) -> Any:
         handler = self._service.methods.get(method, _unserved)
         if isinstance(params, Hello):
-            self.connection.token = params.token
+            self.connection.token, self.connection.is_background = params.token, params.background
         try:
             return await handler(params, await self._begin_call(method), self.connection)
         except ProtocolMisuse:

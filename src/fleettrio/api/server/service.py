@@ -31,14 +31,15 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
 class Connection:
     """One connected client.
 
-    `session` is unique for the life of the daemon. `token` comes from the latest `hello`. `ancestors` lists the
-    client's process and its ancestors, nearest first.
+    `session` is unique for the life of the daemon. `token` and `is_background` come from the latest `hello`.
+    `ancestors` lists the client's process and its ancestors, nearest first.
     """
 
     pid: int
     uid: int
     session: str = dataclasses.field(default_factory=lambda: uuid.uuid4().hex)
     token: str = ""
+    is_background: bool = False
     ancestors: tuple[Process, ...] = ()
 
 

@@ -75,7 +75,7 @@ class LongPolls:
 
     def pull(self, event: PullRequested, now: Now) -> list[Action]:
         """Offer queued messages to a client, or wait for some if the request asks for it."""
-        pull = PullCall(event.call, event.session, event.gid, event.limit, event.sender, event.wait)
+        pull = PullCall(event.call, event.session, event.gid, event.limit, event.sender, event.wait, event.msg_id)
         self._calls.add_pull(pull)
         if pull.wait:
             self._responder.call_began(pull, now)

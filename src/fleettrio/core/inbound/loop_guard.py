@@ -103,6 +103,11 @@ class LoopGuard:
             if row.held == LOOP and row.state is InboxState.WAITING:
                 self._held.setdefault(_flow(row), set()).add(row.key)
 
+    def held_traces(self) -> list[TraceId]:
+        """Return the traces in which messages are held until the operator resumes them."""
+        rows = self._ledger.rows
+        return [*{trace_id: None for (_, _, trace_id), keys in self._held.items() if any(key in rows for key in keys)}]
+
     def is_operator(self, gid: Gid, host: HostId) -> bool:
         """Return whether `gid` is the operator of `host`."""
         return self._depths.is_operator(gid, host)

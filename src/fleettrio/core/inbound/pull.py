@@ -96,6 +96,11 @@ class PullDelivery:
         return [*actions, *records, Resolve(call.call, Offered(keys, cursor))]
 
     def _candidates(self, call: PullCall) -> Iterator[InboxRow]:
+        if call.msg_id is not None:
+            row = self._ledger.rows.get((call.msg_id, call.gid))
+            if row and row.state is InboxState.WAITING and row.when != CALL and call.sender in (None, row.sender):
+                yield row
+            return
         yield from self._questions(call.gid, call.sender)
         if not call.only_questions:
             yield from (row for row in self._ledger.queue(call.gid).in_order(call.sender) if row.when != CALL)

@@ -112,6 +112,8 @@ class PullCall:
     sender: Gid | None
     wait: bool = True
     """If false, the call completes immediately even when nothing is queued."""
+    msg_id: MsgId | None = None
+    """If set, the only message to fetch. Such a call does not wait."""
     only_questions: bool = False
     """Set for a push agent, which receives its other messages through a `HookDeliveryCall` with the same id."""
 
@@ -312,7 +314,7 @@ class CallRegistry:
 
     def pull_for(self, gid: Gid, sender: Gid) -> PullCall | None:
         """Return the oldest pending pull of `gid` that accepts messages from `sender`."""
-        return next((pull for pull in self._pulls.of(gid) if pull.sender in (None, sender)), None)
+        return next((pull for pull in self._pulls.of(gid) if pull.sender in (None, sender) and not pull.msg_id), None)
 
     def resolve_if_complete(self, wait: WaitCall) -> list[Action]:
         """Resolve a pending wait if its condition is already met."""

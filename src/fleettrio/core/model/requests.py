@@ -207,6 +207,7 @@ class PullRequested(Request, frozen=True):
     limit: int
     wait: bool
     sender: Gid | None = None
+    msg_id: MsgId | None = None
 
 
 class Confirmed(Request, frozen=True):

@@ -1,0 +1,58 @@
+"""The operator's overview of queues, pauses and recent conversations."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from fleettrio.schema.base import Methods
+from fleettrio.schema.messages import MessageView
+
+__all__ = ("Overview", "PauseView", "QueueView", "ShowOverview")
+
+
+class ShowOverview(msgspec.Struct, forbid_unknown_fields=True):
+    """Return this host's queues, pauses and recent conversations. Operator only."""
+
+    conversations: Annotated[int, Meta(ge=1, le=200)] = 50
+    """The maximum number of conversations to list."""
+
+
+class QueueView(msgspec.Struct):
+    """The messages that are queued for one agent. For a remote agent, only those sent from this host count."""
+
+    gid: str
+    """The agent's global id."""
+    count: int
+    oldest_at: int
+    """When the oldest message arrived here or, for a remote agent, was sent."""
+
+
+class PauseView(msgspec.Struct, kw_only=True):
+    """A pause that is in effect on this host."""
+
+    scope: Literal["all", "host", "agent", "trace"]
+    target: str
+    """The value to pass to `resume`: a host, an agent's address or a trace id. Empty for `all`."""
+    by: str
+    """Who paused delivery."""
+    at: int
+
+
+class Overview(msgspec.Struct, kw_only=True):
+    """The current activity on this host."""
+
+    queues: list[QueueView]
+    """The queues that are not empty."""
+    pauses: list[PauseView]
+    loops: list[str]
+    """The ids of the traces in which the loop guard holds messages."""
+    conversations: list[MessageView]
+    """The latest message of each trace, newest first, among the last 5,000 sent and 5,000 received records."""
+
+
+METHODS: Methods = {
+    "overview": (ShowOverview, Overview),
+}
