@@ -10,13 +10,13 @@ import msgspec
 from fleettrio.amq.root import Root
 from fleettrio.bridge.apply import Applied
 from fleettrio.bridge.cli.common import allow_source_option, examples, report_refusals, root_option
-from fleettrio.bridge.cli.service import until_stopped
 from fleettrio.bridge.courier.loop import run_courier
 from fleettrio.bridge.courier.transfer import Poller, connect, push_spools
 from fleettrio.bridge.receipts import Receipt
 from fleettrio.bridge.refusals import Refusal
 from fleettrio.bridge.retention import prune
 from fleettrio.bridge.settings import open_bridge
+from fleettrio.cli.common.lifetime import until_stopped
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
 

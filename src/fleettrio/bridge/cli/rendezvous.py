@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from fleettrio.bridge.cli.service import until_stopped
+from fleettrio.cli.common.lifetime import until_stopped
 from fleettrio.cli.common.output import note
 from fleettrio.config.addresses import is_loopback
 from fleettrio.usertext import strip_invisible
@@ -69,16 +69,18 @@ def rendezvous(address: tuple[str, int], store: Path, prefix: str, cert: Path | 
     if bool(cert) != bool(key):
         raise click.UsageError("--cert and --key must be used together")
     from fleettrio.bridge.rendezvous.app import make_app
-    from fleettrio.bridge.rendezvous.server import listen, load_certificate, serve
+    from fleettrio.bridge.rendezvous.server import BoundedConnection, load_certificate
     from fleettrio.bridge.rendezvous.store import open_store
+    from fleettrio.httpserver import listen, serve
 
     host, port = address
     tls = load_certificate(cert, key) if cert and key else None
-    with until_stopped(), listen(host, port) as listener, open_store(store) as queues:
+    hint = "choose another address with --listen"
+    with until_stopped(), listen(host, port, hint=hint) as listener, open_store(store) as queues:
         if not is_loopback(host) and not tls:
             note("warning: couriers require HTTPS; pass --cert and --key, or run behind a TLS proxy")
         if not is_loopback(host) and not prefix:
             note(f"warning: anyone who can connect can read and discard messages; set {_PREFIX_VARIABLE}")
         name = f"[{host}]" if ":" in host else host
         print(f"listening on {'https' if tls else 'http'}://{name}:{listener.getsockname()[1]}", flush=True)
-        serve(make_app(queues, prefix), listener, tls)
+        serve(make_app(queues, prefix), listener, tls, BoundedConnection)

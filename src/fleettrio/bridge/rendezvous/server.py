@@ -1,35 +1,16 @@
-"""Serve the rendezvous with Uvicorn, bounding the time and data that a connection can consume."""
+"""The rendezvous server's certificate, and its limits on the time and data that a connection can consume."""
 
 from __future__ import annotations
 
-import socket
 import ssl
 from pathlib import Path
 from typing import Any
 
-import uvicorn
-from starlette.types import ASGIApp
-from uvicorn.protocols.http.h11_impl import H11Protocol
-
 from fleettrio.bridge.rendezvous.protocol import MAX_BODY_BYTES, PROGRESS_BYTES, TIMEOUT_S
 from fleettrio.errors import FleetTrioError
+from fleettrio.httpserver import HttpConnection
 
-__all__ = ("listen", "load_certificate", "serve")
-
-_MAX_CONNECTIONS = 512
-_KEEP_ALIVE_S = 15
-"""Longer than clients keep an idle connection, so that they do not reuse one that is being closed."""
-
-
-def listen(host: str, port: int) -> socket.socket:
-    """Open the listening socket, or raise `FleetTrioError`."""
-    try:
-        listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
-    except OSError as error:
-        hint = "choose another address with --listen"
-        raise FleetTrioError(f"cannot listen on {host}, port {port}: {error.strerror}", hint=hint) from error
-    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # connections inherit it
-    return listener
+__all__ = ("BoundedConnection", "load_certificate")
 
 
 def load_certificate(certificate: Path, key: Path) -> ssl.SSLContext:
@@ -43,25 +24,7 @@ def load_certificate(certificate: Path, key: Path) -> ssl.SSLContext:
     return context
 
 
-def serve(app: ASGIApp, listener: socket.socket, tls: ssl.SSLContext | None) -> None:
-    """Serve until SIGINT or SIGTERM, which is raised again after the shutdown."""
-    config = uvicorn.Config(
-        app,
-        http=_BoundedConnection,
-        ws="none",
-        lifespan="off",
-        ssl_context_factory=None if tls is None else lambda _config, _default: tls,
-        access_log=False,  # paths contain the secret prefix
-        log_level="error",  # any client can cause warnings
-        proxy_headers=False,
-        server_header=False,
-        limit_concurrency=_MAX_CONNECTIONS,
-        timeout_keep_alive=_KEEP_ALIVE_S,
-    )
-    uvicorn.Server(config).run([listener])
-
-
-class _BoundedConnection(H11Protocol):
+class BoundedConnection(HttpConnection):
     """Drops clients that stall or never stop sending. Uvicorn itself only limits the idle time between requests."""
 
     def connection_made(self, transport: Any) -> None:
@@ -90,10 +53,6 @@ class _BoundedConnection(H11Protocol):
         self._received = 0
         self._restart_timeout()
         super().on_response_complete()
-
-    def shutdown(self) -> None:
-        """Close at once. Every request is safe to repeat, so no client is worth waiting for."""
-        self.transport.abort()
 
     def _restart_timeout(self) -> None:
         self._timeout.cancel()

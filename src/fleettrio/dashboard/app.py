@@ -1,0 +1,71 @@
+"""The dashboard's routes: the page, its event stream and its requests."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.routing import Mount, Route
+from starlette.staticfiles import StaticFiles
+from starlette.types import ASGIApp
+
+from fleettrio.client.connection import REQUEST_LIMIT, CallFailed
+from fleettrio.dashboard.actions import REQUESTS, Action
+from fleettrio.dashboard.daemon import Daemon, Problem
+from fleettrio.dashboard.events import EventStream
+from fleettrio.dashboard.guard import Guard, json_response
+from fleettrio.dashboard.topics import topics_of
+from fleettrio.errors import FleetTrioError
+
+__all__ = ("make_app",)
+
+_REQUEST_TIMEOUT_S = 75.0
+
+
+def make_app(daemon: Daemon, token: str) -> ASGIApp:
+    """Build the application. `token` is the secret that the page must present."""
+
+    async def events(request: Request) -> Response:
+        query = request.query_params
+        return EventStream(daemon, topics_of(query.get("view", ""), query.get("trace", "")))
+
+    async def act(request: Request) -> Response:
+        handler = REQUESTS.get(request.method, {}).get(request.path_params["name"])
+        if handler is None:
+            return json_response(Problem("no-such-method", "unknown request", "reload the page"), 404)
+        action = await _read_action(request)
+        if isinstance(action, Response):
+            return action
+        try:
+            return json_response(await daemon.run(lambda client: handler(client, action), _REQUEST_TIMEOUT_S))
+        except FleetTrioError as error:
+            return json_response(Problem.of(error), 409 if isinstance(error, CallFailed) else 503)
+        finally:
+            if request.method == "POST":
+                daemon.announce_change()
+
+    routes = [
+        Route("/api/events", events),
+        Route("/api/{name}", act, methods=[*REQUESTS]),
+        Mount("/", StaticFiles(directory=Path(__file__).with_name("static"), html=True)),
+    ]
+    return Guard(Starlette(routes=routes), token)
+
+
+async def _read_action(request: Request) -> Action | Response:
+    """Decode the request's parameters, or return the response that refuses them."""
+    if request.method == "GET":
+        return Action(request.query_params.get("target", ""))
+    data = bytearray()
+    try:
+        async for chunk in request.stream():
+            data += chunk
+            if len(data) > REQUEST_LIMIT:
+                text = f"the request is larger than {REQUEST_LIMIT} bytes"
+                return json_response(Problem("too-large", text, "send a shorter text or a file path"), 413)
+        return msgspec.json.decode(data, type=Action)
+    except (msgspec.DecodeError, UnicodeDecodeError, ClientDisconnect) as error:
+        return json_response(Problem("bad-request", f"invalid request: {error}"), 400)

@@ -1,0 +1,51 @@
+// Handles the buttons, and reports the result of each action.
+
+import { post } from "./api.js";
+import { compose } from "./compose.js";
+import { h, patch } from "./dom.js";
+import { changed, state } from "./state.js";
+import { button, problemText } from "./widgets.js";
+
+const SUCCESS_MS = 5000;
+const toast = document.getElementById("toast");
+let timer;
+
+/** Show a result. A failure stays until it is dismissed. */
+function report(outcome, content) {
+  clearTimeout(timer);
+  if (outcome === "done") timer = setTimeout(() => patch(toast), SUCCESS_MS);
+  patch(toast, h("div", { class: "card", "data-outcome": outcome }, h("div", {}, content), button("Dismiss", "dismiss")));
+}
+
+function reportResult({ detail, target, hosts }) {
+  if (hosts) {
+    const lines = hosts.map((one) => h("div", { class: "hint", "data-state": one.state }, `${one.host}: ${one.sentence}`));
+    report(hosts.every((one) => one.state === "done") ? "done" : "partial", [h("strong", {}, target), lines]);
+  } else if (detail) {
+    report("done", detail);
+  }
+}
+
+async function request(action, target) {
+  const key = `${action} ${target}`;
+  if (state.busy.has(key)) return;
+  state.busy.add(key);
+  try {
+    reportResult(await post(action, { target }));
+  } catch (problem) {
+    report("failed", problemText(problem));
+  }
+  state.busy.delete(key);
+  changed();
+}
+
+export function onClick(event) {
+  const { action, target, about } = event.target.closest("[data-action]")?.dataset ?? {};
+  if (!action) return;
+  if (action === "compose") compose({ to: target });
+  else if (action === "compose-reply") compose({ re: target, title: `Reply ${about}` });
+  else if (action === "dismiss") patch(toast);
+  else if (action === "toggle") state.expanded.delete(target) || state.expanded.add(target);
+  else request(action, target);
+  changed();
+}

@@ -1,0 +1,61 @@
+// Everything that needs the operator, most urgent first.
+
+import { h } from "./dom.js";
+import { state } from "./state.js";
+import { age, badge, button, conversationUrl, count, name, shorten } from "./widgets.js";
+
+const LISTED_SEPARATELY = ["paused", "loop"];
+
+const item = (key, label, content, ...buttons) =>
+  h("li", { "data-key": key }, label, h("div", { class: "content" }, content), h("div", { class: "actions" }, buttons));
+
+const conversationLink = (id) => h("a", { href: conversationUrl(id) }, `conversation ${id.slice(-8)}`);
+
+export const canReply = (message) => !["ASK", "ANSWER"].includes(message.kind);
+
+const blocked = (agent) =>
+  item(`blocked ${agent.gid}`, badge("blocked"), [
+    h("strong", {}, name(agent.address)), ` has been waiting at a dialog for ${age(agent.since)}`,
+    agent.attach && h("div", { class: "hint" }, h("code", {}, agent.attach)),
+  ]);
+
+const loop = (id) =>
+  item(`loop ${id}`, badge("loop"), ["Messages are held in ", conversationLink(id)], button("Resume", "resume", id));
+
+const unread = (message) =>
+  item(`unread ${message.msg_id}`, badge("working", "unread"),
+    h("a", { class: "plain", href: conversationUrl(message.trace_id) },
+      h("strong", {}, name(message.sender)), " ", name(message.preview)),
+    canReply(message) && button("Reply", "compose-reply", message.msg_id, `to ${message.sender}`),
+    canReply(message) && button("Mark read", "mark-read", message.msg_id));
+
+const check = (found, index) =>
+  item(`check ${found.name} ${index}`, badge("unknown", "problem"),
+    [found.detail, found.fix && h("div", { class: "hint" }, found.fix)]);
+
+function paused({ scope, target, by, at }) {
+  const subject = { all: "All delivery", host: `Host ${target}`, agent: name(target) }[scope] ?? conversationLink(target);
+  return item(`paused ${target}`, badge("paused"), [h("strong", {}, subject), " paused by ", name(by), `, ${age(at)} ago`],
+    scope === "all" ? button("Resume", "resume-all") : button("Resume", "resume", target));
+}
+
+export function attention() {
+  const items = [
+    ...state.agents.filter((agent) => agent.status === "blocked").map((agent) => () => blocked(agent)),
+    ...state.loops.map((id) => () => loop(id)),
+    ...state.unread.messages.map((message) => () => unread(message)),
+    ...state.pauses.map((pause) => () => paused(pause)),
+    ...state.checks.filter((one) => !LISTED_SEPARATELY.includes(one.name)).map((one, index) => () => check(one, index)),
+  ];
+  const unlisted = state.unread.total - state.unread.messages.length;
+  const total = items.length + unlisted;
+  const [shown, more] = shorten(items, 6, "attention");
+  return {
+    total,
+    nodes: total > 0 && [
+      h("div", { class: "heading" }, h("h2", {}, "Needs attention"),
+        unlisted > 0 && h("span", { class: "hint" }, `${count(unlisted, "older unread message")} not listed`)),
+      h("div", { class: "card" }, h("ul", { class: "items" }, shown.map((build) => build())), more),
+    ],
+  };
+}

@@ -1,0 +1,95 @@
+// The list of recent conversations, and the timeline of one conversation across hosts.
+
+import { canReply } from "./attention.js";
+import { h } from "./dom.js";
+import { load, pauseOf, state } from "./state.js";
+import { age, badge, button, conversationUrl, count, empty, messageBadge, name, pauseButton, problemText, route, shorten, time } from "./widgets.js";
+
+const MESSAGES_SHOWN = 50;
+const STEPS_SHOWN = 12;
+const AUTOMATIC_BYTES = 16_384;
+const KINDS_WITH_TEXT = ["SEND", "REPLY", "ASK", "ANSWER", "BROADCAST", "COORD"];
+
+export function conversations() {
+  if (!state.conversations.length) return h("div", { class: "card" }, empty("This host has not sent or received a message yet."));
+  return h("ul", { class: "card conversations" }, state.conversations.map((message) =>
+    h("li", { "data-key": message.trace_id }, h("a", { class: "plain", href: conversationUrl(message.trace_id) },
+      h("div", { class: "title" }, route(message), h("span", { class: "hint end" }, age(message.ts))),
+      h("div", { class: "title" }, h("span", { class: "preview" }, name(message.preview)), messageBadge(message))))));
+}
+
+/** Group the records and journal entries of all hosts by message, keeping their causal order. */
+function entriesOf({ messages, journal }) {
+  const entries = new Map();
+  const entry = (id) => entries.get(id) ?? entries.set(id, { id, records: [], steps: [] }).get(id);
+  for (const record of messages) entry(record.msg_id).records.push(record);
+  for (const step of journal) entry(step.msg_id).steps.push(step);
+  return [...entries.values()];
+}
+
+function body(id, records) {
+  const stored = records.find((record) => record.direction === "in" && record.host === state.daemon.host);
+  const { preview = "", size = 0 } = records.find((record) => record.preview) ?? {};
+  const text = (content) => content && h("pre", { dir: "auto" }, content);
+  if (!KINDS_WITH_TEXT.includes(records[0].kind)) return text(preview);
+  if (!stored) {
+    const note = preview ? "Only the recipient's host stores the full text." : "The text is stored on another host.";
+    return [text(preview), (!preview || preview.endsWith("…")) && h("div", { class: "hint" }, note)];
+  }
+  if (size > AUTOMATIC_BYTES && !state.expanded.has(id)) {
+    return [text(preview), button(`Show all ${count(size, "byte")}`, "toggle", id)];
+  }
+  const full = load("body", id);
+  return [text(full?.text ?? preview), full?.problem && problemText(full.problem)];
+}
+
+function stepList(id, steps, start) {
+  const [shown, more] = shorten(steps, STEPS_SHOWN, `steps ${id}`);
+  const offset = (ms) => (Math.abs(ms) < 2000 ? `${ms}\u00a0ms` : `${Math.round(ms / 1000).toLocaleString("en")}\u00a0s`);
+  return [h("ol", { class: "steps" }, shown.map((step) =>
+    h("li", { "data-host": step.host, title: [step.who, step.detail].filter(Boolean).join(": ") || null },
+      h("b", {}, name(step.host)), " ", name([step.what, step.reason].filter(Boolean).join(": ")), " ",
+      h("span", { class: "hint" }, `+${offset(Math.max(0, step.at - start))}`)))), more];
+}
+
+function entryItem({ id, records, steps }) {
+  const attributes = { "data-key": id || "other", "data-message": id };
+  if (!records.length) {
+    return h("li", attributes, h("div", { class: "title" }, h("span", { class: "hint" }, id ? `Message ${id.slice(-8)}` : "Events"),
+      h("span", { class: "hint end" }, time(steps[0].at))), stepList(id, steps, steps[0].at));
+  }
+  // The recipient's record is authoritative, but only the sender's knows about a reply or a broadcast's totals.
+  const main = records.find((one) => one.is_head || one.answered_by) ?? records.find((one) => one.direction === "in") ?? records[0];
+  const mine = records.find((one) => one.direction === "in" && one.recipient === state.unread.owner);
+  const isRepliable = mine && KINDS_WITH_TEXT.includes(mine.kind) && canReply(mine);
+  return h("li", attributes,
+    h("div", { class: "title" }, route(main), h("span", { class: "hint" }, main.kind.toLowerCase()), h("span", { class: "hint end" }, time(main.ts))),
+    h("div", { class: "body" }, body(id, records)),
+    h("div", { class: "title status" }, messageBadge(main), h("span", { class: "hint" }, name(main.sentence)),
+      isRepliable && h("div", { class: "actions" },
+        button("Reply", "compose-reply", id, `to ${mine.sender}`),
+        mine.state === "waiting" && button("Mark read", "mark-read", id))),
+    stepList(id, steps, main.ts));
+}
+
+export function timeline() {
+  const { conversation, conversation_error: problem } = state;
+  const id = conversation?.trace_id;
+  const isLoop = state.loops.includes(id) || conversation?.messages.some((one) => one.reason === "loop" && one.state === "waiting");
+  const isPaused = pauseOf("trace", id);
+  const [newest, more] = shorten(conversation ? entriesOf(conversation).reverse() : [], MESSAGES_SHOWN, `trace ${id}`);
+  const warning = (label, hosts) => hosts?.length > 0 && h("p", { class: "note" }, `${label} ${hosts.join(", ")}.`);
+  return [
+    h("div", { class: "heading" },
+      h("a", { href: "#/conversations", "aria-label": "Back to conversations" }, "← Back"),
+      h("h2", {}, "Conversation ", h("code", {}, (id ?? state.trace).slice(-8))),
+      isPaused && badge("paused"), isLoop && badge("loop"),
+      id && h("div", { class: "actions" }, pauseButton(isPaused || isLoop, id, "conversation"))),
+    h("div", { class: "card" },
+      problem && !state.fleet_error && problemText(problem),
+      warning("No response from", conversation?.silent),
+      warning("Only part of the timeline was returned by", conversation?.cut),
+      more,
+      conversation ? h("ol", { class: "timeline" }, newest.reverse().map(entryItem)) : !problem && empty("Loading…")),
+  ];
+}

@@ -1,0 +1,79 @@
+// The hosts and their agents, with the depth and age of each queue. Those that need the operator come first.
+
+import { h } from "./dom.js";
+import { pauseOf, state } from "./state.js";
+import { age, badge, button, count, empty, name, pauseButton, shorten } from "./widgets.js";
+
+const AGENTS_PER_HOST = 20;
+const OLD_MS = 60_000;
+const NORMAL = 4;
+
+/** Lower is more urgent. Short-lived states do not count, so that rows do not move under the pointer. */
+function rank(agent, queue) {
+  if (agent.status === "blocked") return 0;
+  if (agent.problem || agent.full || (queue && ["away", "unknown"].includes(agent.status))) return 1;
+  if (pauseOf("agent", agent.address)) return 2;
+  return queue && state.now - queue.oldest_at > OLD_MS ? 3 : NORMAL;
+}
+
+const byUrgency = (a, b) =>
+  a.rank - b.rank || (a.rank < NORMAL && (b.queue?.count ?? 0) - (a.queue?.count ?? 0)) || 0;
+
+function agentRow({ agent, queue, rank }, host) {
+  const isOperator = agent.name === "human";
+  const isYou = isOperator && host.is_self;
+  const pause = pauseOf("agent", agent.address);
+  const about = [isYou ? "you" : isOperator ? "operator" : agent.role, agent.harness].filter(Boolean).join(" · ");
+  return h("tr", { "data-key": agent.gid, "data-agent": agent.address },
+    h("th", { scope: "row" }, name(agent.name), about && h("div", { class: "hint" }, name(about))),
+    h("td", { class: "state" },
+      !isOperator && badge(agent.status), (pause || agent.paused) && badge("paused"), agent.full && badge("full"),
+      !isOperator && agent.since > 0 && h("span", { class: "hint since" }, age(agent.since))),
+    h("td", { class: "number depth" }, queue ? queue.count.toLocaleString("en") : "–"),
+    h("td", { class: `number age${rank < NORMAL ? " old" : ""}` }, queue ? age(queue.oldest_at) : "–"),
+    h("td", {}, !isYou && h("div", { class: "actions" },
+      button("Send", "compose", agent.address, `to ${agent.address}`),
+      pauseButton(pause, agent.address, agent.address))));
+}
+
+function hostCard({ host, rows }) {
+  const isPaused = pauseOf("host", host.host);
+  const [shown, more] = shorten(rows, AGENTS_PER_HOST, `host ${host.host}`);
+  const notes = [
+    host.is_self && "this host",
+    count(rows.filter((row) => row.agent.name !== "human").length, "agent"),
+    host.status !== "up" && host.heard_at > 0 && `last seen ${age(host.heard_at)} ago`,
+    host.bridge?.spooled > 0 && `${count(host.bridge.spooled, "parcel")} spooled`,
+  ];
+  const column = (label, attributes = {}) => h("th", { scope: "col", ...attributes }, label);
+  return h("article", { class: "card", "data-key": host.host, "data-host": host.host },
+    h("div", { class: "title" },
+      h("h3", {}, name(host.host)), badge(host.status), (isPaused || host.paused) && badge("paused"),
+      h("span", { class: "hint" }, notes.filter(Boolean).join(" · ")),
+      h("div", { class: "actions" }, pauseButton(isPaused, host.host, `host ${host.host}`))),
+    shown.length > 0 && h("table", { class: "agents" },
+      h("thead", {}, h("tr", {},
+        column("Agent"), column("State"),
+        column(host.is_self ? "Queued" : "Pending", { class: "number", title: !host.is_self && "Sent from this host and not yet delivered" }),
+        column("Oldest", { class: "number" }), column("", { "aria-label": "Actions" }))),
+      h("tbody", {}, shown.map((row) => agentRow(row, host)))),
+    more);
+}
+
+export function hosts() {
+  const queues = new Map(state.queues.map((queue) => [queue.gid, queue]));
+  const words = state.filter.toLowerCase().split(/\s+/).filter(Boolean);
+  const groups = new Map(state.hosts.map((host) => [host.host, { host, rows: [] }]));
+  for (const agent of state.agents) {
+    const text = `${agent.address} ${agent.role} ${agent.harness} ${agent.status}`.toLowerCase();
+    const queue = queues.get(agent.gid);
+    if (words.every((word) => text.includes(word))) groups.get(agent.host)?.rows.push({ agent, queue, rank: rank(agent, queue) });
+  }
+  const shown = [...groups.values()].filter((group) => group.rows.length || !words.length);
+  for (const group of shown) {
+    group.rows.sort(byUrgency);
+    const isTroubled = group.host.status === "unknown" || group.host.refuses_us || group.host.we_refuse;
+    group.rank = Math.min(group.rows[0]?.rank ?? NORMAL, isTroubled ? 1 : NORMAL);
+  }
+  return shown.length ? shown.sort((a, b) => a.rank - b.rank).map(hostCard) : empty("No agent matches the filter.");
+}

@@ -1,0 +1,81 @@
+// Starts the page: follows the event stream for the current view, and redraws on every change.
+
+import { onClick } from "./actions.js";
+import { follow, takeToken } from "./api.js";
+import { attention } from "./attention.js";
+import { conversations, timeline } from "./conversations.js";
+import { deadLetters } from "./dead_letters.js";
+import { patch } from "./dom.js";
+import { banner, header, outage } from "./header.js";
+import { hosts } from "./hosts.js";
+import { regions } from "./regions.js";
+import { changed, forgetLoaded, state } from "./state.js";
+import { conversationUrl } from "./widgets.js";
+
+const DETAIL_VIEWS = new Map([["dead-letters", deadLetters], ["regions", regions]]);
+const element = (id) => document.getElementById(id);
+
+function render() {
+  patch(element("header"), header());
+  patch(element("banner"), banner());
+  if (state.daemon) {
+    const { total, nodes } = attention();
+    document.title = `${total ? `(${total}) ` : ""}${state.daemon.host} · fleettrio`;
+    patch(element("attention"), nodes);
+    patch(element("hosts"), hosts());
+    patch(element("conversations"), state.trace ? timeline() : conversations());
+    patch(element("detail"), DETAIL_VIEWS.get(state.view)?.());
+  }
+  element("conversations-heading").hidden = Boolean(state.trace);
+  document.querySelector("main").hidden = !state.daemon;
+  document.body.dataset.view = state.view;
+  document.body.dataset.state = outage()?.reason ?? (state.daemon ? "live" : "connecting");
+}
+
+let stopFollowing;
+
+/** A hidden tab does not follow: browsers allow only six connections to one server. */
+function subscribe() {
+  stopFollowing?.();
+  if (document.hidden) return;
+  stopFollowing = follow({ view: state.view, trace: state.trace }, (update) => {
+    const wasOut = outage();
+    Object.assign(state, update);
+    if (wasOut && !outage()) forgetLoaded();
+    changed();
+  });
+}
+
+function navigate() {
+  takeToken();
+  const [, view, id = ""] = location.hash.split("/");
+  // URLSearchParams decodes without throwing on a malformed escape.
+  state.trace = view === "conversation" ? new URLSearchParams(`id=${id}`).get("id") : "";
+  state.view = state.trace ? "conversations" : view === "conversations" || DETAIL_VIEWS.has(view) ? view : "fleet";
+  state.conversation = state.conversation_error = null;
+  forgetLoaded();
+  subscribe();
+  changed();
+}
+
+let frame;
+document.addEventListener("statechange", () => {
+  cancelAnimationFrame(frame);
+  frame = requestAnimationFrame(render);
+});
+document.addEventListener("click", onClick);
+document.addEventListener("visibilitychange", subscribe);
+window.addEventListener("hashchange", () => {
+  navigate();
+  window.scrollTo(0, 0);
+});
+element("filter").addEventListener("input", (event) => {
+  state.filter = event.target.value;
+  changed();
+});
+element("find").addEventListener("submit", (event) => {
+  event.preventDefault();
+  location.hash = conversationUrl(new FormData(event.target).get("id").trim());
+  event.target.reset();
+});
+navigate();

@@ -1,0 +1,32 @@
+// The page's state: the values from the event stream, and the user's choices.
+
+import { get } from "./api.js";
+
+export const state = { view: "fleet", trace: "", filter: "", expanded: new Set(), busy: new Set() };
+
+/** Redraw the page before the next frame. */
+export function changed() {
+  document.dispatchEvent(new Event("statechange"));
+}
+
+const loaded = new Map();
+
+/** Return the result of a GET request, `{problem}` if it failed, or null until it is known. It is requested once. */
+export function load(name, target) {
+  const key = `${name} ${target}`;
+  if (!loaded.has(key)) {
+    loaded.set(key, null);
+    get(name, target)
+      .catch((problem) => ({ problem }))
+      .then((result) => {
+        loaded.set(key, result);
+        changed();
+      });
+  }
+  return loaded.get(key);
+}
+
+export const forgetLoaded = () => loaded.clear();
+
+export const pauseOf = (scope, target) =>
+  state.pauses?.find((pause) => pause.scope === scope && pause.target === target);

@@ -1,0 +1,75 @@
+// Formatting and small elements that the views share.
+
+import { h } from "./dom.js";
+import { state } from "./state.js";
+
+const TONES = {
+  good: "up idle connected standalone injected drained answered done ready",
+  busy: "working starting injecting offered bridged",
+  warn: "paused loop away unknown outcome-unknown unconfirmed connecting suspect ended full",
+  bad: "blocked failed expired down revoked refused-login kept-off stopped",
+};
+const LABELS = { drained: "read", injected: "delivered", held: "queued", waiting: "queued", left: "shut down" };
+
+export function badge(value, label = Object.hasOwn(LABELS, value) ? LABELS[value] : value) {
+  const tone = Object.keys(TONES).find((name) => TONES[name].split(" ").includes(value)) ?? "";
+  return h("span", { class: `badge ${tone}`, "data-value": value }, label);
+}
+
+/** The state of a message, or the reason that the operator must release it. */
+export const messageBadge = (message) =>
+  badge(["waiting", "held"].includes(message.state) && ["paused", "loop"].includes(message.reason) ? message.reason : message.state);
+
+export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
+
+export function age(since) {
+  const seconds = Math.max(0, (state.now - since) / 1000);
+  const [size, unit] = [[172_800, "d"], [7200, "h"], [120, "min"]].find(([limit]) => seconds >= limit) ?? [2, "s"];
+  return `${Math.floor(seconds / (size / 2))}\u00a0${unit}`;
+}
+
+export function time(at) {
+  const date = new Date(at);
+  if (!at || Number.isNaN(date.getTime())) return "";
+  const day = date.toDateString() === new Date(state.now).toDateString() ? {} : { month: "short", day: "numeric" };
+  const options = { ...day, hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
+  return h("time", { datetime: date.toISOString() }, date.toLocaleString([], options));
+}
+
+/** Untrusted text, isolated so that its writing direction cannot reorder its neighbours. */
+export const name = (text) => h("bdi", {}, text);
+
+export const route = (message) => h("span", { class: "route" }, name(message.sender), " → ", name(message.recipient));
+
+export const conversationUrl = (id) => `#/conversation/${encodeURIComponent(id)}`;
+
+/** A button that `actions.js` handles. `about` completes its accessible name. */
+export const button = (label, action, target = "", about = "") =>
+  h("button", {
+    type: "button",
+    "data-action": action,
+    "data-target": target,
+    "data-about": about,
+    "aria-label": about && `${label} ${about}` || null,
+    "aria-busy": state.busy.has(`${action} ${target}`) && "true",
+  }, label);
+
+export const pauseButton = (isPaused, target, about) =>
+  isPaused ? button("Resume", "resume", target, about) : button("Pause", "pause", target, about);
+
+/** Return the first `limit` items unless the user has expanded the list, and the button that toggles that. */
+export function shorten(items, limit, key) {
+  if (items.length <= limit) return [items, null];
+  const isExpanded = state.expanded.has(key);
+  const toggle = button(isExpanded ? "Show fewer" : `Show all ${items.length.toLocaleString("en")}`, "toggle", key);
+  return [isExpanded ? items : items.slice(0, limit), h("div", { class: "more" }, toggle)];
+}
+
+export const empty = (text) => h("p", { class: "empty" }, text);
+
+const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+export const problemText = (problem) =>
+  h("div", { class: "problem", "data-reason": problem.reason },
+    h("strong", {}, sentence(problem.message)),
+    problem.hint && h("div", { class: "hint" }, problem.hint.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part))));

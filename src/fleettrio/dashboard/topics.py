@@ -1,0 +1,77 @@
+"""The data that an event stream follows. Each topic polls the daemon and returns named values."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Callable
+
+import msgspec
+
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.schema import Empty, Inbox, Status, Trace
+from fleettrio.schema.dead_letters import ListLetters
+from fleettrio.schema.overview import ShowOverview
+from fleettrio.schema.regions import Regions, ShowRegions
+
+__all__ = ("Topic", "Values", "topics_of")
+
+Values = dict[str, object]
+
+MAX_DEAD_LETTERS = 200
+MAX_RELAYS = 32
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Topic:
+    """A query that is repeated every `interval_s` seconds. A failure becomes the value `<name>_error`."""
+
+    name: str
+    read: Callable[[Client], Values]
+    interval_s: float
+    timeout_s: float = 10.0
+    preview: Callable[[Client], Values] | None = None
+    """A quicker, partial query whose result is sent first."""
+
+
+def topics_of(view: str, trace_id: str) -> list[Topic]:
+    """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
+    limit = MAX_DEAD_LETTERS if view == "dead-letters" else 0
+    topics = [
+        Topic("fleet", _read_fleet, 1.0),
+        Topic("dead_letters", lambda client: {"dead_letters": client.call("dlq_list", ListLetters(limit))}, 5.0, 30.0),
+    ]
+    if view == "regions":
+        topics.append(Topic("regions", _read_regions, 10.0, 60.0))  # relays store a record of every call
+    if trace_id:
+        everywhere, here = _trace_reader(trace_id, local=False), _trace_reader(trace_id, local=True)
+        topics.append(Topic("conversation", everywhere, 2.0, preview=here))
+    return topics
+
+
+def _read_fleet(client: Client) -> Values:
+    """Split the fleet's state into several values, so that a large part that has not changed is not sent again."""
+    status: Status = client.call("status", Empty())
+    return {
+        "daemon": {key: getattr(status, key) for key in ("host", "fleet_id", "broker", "broker_detail")},
+        "checks": status.checks,
+        "hosts": status.fleet.hosts,
+        "agents": status.fleet.agents,
+        "unread": client.call("inbox", Inbox()),
+        **msgspec.structs.asdict(client.call("overview", ShowOverview())),
+    }
+
+
+def _trace_reader(trace_id: str, *, local: bool) -> Callable[[Client], Values]:
+    return lambda client: {"conversation": client.call("trace", Trace(trace_id, local))}
+
+
+def _read_regions(client: Client) -> Values:
+    """Ask this region's relay, and then each reachable one, because a relay reports only its own links."""
+    home: Regions = client.call("regions", ShowRegions())
+    relays = [home]
+    for region in home.regions[:MAX_RELAYS]:
+        if region.path and region.relay not in ("", home.relay):
+            with contextlib.suppress(CallFailed):
+                relays.append(client.call("regions", ShowRegions(region.relay)))
+    return {"regions": relays}

@@ -1,0 +1,59 @@
+"""Serve an ASGI application with Uvicorn on a socket that is already listening."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+
+import uvicorn
+from starlette.types import ASGIApp
+from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from fleettrio.errors import FleetTrioError
+
+__all__ = ("HttpConnection", "listen", "serve")
+
+_MAX_CONNECTIONS = 512
+_KEEP_ALIVE_S = 15
+"""Longer than couriers keep an idle connection, so that they do not reuse one that is being closed."""
+
+
+class HttpConnection(H11Protocol):
+    """An HTTP/1.1 connection that does not delay a shutdown."""
+
+    def shutdown(self) -> None:
+        """Close at once. Every request is safe to repeat, so no client is worth waiting for."""
+        self.transport.abort()
+
+
+def listen(host: str, port: int, *, hint: str) -> socket.socket:
+    """Open the listening socket, or raise `FleetTrioError` with `hint`."""
+    try:
+        listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+    except OSError as error:
+        raise FleetTrioError(f"cannot listen on {host}, port {port}: {error.strerror}", hint=hint) from error
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # connections inherit it
+    return listener
+
+
+def serve(
+    app: ASGIApp,
+    listener: socket.socket,
+    tls: ssl.SSLContext | None = None,
+    connection: type[HttpConnection] = HttpConnection,
+) -> None:
+    """Serve until SIGINT or SIGTERM, which is raised again after the shutdown."""
+    config = uvicorn.Config(
+        app,
+        http=connection,
+        ws="none",
+        lifespan="off",
+        ssl_context_factory=None if tls is None else lambda _config, _default: tls,
+        access_log=False,  # paths may contain a secret
+        log_level="error",  # any client can cause warnings
+        proxy_headers=False,
+        server_header=False,
+        limit_concurrency=_MAX_CONNECTIONS,
+        timeout_keep_alive=_KEEP_ALIVE_S,
+    )
+    uvicorn.Server(config).run([listener])
