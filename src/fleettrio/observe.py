@@ -29,6 +29,7 @@ __all__ = (
     "FailPoint",
     "failpoint",
     "get_logger",
+    "is_debug_logged",
     "log_context",
     "set_up_log",
 )
@@ -107,6 +108,11 @@ def get_logger(part: str) -> FilteringBoundLogger:
     """Return a logger that tags each line with the component name `part`."""
     logger: FilteringBoundLogger = structlog.get_logger(part=part)
     return logger
+
+
+def is_debug_logged() -> bool:
+    """Return whether `set_up_log` has selected the level `debug`. Hot paths check this once, at start-up."""
+    return structlog.is_configured() and get_logger("").is_enabled_for(logging.DEBUG)
 
 
 @contextlib.contextmanager

@@ -53,7 +53,7 @@ from fleettrio.core.model.tiers import Lane, Tier, lane_of
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import ProtocolMisuse, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId, Now, Seconds, TraceId, WallMs
-from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
+from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger, is_debug_logged, log_context
 from fleettrio.runtime.calls import PendingCalls
 from fleettrio.runtime.window import PublishWindow
 from fleettrio.store.crash_guard import InFlightSlot
@@ -190,6 +190,7 @@ class Executor:
         self._drift_checks = drift_checks
         self._launches = launches
         self._notifications = notifications
+        self._logs_states = is_debug_logged()
         self._msg_ids = MsgIds()
         self._entropy = _Entropy()
         self._deadline_changed = trio.Event()
@@ -350,6 +351,8 @@ class Executor:
             if FAILPOINT_ARMED:
                 _failpoints(records)
             _log_alarms(records)
+            if self._logs_states:
+                _log_states(records)
         follow_ups = [event for action in effects if (event := self.dispatch(action))]
         self._handled.set()
         self._handled = trio.Event()
@@ -571,7 +574,19 @@ def _log_alarms(records: Sequence[do.Action]) -> None:
     """Log journal entries that are marked as alarms. Refusals are logged where they occur, with more detail."""
     for entry in records:
         if type(entry) is do.AppendJournal and entry.alarm and entry.what != "refused":
-            log.error(entry.what, reason=entry.reason, detail=entry.detail, peer=entry.peer)
+            with log_context(trace_id=entry.trace_id or "", msg_id=entry.msg_id or ""):
+                log.error(entry.what, reason=entry.reason, detail=entry.detail, peer=entry.peer)
+
+
+def _log_states(records: Sequence[do.Action]) -> None:
+    """Log each state that a message reaches. Omit `detail`, which may quote an agent's output."""
+    for record in records:
+        if isinstance(record, do.StoreMessage | do.RecordInbox | do.RecordSent):
+            row, before = record.row, None if isinstance(record, do.StoreMessage) else record.before
+            if before is None or (before.state, before.reason) != (row.state, row.reason):
+                event = "outbound message" if isinstance(record, do.RecordSent) else "inbound message"
+                with log_context(trace_id=row.trace_id, msg_id=row.msg_id):
+                    log.debug(event, state=row.state.value, reason=row.reason, kind=str(row.kind), recipient=row.gid)
 
 
 def _failpoints(records: Sequence[do.Action]) -> None:

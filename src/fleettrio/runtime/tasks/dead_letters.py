@@ -98,10 +98,11 @@ async def _process(
         call = realm.calls.new()
         await realm.handle(ReportRequested(call, report))
         result = await realm.calls.result(call)
+        ids = {"trace_id": report.trace_id, "msg_id": report.msg_id}
         if result in (CONFIRMED, UNROUTABLE):
-            log.info("dead letter reported", msg_id=report.msg_id, host=report.host, reason=report.reason)
+            log.info("dead letter reported", **ids, host=report.host, reason=report.reason)
         else:
-            log.warning("dead letter not reported", msg_id=report.msg_id, host=report.host, reason=result)
+            log.warning("dead letter not reported", **ids, host=report.host, reason=result)
             if result != NACKED:
                 return False
     failpoint("D1-reported")

@@ -33,4 +33,4 @@ def isolated(task: str, agent: str = "") -> Iterator[Outcome]:
     except* Exception as group:
         log.exception("internal error", task=task, agent=agent, exc_info=first_of(group))
         COUNTERS.count("internal-error", task)
-        outcome.error = f"{task} failed with {type(first_of(group)).__name__}; see the daemon's log"
+        outcome.error = f"{task} failed with {type(first_of(group)).__name__}; see `fleettrio logs`"
