@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { state } from "./state.js";
-import { age, badge, button, conversationUrl, count, name, shorten } from "./widgets.js";
+import { age, badge, button, conversationUrl, count, name, shorten, withCode } from "./widgets.js";
 
 const LISTED_SEPARATELY = ["paused", "loop"];
 
@@ -31,7 +31,7 @@ const unread = (message) =>
 
 const check = (found, index) =>
   item(`check ${found.name} ${index}`, badge("unknown", "problem"),
-    [found.detail, found.fix && h("div", { class: "hint" }, found.fix)]);
+    [found.detail, found.fix && h("div", { class: "hint" }, withCode(found.fix))]);
 
 function paused({ scope, target, by, at }) {
   const subject = { all: "All delivery", host: `Host ${target}`, agent: name(target) }[scope] ?? conversationLink(target);

@@ -6,7 +6,6 @@ import { load, pauseOf, state } from "./state.js";
 import { age, badge, button, conversationUrl, count, empty, messageBadge, name, pauseButton, problemText, route, shorten, time } from "./widgets.js";
 
 const MESSAGES_SHOWN = 50;
-const STEPS_SHOWN = 12;
 const AUTOMATIC_BYTES = 16_384;
 const KINDS_WITH_TEXT = ["SEND", "REPLY", "ASK", "ANSWER", "BROADCAST", "COORD"];
 
@@ -43,32 +42,40 @@ function body(id, records) {
   return [text(full?.text ?? preview), full?.problem && problemText(full.problem)];
 }
 
-function stepList(id, steps, start) {
-  const [shown, more] = shorten(steps, STEPS_SHOWN, `steps ${id}`);
-  const offset = (ms) => (Math.abs(ms) < 2000 ? `${ms}\u00a0ms` : `${Math.round(ms / 1000).toLocaleString("en")}\u00a0s`);
-  return [h("ol", { class: "steps" }, shown.map((step) =>
-    h("li", { "data-host": step.host, title: [step.who, step.detail].filter(Boolean).join(": ") || null },
-      h("b", {}, name(step.host)), " ", name([step.what, step.reason].filter(Boolean).join(": ")), " ",
-      h("span", { class: "hint" }, `+${offset(Math.max(0, step.at - start))}`)))), more];
+/** The hosts that a message passed through. Each host's events are listed on request, or if there is nothing else. */
+function stepList(id, steps, start, isOpen = state.expanded.has(`steps ${id}`)) {
+  const offset = (ms) => (Math.abs(ms) < 10_000 ? `${ms}\u00a0ms` : `${Math.round(ms / 1000).toLocaleString("en")}\u00a0s`);
+  const row = (step) => h("tr", {},
+    h("td", { class: "number" }, offset(step.at - start)),
+    h("th", { scope: "row" }, name(step.host)),
+    h("td", {}, name([step.what, step.reason, step.detail].filter(Boolean).join(" · "))));
+  const hosts = [...new Set(steps.map((step) => step.host))];
+  return steps.length > 0 && [
+    h("button", { type: "button", class: "path", "data-action": "toggle", "data-target": `steps ${id}`, "aria-expanded": String(isOpen) },
+      hosts.map((host) => h("span", { "data-host": host }, name(host))), count(steps.length, "event")),
+    isOpen && h("table", { class: "steps" }, h("tbody", {}, steps.map(row))),
+  ];
 }
 
 function entryItem({ id, records, steps }) {
   const attributes = { "data-key": id || "other", "data-message": id };
   if (!records.length) {
     return h("li", attributes, h("div", { class: "title" }, h("span", { class: "hint" }, id ? `Message ${id.slice(-8)}` : "Events"),
-      h("span", { class: "hint end" }, time(steps[0].at))), stepList(id, steps, steps[0].at));
+      h("span", { class: "hint end" }, time(steps[0].at))), stepList(id, steps, steps[0].at, true));
   }
   // The recipient's record is authoritative, but only the sender's knows about a reply or a broadcast's totals.
   const main = records.find((one) => one.is_head || one.answered_by) ?? records.find((one) => one.direction === "in") ?? records[0];
   const mine = records.find((one) => one.direction === "in" && one.recipient === state.unread.owner);
   const isRepliable = mine && KINDS_WITH_TEXT.includes(mine.kind) && canReply(mine);
+  const isUnread = isRepliable && mine.state === "waiting" && !mine.reason;
   return h("li", attributes,
-    h("div", { class: "title" }, route(main), h("span", { class: "hint" }, main.kind.toLowerCase()), h("span", { class: "hint end" }, time(main.ts))),
+    h("div", { class: "title" }, route(main), !["SEND", "REPLY"].includes(main.kind) && badge(main.kind.toLowerCase()),
+      h("span", { class: "hint end" }, time(main.ts))),
     h("div", { class: "body" }, body(id, records)),
-    h("div", { class: "title status" }, messageBadge(main), h("span", { class: "hint" }, name(main.sentence)),
+    h("div", { class: "title status" },
+      isUnread ? badge("working", "unread") : [messageBadge(main), h("span", { class: "hint" }, name(main.sentence))],
       isRepliable && h("div", { class: "actions" },
-        button("Reply", "compose-reply", id, `to ${mine.sender}`),
-        mine.state === "waiting" && button("Mark read", "mark-read", id))),
+        button("Reply", "compose-reply", id, `to ${mine.sender}`), isUnread && button("Mark read", "mark-read", id))),
     stepList(id, steps, main.ts));
 }
 

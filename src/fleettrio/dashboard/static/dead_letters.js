@@ -2,24 +2,25 @@
 
 import { h } from "./dom.js";
 import { load, state } from "./state.js";
-import { badge, button, conversationUrl, count, empty, name, problemText, time } from "./widgets.js";
+import { badge, button, conversationUrl, count, empty, name, problemText, route, time, withCode } from "./widgets.js";
 
 function details(id) {
   const shown = load("dead-letter", id);
   if (shown?.problem) return problemText(shown.problem);
-  return shown ? [h("pre", { dir: "auto" }, shown.text), h("div", { class: "hint" }, shown.sentence)] : empty("Loading…");
+  return shown ? [h("pre", { dir: "auto" }, shown.text), h("div", { class: "hint" }, withCode(shown.sentence))] : empty("Loading…");
 }
 
 function letterItem(letter) {
   const id = letter.msg_id;
   const isOpen = state.expanded.has(id);
+  const recipient = state.agents.find((agent) => letter.queue.includes(agent.gid))?.address ?? letter.queue;
   const hasExpired = letter.expires_at <= state.now;
   return h("li", { "data-letter": id },
     badge("failed", letter.reason),
     h("div", { class: "content" },
-      h("strong", {}, id ? [name(letter.kind.toLowerCase()), " from ", name(letter.sender)] : "Unreadable message"),
+      h("strong", {}, id ? route({ sender: letter.sender, recipient }) : "Unreadable message"),
       h("div", { class: "hint" },
-        time(letter.at), ` · ${count(letter.size, "byte")}`,
+        time(letter.at), " · ", name(letter.kind.toLowerCase()), ` · ${count(letter.size, "byte")}`,
         id && [" · ", h("a", { href: conversationUrl(letter.trace_id) }, letter.short)],
         id && hasExpired && " · expired, so it cannot be retried"),
       isOpen && h("div", { class: "body" }, details(id))),

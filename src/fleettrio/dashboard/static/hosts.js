@@ -24,7 +24,7 @@ function agentRow({ agent, queue, rank }, host) {
   const isYou = isOperator && host.is_self;
   const pause = pauseOf("agent", agent.address);
   const about = [isYou ? "you" : isOperator ? "operator" : agent.role, agent.harness].filter(Boolean).join(" · ");
-  return h("tr", { "data-key": agent.gid, "data-agent": agent.address },
+  return h("tr", { "data-key": agent.gid, "data-agent": agent.address, class: !queue && "unqueued" },
     h("th", { scope: "row" }, name(agent.name), about && h("div", { class: "hint" }, name(about))),
     h("td", { class: "state" },
       !isOperator && badge(agent.status), (pause || agent.paused) && badge("paused"), agent.full && badge("full"),
@@ -67,6 +67,7 @@ export function hosts() {
   for (const agent of state.agents) {
     const text = `${agent.address} ${agent.role} ${agent.harness} ${agent.status}`.toLowerCase();
     const queue = queues.get(agent.gid);
+    if (agent.name === "human" && !queue) continue;
     if (words.every((word) => text.includes(word))) groups.get(agent.host)?.rows.push({ agent, queue, rank: rank(agent, queue) });
   }
   const shown = [...groups.values()].filter((group) => group.rows.length || !words.length);

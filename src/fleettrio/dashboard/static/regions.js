@@ -56,12 +56,16 @@ function map(home, links) {
   return svg("svg", attributes, links.map(edge), [...points].map(node));
 }
 
-function routes(home) {
+function routes(home, links) {
+  const rtts = new Map(links.map((link) => [link.key, link.rtt_ms]));
+  // Relays advertise the cost of a route only if routing depends on it.
+  const cost = ({ cost_ms, path }) =>
+    cost_ms || path.slice(1).reduce((sum, region, index) => sum + rtts.get([path[index], region].sort().join(" ")), 0);
   const backlogs = new Map(home.backlogs.map((backlog) => [backlog.region, backlog.messages]));
   const row = (region) => h("tr", { "data-region": region.region },
     h("th", { scope: "row" }, name(region.region), h("div", { class: "hint" }, name(region.relay))),
     h("td", {}, region.region === home.region ? "this region" : region.path.join(" → ") || badge("down", "unreachable")),
-    h("td", { class: "number" }, region.cost_ms ? `${region.cost_ms}\u00a0ms` : "–"),
+    h("td", { class: "number" }, cost(region) ? `${cost(region)}\u00a0ms` : "–"),
     h("td", { class: "number" }, backlogs.get(region.region)?.toLocaleString("en") ?? "–"));
   const heads = ["Region", "Route", "Cost", "Backlog"].map((label, index) => h("th", { scope: "col", class: index > 1 && "number" }, label));
   return h("table", {}, h("thead", {}, h("tr", {}, heads)), h("tbody", {}, home.regions.map(row)));
@@ -73,7 +77,8 @@ function content({ regions: relays, regions_error: problem }) {
   if (!relays) return empty("Loading…");
   const [home] = relays;
   const problems = relays.flatMap((relay) => relay.problems.map((one) => ({ ...one, message: `relay ${relay.relay}: ${one.text}` })));
-  return [problems.map(problemText), map(home, linksOf(relays)), routes(home)];
+  const links = linksOf(relays);
+  return [problems.map(problemText), map(home, links), routes(home, links)];
 }
 
 export const regions = () => [

@@ -67,9 +67,12 @@ export function shorten(items, limit, key) {
 
 export const empty = (text) => h("p", { class: "empty" }, text);
 
+/** Set the commands that the daemon puts in backticks as code. */
+export const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
 const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 export const problemText = (problem) =>
   h("div", { class: "problem", "data-reason": problem.reason },
     h("strong", {}, sentence(problem.message)),
-    problem.hint && h("div", { class: "hint" }, problem.hint.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part))));
+    problem.hint && h("div", { class: "hint" }, withCode(problem.hint)));
