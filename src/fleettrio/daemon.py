@@ -3,8 +3,9 @@
 Resources are opened in this order and closed in reverse:
 
 1. the configuration and the log;
-2. the store, from which the gateway's state is restored;
-3. the tasks that need no broker: signals, timers, store reads, delivery to agents, the bridge and the local socket;
+2. the store, from which the gateway's state is restored, and the port of the metrics endpoint;
+3. the tasks that need no broker: signals, timers, store reads, delivery to agents, the bridge, the metrics endpoint
+   and the local socket;
 4. the AMQP adapter's event loop, with a supervisor and a session for each broker, and the relay.
 
 The first SIGTERM or SIGINT starts a graceful shutdown: consumers stop, outstanding confirms get a grace period, and
@@ -20,7 +21,7 @@ import os
 import secrets
 import signal
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
 import trio
 
@@ -53,6 +54,8 @@ from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
 from fleettrio.launch.launcher import Launcher
+from fleettrio.metrics.collector import Collector
+from fleettrio.metrics.endpoint import Endpoint, open_listeners
 from fleettrio.observe import get_logger, set_up_log
 from fleettrio.runtime.adoption import adopt_identity, remove_former_inboxes
 from fleettrio.runtime.bridge.task import BridgeTask
@@ -115,7 +118,10 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
     """Run the daemon until it is stopped. Cancellation closes everything in order, with a time limit on each step."""
     clock = SystemClock(env)
     identity = load_identity(config.paths, config)
-    async with open_store(config.paths.store, at=clock.wall(), crash_limit=config.limits.deaths) as store:
+    async with (
+        open_store(config.paths.store, at=clock.wall(), crash_limit=config.limits.deaths) as store,
+        open_listeners(config.metrics) as metrics_listeners,
+    ):
         await adopt_identity(store, identity, config.paths)
         contents = await store.load(clock.wall())
         gateway = build_gateway(config, identity, contents, clock.wall())
@@ -180,6 +186,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 sessions,
                 hooks,
                 environments,
+                _start_metrics(local, Collector(executor, trust, relay), metrics_listeners),
                 stopping.set,
                 token,
             )
@@ -373,6 +380,16 @@ async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor
     await nursery.start(run_transcript_watcher, evidence)
     await nursery.start(hooks.run_replay)
     return sessions, hooks
+
+
+def _start_metrics(
+    nursery: trio.Nursery, collector: Collector, listeners: Sequence[trio.SocketListener]
+) -> Callable[[], Awaitable[bytes]]:
+    """Serve the metrics over HTTP on each listener, and return the function that scrapes them."""
+    endpoint = Endpoint(collector.scrape, nursery.start_soon)
+    for listener in listeners:
+        nursery.start_soon(endpoint.serve, listener)
+    return collector.scrape
 
 
 async def _run_signals(

@@ -147,7 +147,10 @@ def _drop_secrets(_logger: WrappedLogger, _method: str, event: EventDict) -> Eve
 
 
 class Counters:
-    """Monotonic counters, keyed by a name and one label: `count("refused", "signature")`."""
+    """Monotonic counters, keyed by a name and one label: `count("dead", "expired")`.
+
+    Counters are never removed, so a label must come from a fixed set. `metrics.collector` exports them.
+    """
 
     def __init__(self) -> None:
         self._counts: Counter[tuple[str, str]] = Counter()

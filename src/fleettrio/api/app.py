@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 import trio
 
 from fleettrio.api.admin.dead_letters import DeadLetterMethods
 from fleettrio.api.admin.hosts import HostMethods, TrustReloader
+from fleettrio.api.admin.metrics import MetricsMethods
 from fleettrio.api.admin.operator import OperatorMethods
 from fleettrio.api.admin.overview import OverviewMethods
 from fleettrio.api.admin.pause import PauseMethods
@@ -56,6 +57,7 @@ async def run_local_socket(
     sessions: Sessions,
     hooks: HookMethods,
     environments: Environments,
+    scrape: Callable[[], Awaitable[bytes]],
     stop: Callable[[], None],
     operator_token: str,
     *,
@@ -83,6 +85,7 @@ async def run_local_socket(
         DeadLetterMethods(executor),
         PauseMethods(executor),
         OverviewMethods(executor),
+        MetricsMethods(scrape),
         operator,
         hooks,
     )

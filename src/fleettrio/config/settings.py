@@ -19,6 +19,7 @@ import msgspec
 from fleettrio.config.broker import BrokerSection, CoordinatorSection, broker_problems, coordinator_problems
 from fleettrio.config.decoding import decode_section, suggest
 from fleettrio.config.env import apply_overrides
+from fleettrio.config.metrics import MetricsSection, metrics_problems
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import PROFILES, Profile, read_profiles
 from fleettrio.config.regions import RegionsSection, read_regions
@@ -196,8 +197,9 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "clients": ClientsSection,
     "notify": NotifySection,
     "log": LogSection,
+    "metrics": MetricsSection,
 }
-_RESERVED_SECTIONS = frozenset({"metrics", "dashboard"})
+_RESERVED_SECTIONS = frozenset({"dashboard"})
 """Reserved section names. They are reported as unsupported rather than as misspellings."""
 
 
@@ -218,6 +220,7 @@ class Config(msgspec.Struct, frozen=True):
     bridge: BridgeSection = BridgeSection()
     regions: RegionsSection = RegionsSection()
     store: StoreSection = StoreSection()
+    metrics: MetricsSection = MetricsSection()
 
     @property
     def bridge_root(self) -> Path:
@@ -281,12 +284,14 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
     clients = decode_section(ClientsSection, "clients", tables.get("clients", {}), problems)
     notify = decode_section(NotifySection, "notify", tables.get("notify", {}), problems)
     log = decode_section(LogSection, "log", tables.get("log", {}), problems)
+    metrics = decode_section(MetricsSection, "metrics", tables.get("metrics", {}), problems)
     if host.id and not is_name(host.id):
         problems.append(f"host.id: {host.id!r} is not a valid host id ({NAME_RULE})")
     problems.extend(f"bridge.hosts: {h!r} is not a valid host id ({NAME_RULE})" for h in bridge.hosts if not is_name(h))
     problems.extend(broker_problems(broker, "broker", given="broker" in tables))
     problems.extend(coordinator_problems(coordinator, given="coordinator" in tables))
     problems.extend(notify_problems(notify))
+    problems.extend(metrics_problems(metrics))
     regions = read_regions(tables.get("regions"), broker, problems)
     profiles = read_profiles(entries, paths.harness_dir, problems)
     files = {
@@ -314,6 +319,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
         clients=clients,
         notify=msgspec.structs.replace(notify, command=expand_command(notify.command)),
         log=log,
+        metrics=metrics,
         profiles=profiles,
     )
 

@@ -55,6 +55,7 @@ from fleettrio.errors import ProtocolMisuse, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger, is_debug_logged, log_context
 from fleettrio.runtime.calls import PendingCalls
+from fleettrio.runtime.outcomes import OutcomeStats
 from fleettrio.runtime.window import PublishWindow
 from fleettrio.store.crash_guard import InFlightSlot
 from fleettrio.store.store import Store
@@ -177,6 +178,7 @@ class Executor:
         self.echoes = PromptConfirmations()
         self.agent_states = agent_states or AgentStateTracker()
         self.tools = ToolRegistry()
+        self.outcomes = OutcomeStats()
         self.link_changed_at = WallMs(0)
         """When the broker link last changed state. Used only for display."""
         self.session: SessionPorts | None = None
@@ -303,7 +305,6 @@ class Executor:
                 raise
             envelope = arrived.message.envelope
             log.exception("internal error", msg_id=envelope.msg_id, trace_id=envelope.trace_id, kind=envelope.kind)
-            COUNTERS.count("refused", INTERNAL_ERROR)
             error_type, leaf = type(error).__name__, arrived.message.leaf
             refusal = Refusal(INTERNAL_ERROR, error_type, envelope, leaf, True, envelope.host, envelope.trace_id)
             refused = RefusedArrival(arrived.tag, arrived.owner, refusal)
@@ -353,6 +354,7 @@ class Executor:
             _log_alarms(records)
             if self._logs_states:
                 _log_states(records)
+            self.outcomes.record(records, now.wall)
         follow_ups = [event for action in effects if (event := self.dispatch(action))]
         self._handled.set()
         self._handled = trio.Event()

@@ -19,6 +19,7 @@ from fleettrio.schema import (
     hooks,
     mcp,
     messages,
+    metrics,
     operator,
     overview,
     pauses,
@@ -66,6 +67,7 @@ from fleettrio.schema.messages import (
     Wait,
     Waited,
 )
+from fleettrio.schema.metrics import Metrics
 from fleettrio.schema.sends import (
     Broadcast,
     Coord,
@@ -115,6 +117,7 @@ __all__ = (
     "LeadView",
     "Mcp",
     "MessageView",
+    "Metrics",
     "NotSent",
     "Ordered",
     "Orphan",
@@ -164,6 +167,7 @@ METHODS: base.Methods = {
     **mcp.METHODS,
     **operator.METHODS,
     **overview.METHODS,
+    **metrics.METHODS,
 }
 
 

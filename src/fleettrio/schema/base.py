@@ -38,6 +38,7 @@ class Empty(msgspec.Struct, forbid_unknown_fields=True):
     - `regions_reload`: Apply the `[regions]` section of the configuration file. Operator only.
     - `down`: Stop the daemon.
     - `beside`: Return the caller's queued messages and the events since the operator was last active.
+    - `metrics`: Return the daemon's Prometheus metrics.
     """
 
 

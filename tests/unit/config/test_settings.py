@@ -209,7 +209,7 @@ def test_several_unrelated_variables_are_ignored(home: Path) -> None:
     load(home, FLEETTRIO_TOKEN="t", FLEETTRIO_FAILPOINT="x", FLEETTRIO_CLOCK_OFFSET_MS="5")
 
 
-@pytest.mark.parametrize("section", ["metrics", "dashboard"])
+@pytest.mark.parametrize("section", ["dashboard"])
 def test_reserved_section_is_not_reported_as_a_misspelling(home: Path, section: str) -> None:
     (problem,) = problems(home, f"[{section}]\n")
     assert problem.startswith(f"{section}:")

@@ -9,7 +9,6 @@ import pytest
 import trio
 
 from fleettrio.clock import Stall, StallDetector, since_boot, stall_limit
-from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.ids import Seconds
 from fleettrio.observe import COUNTERS
 from fleettrio.runtime.tasks.stall_watch import watch_stalls
@@ -111,10 +110,9 @@ async def test_in_flight_delivery_is_committed_only_in_the_next_session(tmp_path
     detector = StallDetector(15.0, machine.read)
     async with two_hosts(tmp_path, memory, stall_detector=detector) as (alpha, beta), trio.open_nursery() as nursery:
         machine.suspend(3600)
-        epochs = beta.broker_session.epoch
+        epochs, before = beta.broker_session.epoch, COUNTERS.value("not-taken")
         msg_id, _ = await alpha.send("worker@beta")
-        queue, _ = inbox_queue(beta.name, InboxQueue(beta.gid("worker")))
-        await until(lambda: COUNTERS.value("not-taken", queue.name), "the skipped delivery")
+        await until(lambda: COUNTERS.value("not-taken") > before, "the skipped delivery")
         assert beta.gateway.ledger.get((msg_id, beta.gid("worker"))) is None
         nursery.start_soon(watch_stalls, detector, beta.executor)
         await until(lambda: beta.link == "up" and beta.broker_session.epoch > epochs, "the next session")

@@ -56,6 +56,8 @@ class RecipientQueue:
         self._queues: dict[tuple[Gid, str], _Queue] = {}
         self._unsorted: set[tuple[Gid, str]] = set()
         """The queues that need sorting because a row was requeued out of order."""
+        self._oldest: InboxRow | None = None
+        """None if the queue is empty, or if the oldest row was removed and `oldest` has yet to find the next."""
         self.count = 0
         self.bytes = 0
 
@@ -67,6 +69,8 @@ class RecipientQueue:
         if key not in queue:
             self.count += 1
             self.bytes += row.size
+            if self.count == 1 or (self._oldest is not None and row.seq < self._oldest.seq):
+                self._oldest = row
             if queue and queue[next(reversed(queue))].seq > row.seq:
                 self._unsorted.add(name)
         queue[key] = row
@@ -78,8 +82,17 @@ class RecipientQueue:
             return
         self.count -= 1
         self.bytes -= row.size
+        if self._oldest is not None and row.seq == self._oldest.seq:
+            self._oldest = None
         if not queue:
             del self._queues[name]
+
+    def oldest(self) -> InboxRow | None:
+        """Return the row that arrived first, as it was when it was queued. Reads at most one row for each sender."""
+        if self._oldest is None and self.count:
+            heads = (next(iter(queue.values())) for _, queue in self._sorted_queues())
+            self._oldest = min(heads, key=lambda row: row.seq)
+        return self._oldest
 
     def queues(self) -> Iterator[Iterator[InboxRow]]:
         """Yield the rows of each sender and `when` in order of arrival, except rows reserved for waiting calls."""

@@ -198,7 +198,7 @@ class Consumer:
         ]
         if not self._realm.may_consume and batch[0].tag.epoch != BRIDGE_EPOCH:  # parcels have no other consumer
             log.warning("batch not consumed", reason="the process stalled", deliveries=len(batch))
-            COUNTERS.count("not-taken", batch[0].queue)
+            COUNTERS.count("not-taken")
             return []
         events += self._verify(parsed, known)
         for event in events:
@@ -273,7 +273,6 @@ def _internal_error(parsed: Parsed | Refusal, error: Exception) -> Refusal:
 
 def log_refusal(event: RefusedArrival) -> None:
     refusal = event.refusal
-    COUNTERS.count("refused", refusal.reason)
     log.warning(
         "refused",
         reason=refusal.reason,

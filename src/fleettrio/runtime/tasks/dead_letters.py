@@ -21,12 +21,13 @@ from fleettrio.core.receipts.dead_letters import REPORTED, REPORTED_KINDS, build
 from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.errors import MalformedEnvelope, QueueUnavailable
 from fleettrio.observe import COUNTERS, failpoint, get_logger
+from fleettrio.runtime.outcomes import OTHER
 from fleettrio.runtime.realm import Realm
 from fleettrio.wire.deaths import Death, read_deaths
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import Parsed, Refusal, Verifier, parse_delivery
 
-__all__ = ("forwarding_headers", "run_dead_letters")
+__all__ = ("CAUSES", "forwarding_headers", "run_dead_letters")
 
 STANDBY_RETRY_S = 10.0
 """The retry interval while another gateway is the reporter or this host lacks permission."""
@@ -34,6 +35,8 @@ RETRY_S = 2.0
 PREFETCH = 32
 RETENTION_MS = 31 * 24 * 60 * 60 * 1000
 CONFIRMED, UNROUTABLE, NACKED = "confirmed", "unroutable", "nacked"
+CAUSES = ("expired", "maxlen", "delivery_limit", "rejected")
+"""The reasons for which a broker dead-letters a message."""
 
 log = get_logger("deadletters")
 
@@ -87,13 +90,12 @@ async def _process(
     death = next(iter(read_deaths(letter.headers.x_death)), None)
     unverified = _verification_error(parsed, verifier)
     if not unverified and isinstance(parsed, Parsed) and parsed.envelope.kind not in REPORTED_KINDS:
-        COUNTERS.count("dead", parsed.envelope.kind)
+        COUNTERS.count("dead-discarded")
         broker.ack(letter.tag)
         return True
     report = None
     if not unverified and isinstance(parsed, Parsed):
         report = build_report(parsed, death, realm.fleet)
-    COUNTERS.count("dead", unverified or (death.reason if death else "unknown"))
     if report is not None and death is not None and not await _is_known(report, death, realm):
         call = realm.calls.new()
         await realm.handle(ReportRequested(call, report))
@@ -113,7 +115,13 @@ async def _process(
     if await realm.calls.result(call) != CONFIRMED:
         return False
     broker.ack(letter.tag)
+    COUNTERS.count("dead", "unverified" if unverified else _cause(death))  # only now: the steps above may be repeated
     return True
+
+
+def _cause(death: Death | None) -> str:
+    """Return the broker's reason as one of `CAUSES`. A publisher can forge any text in its place."""
+    return death.reason if death and death.reason in CAUSES else OTHER
 
 
 def _verification_error(parsed: Parsed | Refusal, verifier: Verifier) -> str:

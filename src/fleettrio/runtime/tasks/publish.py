@@ -24,7 +24,7 @@ from fleettrio.core.model.tiers import tier_of
 from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
-from fleettrio.observe import FAILPOINT_ARMED, failpoint, get_logger
+from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.executor import COMMIT_LIMIT_S, backlog_full
 from fleettrio.runtime.realm import Realm
 from fleettrio.runtime.window import PublishWindow
@@ -161,7 +161,11 @@ async def sign_and_record(batch: list[Publish], store: Store, signer: Signer, no
         if publish.key_record:
             records.append(publish.key_record)
     if records:
-        await store.submit(records, now.wall).done()
+        try:
+            await store.submit(records, now.wall).done()
+        except StoreError:
+            COUNTERS.count("store-failed")
+            raise
         failpoint("S1-recorded")
     return list(zip(batch, headers, signed, strict=True))
 
