@@ -2,7 +2,8 @@
 
 Invariants:
 1. The state is read on the Trio thread, without a checkpoint, so a scrape is consistent.
-2. The cost grows with the number of agents and hosts, but not with the number of stored or queued messages.
+2. The cost grows with the number of agents and hosts, but not with the number of stored or queued messages. An inbox
+   whose oldest message has left since the last scrape adds one row for each of its senders.
 3. A label's values come from a fixed list, the configuration or the signed fleet file. The exceptions are local agents
    and a relay's regions, of which only the `MAX_NAMED` with the largest backlogs are named.
 4. Every counter is present from the start, because `increase()` misses the event that creates a series.
