@@ -39,7 +39,7 @@ class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BrokerSection(msgspec.Struct, frozen=True):
-    """`[broker]`: the fleet's RabbitMQ broker. Without it, the daemon runs standalone and opens no TCP socket."""
+    """`[broker]`: the fleet's RabbitMQ broker. Without it, the daemon runs standalone."""
 
     uris: tuple[str, ...] = ()
     """Broker URIs such as `amqps://host:5671/vhost`. They are tried in turn, starting with the last that worked."""

@@ -156,7 +156,9 @@ def test_daemon_does_not_start_if_its_port_is_in_use():
     with Fleet(None, "solo") as fleet, held_port() as other:
         fleet["solo"].stop()
         other.listen()
-        result = fleet["solo"].cli("up", "--foreground", env={"FLEETTRIO_METRICS_LISTEN": str(other.getsockname()[1])})
+        env = {"FLEETTRIO_METRICS_LISTEN": (port := str(other.getsockname()[1]))}
+        assert fleet["solo"].cli("config", "show", "--json", env=env).json()["metrics"] == {"listen": port}
+        result = fleet["solo"].cli("up", "--foreground", env=env)
         assert result.code == 2
         assert result.err.startswith("error: metrics.listen:")
 

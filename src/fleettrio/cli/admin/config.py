@@ -23,7 +23,7 @@ from fleettrio.identity.private_files import make_private_folder, write_private
 
 __all__ = ("add_broker", "broker_config_problems", "config")
 
-_SECTIONS = ("host", "broker", "coordinator", "limits", "store", "timers", "clients", "notify", "log")
+_SECTIONS = ("host", "broker", "coordinator", "limits", "store", "timers", "clients", "notify", "log", "metrics")
 
 
 class ConfigView(msgspec.Struct):
@@ -42,6 +42,7 @@ class ConfigView(msgspec.Struct):
     clients: dict[str, Any]
     notify: dict[str, Any]
     log: dict[str, Any]
+    metrics: dict[str, Any]
     profiles: list[dict[str, Any]] = []
     """Spawn profiles, with the values of their environment variables omitted."""
 
@@ -91,7 +92,7 @@ def show(as_json: bool) -> None:
         for key, value in profile.items():
             click.echo(f"{key} = {_toml(value)}" if key != "variables" else f"# env: {' '.join(value)}")
     if view.standalone:
-        click.echo("\n# Standalone (no broker): only local agents are reachable, and no TCP socket is opened.")
+        click.echo("\n# Standalone (no broker): only local agents are reachable.")
 
 
 @config.command(epilog="\b\nExample:\n  fleettrio config check && fleettrio up")
@@ -216,6 +217,7 @@ def _view(config_: Config) -> ConfigView:
         clients=msgspec.to_builtins(config_.clients),
         notify=notify,
         log=msgspec.to_builtins(config_.log),
+        metrics=msgspec.to_builtins(config_.metrics),
         profiles=[_without_values(profile) for profile in config_.profiles],
     )
 
