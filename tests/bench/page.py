@@ -143,6 +143,7 @@ TABLES: dict[str, Callable[[Sequence[Recorded]], str]] = {
     "latency": _section(r"G8(\.p99|\.pika)?|room\.commits"),
     "paths": _paths,
     "scale": _section(r"G(9|1[0-3])(\..+)?"),
+    "monitoring": _section(r"monitoring\..+"),
     "failover": _section("failover"),
     "micro": _section(r"G[1-4](\..+)?|send|receive"),
     "wire": _section(r"wire\..+"),

@@ -4,8 +4,9 @@ Most measurements alternate with a *peer*: another library or client that does c
 is one message sent between two hosts through the broker. G1 to G14 are the goals in `docs/performance.md`.
 
 - Benchmarks: the modules in `BENCHMARKS`. `scale` combines `many_agents`, `many_hosts`, `recovery` and `growth`; `wire`
-  includes `single_message`; `micro` runs `cases`.
-- Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data` and `tap`.
+  includes `single_message`; `micro` runs `cases`; `monitoring` includes `first_view` and `metrics_cost`.
+- Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data`,
+  `scraper` and `tap`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.
 - Results: `samples`, `hop_result`, `results`, `environment`, `recorded`, `report` and `plot`.
 - Profiler: `profiling` and `flamegraph`. Regression gate: `gate` and `instructions`.
@@ -23,6 +24,7 @@ BENCHMARKS = {
     "latency": "fleettrio.bench.latency",
     "local": "fleettrio.bench.local",
     "scale": "fleettrio.bench.scale",
+    "monitoring": "fleettrio.bench.monitoring",
     "failover": "fleettrio.bench.failover",
     "curve": "fleettrio.bench.curve",
     "relay": "fleettrio.bench.relay",

@@ -56,20 +56,21 @@ def bench(
     Compares fleettrio with other clients doing the same work in the same run. KIND is one of:
 
     \b
-    micro    headers, frames, signatures and envelopes in isolation
-    wire     bytes and frames per message between host and broker
-    hop      throughput between two hosts through the broker
-    qos      ping times during floods, and the cost of separate lanes
-    latency  round-trip time of one message and its reply
-    local    messages between agents on one host, without a broker
-    scale    a thousand agents, many hosts and broker recovery
-    failover recovery after a node of a three-node cluster is killed
-    curve    hop with varying concurrency, body size and inbox count
-    relay    throughput and memory of the relays between two regions
-    bridge   envelopes through an HTTPS rendezvous, without a broker
-    all      all of the above (the default; slow)
-    plot     draw PNG charts from the given CSV files, or from
-             benchmarks/results in this checkout
+    micro      headers, frames, signatures and envelopes in isolation
+    wire       bytes and frames per message between host and broker
+    hop        throughput between two hosts through the broker
+    qos        ping times during floods, and the cost of separate lanes
+    latency    round-trip time of one message and its reply
+    local      messages between agents on one host, without a broker
+    scale      a thousand agents, many hosts and broker recovery
+    monitoring scrape time, the dashboard's first view and the cost of metrics
+    failover   recovery after a node of a three-node cluster is killed
+    curve      hop with varying concurrency, body size and inbox count
+    relay      throughput and memory of the relays between two regions
+    bridge     envelopes through an HTTPS rendezvous, without a broker
+    all        all of the above (the default; slow)
+    plot       draw PNG charts from the given CSV files, or from
+               benchmarks/results in this checkout
 
     Starts and stops its own broker and daemons, and reports progress on standard error. Absolute figures depend on
     machine load, so rely on the ratios within a run.

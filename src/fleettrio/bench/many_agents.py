@@ -18,7 +18,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure_many_agents", "open_inboxes", "rss_mib")
+__all__ = ("are_open", "measure_many_agents", "open_inboxes", "rss_mib")
 
 ENTITIES = 1_000
 _IDLE_S = 20.0
@@ -48,7 +48,7 @@ def _one_round(context: Context, host: Host) -> tuple[float, float, float]:
                 context.progress.step("attaching agents", number, ENTITIES)
             client.call("attach", Attach(name=f"a{number}", takes="pull"))
     context.progress.step("waiting for their inboxes")
-    wait_until(f"{ENTITIES} open inboxes", lambda: _are_open(host), _TIMEOUT_S)
+    wait_until(f"{ENTITIES} open inboxes", lambda: are_open(host, ENTITIES), _TIMEOUT_S)
     attached = time.monotonic() - began
     context.progress.step(f"idling for {_IDLE_S:.0f} s")
     time.sleep(_IDLE_S / 4)  # Let presence updates and store maintenance finish.
@@ -71,9 +71,9 @@ def rss_mib(pid: int, *, peak: bool = False) -> float:
     raise MeasurementFailed(f"the system does not report the peak memory of process {pid}")
 
 
-def _are_open(host: Host) -> bool:
+def are_open(host: Host, agents: int) -> bool:
     """Check whether all inboxes are open. Poll slowly: listing every agent would delay the daemon's work."""
-    if open_inboxes(host) > ENTITIES:
+    if open_inboxes(host) > agents:
         return True
     time.sleep(_POLL_S)
     return False

@@ -12,7 +12,7 @@ import secrets
 
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("UNBATCHED", "WITHOUT_QOS", "patched")
+__all__ = ("SWITCHED_METRICS", "UNBATCHED", "WITHOUT_QOS", "patched")
 
 UNBATCHED = "from fleettrio.runtime.tasks import publish\nassert publish.MAX_BATCH == 256\npublish.MAX_BATCH = 1\n"
 """Disable batching, so that each message is signed, committed and published individually."""
@@ -35,6 +35,16 @@ PublishWindow.publish = lambda self, messages, now: self._broker.publish([raw fo
 PublishWindow.settle = lambda self, results, now: None
 """
 """Send all traffic through one publisher and one pair of connections, without a window."""
+
+SWITCHED_METRICS = """\
+import signal
+from fleettrio.runtime.outcomes import OutcomeStats
+
+record = OutcomeStats.record
+signal.signal(signal.SIGUSR1, lambda *_: setattr(OutcomeStats, "record", record))
+signal.signal(signal.SIGUSR2, lambda *_: setattr(OutcomeStats, "record", lambda self, records, wall: None))
+"""
+"""Switch the recording of metrics on with SIGUSR1, and off with SIGUSR2."""
 
 _GUARDED = """\
 import os

@@ -1,0 +1,49 @@
+import shutil
+import sys
+
+import pytest
+
+from fleettrio.bench import metrics_cost
+from fleettrio.bench.context import Context
+from fleettrio.bench.first_view import time_first_views
+from fleettrio.bench.monitoring import measure_large_host
+from fleettrio.bench.patches import SWITCHED_METRICS
+from fleettrio.bench.processes import MeasurementFailed
+
+
+@pytest.fixture
+def context(monkeypatch, broker):
+    monkeypatch.setattr(Context, "broker", lambda _: broker)
+    with Context(rounds=2) as context:
+        yield context
+
+
+@pytest.mark.slow
+def test_large_host_is_scraped_and_viewed(context):
+    rows = {row.id: row for row in measure_large_host(context, agents=12, messages=240)}
+    assert rows["monitoring.scrape"].notes[0].split()[0] == "72", "30 % of the messages stay queued"
+    assert 0 < rows["monitoring.scrape"].measured <= rows["monitoring.scrape.worst"].measured
+    assert [row for row in rows.values() if not row.measured] == []
+
+
+@pytest.mark.slow
+def test_cost_of_metrics_is_a_ratio_with_a_margin(context):
+    cost, margin = metrics_cost.measure_metrics_cost(context, rounds=2, pairs=1)
+    assert cost.ratio > 0, cost
+    assert margin.measured > 0
+
+
+@pytest.mark.slow
+def test_switch_without_effect_produces_no_result(context, monkeypatch):
+    broken = f"{SWITCHED_METRICS}signal.signal(signal.SIGUSR2, signal.SIG_IGN)\n"
+    monkeypatch.setattr(metrics_cost, "SWITCHED_METRICS", broken)
+    assert [row.measured for row in metrics_cost.measure_metrics_cost(context, rounds=2, pairs=1)] == [None, None]
+
+
+def test_missing_chromium_or_playwright_is_named(monkeypatch):
+    monkeypatch.setattr(shutil, "which", lambda _: None)
+    with pytest.raises(MeasurementFailed, match="install chromium"):
+        time_first_views(None, 1)
+    monkeypatch.setitem(sys.modules, "playwright.sync_api", None)
+    with pytest.raises(MeasurementFailed, match="install playwright"):
+        time_first_views(None, 1)
