@@ -1,0 +1,52 @@
+"""Chromium, showing the dashboard of the host alpha."""
+
+import contextlib
+
+import pytest
+from playwright.sync_api import expect
+
+from fleettrio.testing.dashboard import open_browser, running_dashboard
+from fleettrio.testing.waiting import BOUND_S
+
+
+@pytest.fixture(scope="module")
+def browser():
+    expect.set_options(timeout=BOUND_S * 1000)
+    with open_browser() as browser:
+        yield browser
+
+
+@pytest.fixture(scope="module")
+def url(fleet):
+    with running_dashboard(fleet["alpha"]) as url:
+        yield url
+
+
+@pytest.fixture
+def open_page(browser):
+    """Return a function that opens a link in a new profile. A script error or policy violation fails the test."""
+    errors = []
+
+    def on_console(message):
+        if message.type == "error" and not message.text.startswith("Failed to load resource"):
+            errors.append(message.text)
+
+    def open_page(url, **options):
+        profile = profiles.enter_context(browser.new_context(**options))
+        profile.set_default_timeout(BOUND_S * 1000)
+        page = profile.new_page()
+        page.on("pageerror", errors.append)
+        page.on("console", on_console)
+        page.goto(url)
+        return page
+
+    with contextlib.ExitStack() as profiles:
+        yield open_page
+    assert errors == []
+
+
+@pytest.fixture
+def page(open_page, url):
+    page = open_page(url)
+    expect(page.locator("body")).to_have_attribute("data-state", "live")
+    return page
