@@ -45,8 +45,9 @@ class OverviewMethods:
 
     def _local_queues(self) -> Iterator[QueueView]:
         for gid in self._gateway.roster.entities:
-            if (queue := self._gateway.ledger.queue(gid)).count:
-                yield QueueView(gid, queue.count, min(row.arrived_at for row in queue))
+            queue = self._gateway.ledger.queue(gid)
+            if oldest := queue.oldest():
+                yield QueueView(gid, queue.count, oldest.arrived_at)
 
     def _remote_queues(self) -> list[QueueView]:
         queues: dict[Gid, QueueView] = {}

@@ -1,0 +1,99 @@
+"""The socket methods behind the dashboard: `overview`, and `pull` by id."""
+
+import pytest
+
+from fleettrio import schema
+from fleettrio.client.connection import CallFailed
+from fleettrio.schema.overview import ShowOverview
+from fleettrio.schema.pauses import Pause
+from fleettrio.testing.fleet import Fleet
+
+
+@pytest.fixture
+def host():
+    with Fleet(None, "alpha") as fleet:
+        yield fleet["alpha"]
+
+
+@pytest.fixture
+def operator(host):
+    with host.client() as client:
+        yield client
+
+
+@pytest.fixture
+def worker(host, operator):
+    with host.client(operator.call("attach", schema.Attach(name="worker", groups=["all"])).token) as client:
+        yield client
+
+
+def send(client, to, body):
+    return client.call("send", schema.Send(to=[to], body=body)).messages[0]
+
+
+def test_conversations_show_the_latest_message_of_each_trace(operator, worker):
+    first, second = send(operator, "worker", b"one"), send(operator, "worker", b"two")
+    broadcast = operator.call("broadcast", schema.Broadcast(body=b"three")).messages[0]
+    worker.call("pull", schema.Pull())
+    reply = worker.call("reply", schema.Reply(re=first.msg_id, body=b"done")).messages[0]
+    operator.call("pause", Pause(target="worker"))  # a control request is not a conversation
+
+    listed = operator.call("overview", ShowOverview()).conversations
+    assert [(view.msg_id, view.preview, view.is_head) for view in listed] == [
+        (reply.msg_id, "done", False),
+        (broadcast.msg_id, "three", True),
+        (second.msg_id, "two", False),
+    ]
+    assert [view.msg_id for view in operator.call("overview", ShowOverview(1)).conversations] == [reply.msg_id]
+
+
+def test_queue_reports_its_depth_and_oldest_message(operator, worker):
+    def queues():
+        return [(queue.gid, queue.count, queue.oldest_at) for queue in operator.call("overview", ShowOverview()).queues]
+
+    assert queues() == []
+    for body in (b"one", b"two", b"three"):
+        send(operator, "worker", body)
+    _, second, first = worker.call("inbox", schema.Inbox()).messages
+    assert queues() == [(worker.welcome.gid, 3, first.at)]
+    worker.call("confirm", schema.Confirm(worker.call("pull", schema.Pull(limit=1)).cursor))
+    assert queues() == [(worker.welcome.gid, 2, second.at)]
+
+
+def test_pauses_name_the_target_that_resumes_them(operator, worker):
+    trace_id = send(operator, "worker", b"one").trace_id
+    for pause in (Pause(target="worker"), Pause(target="alpha"), Pause(target=trace_id), Pause(all=True)):
+        operator.call("pause", pause)
+    pauses = operator.call("overview", ShowOverview()).pauses
+    assert [pause.scope for pause in pauses] == ["agent", "host", "trace", "all"]
+    for number, pause in enumerate(pauses, 1):
+        operator.call("resume", Pause(target=pause.target, all=pause.scope == "all"))
+        assert operator.call("overview", ShowOverview()).pauses == pauses[number:]
+
+
+def test_agent_is_refused_the_overview(worker):
+    with pytest.raises(CallFailed) as caught:
+        worker.call("overview", ShowOverview())
+    assert caught.value.reason == "not-a-person"
+
+
+def test_pull_by_id_fetches_one_deliverable_message_of_the_caller(operator, worker):
+    def pull(client, **options):
+        return [message.body for message in client.call("pull", schema.Pull(**options)).messages]
+
+    _, wanted = send(operator, "worker", b"one"), send(operator, "worker", b"two")
+    assert pull(operator, id=wanted.msg_id) == []
+    assert pull(worker, id="") == []
+    operator.call("pause", Pause(target="worker"))
+    assert pull(worker, id=wanted.msg_id) == []
+    operator.call("resume", Pause(target="worker"))
+    assert pull(worker, id=wanted.msg_id) == [b"two"]
+    assert pull(worker, id=wanted.msg_id) == []  # it is leased
+    assert pull(worker) == [b"one"]
+
+
+def test_push_agent_cannot_pull_by_id(host, operator):
+    token = operator.call("attach", schema.Attach(name="pushed", command=["cat"])).token
+    with host.client(token) as client, pytest.raises(CallFailed) as caught:
+        client.call("pull", schema.Pull(id="anything"))
+    assert caught.value.reason == "usage"
