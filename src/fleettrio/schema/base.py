@@ -57,7 +57,7 @@ class Hello(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     version: Line = ""
     """The client's version."""
     background: bool = False
-    """Set this in a client that polls, so that its requests do not count as the operator being present."""
+    """Set this in a client that polls, so that it neither counts as operator activity nor attracts the bell."""
 
 
 class Welcome(msgspec.Struct):
