@@ -278,6 +278,7 @@ class Components:
             self.calls,
             self.timers,
             self.pending_asks,
+            self.outbound.keys,
             settings.body_limit,
         )
         self.asker = Asker(
@@ -287,6 +288,7 @@ class Components:
             self.ledger,
             self.pending_asks,
             self.outbound.next_hop,
+            self.outbound.keys,
             settings.body_limit,
             deliver_locally=self.responder.arrive,
         )

@@ -23,6 +23,8 @@ class Ask(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """If false, return immediately. The answer is then injected into the caller's current turn."""
     limit_s: Seconds = 50.0
     """Seconds that this call blocks; at most 50. If `done` is false, continue with `wait` on the question's id."""
+    key: Line = ""
+    """Idempotency key, as for `send`."""
 
 
 class Answer(msgspec.Struct, forbid_unknown_fields=True):
@@ -31,6 +33,8 @@ class Answer(msgspec.Struct, forbid_unknown_fields=True):
     id: Line
     """The question's id."""
     body: bytes
+    key: Line = ""
+    """Idempotency key, as for `send`."""
 
 
 METHODS: Methods = {

@@ -10,6 +10,7 @@ from msgspec import Meta
 from fleettrio.schema.base import Done, Line, Methods, Seconds
 
 __all__ = (
+    "Ack",
     "Body",
     "BodyOf",
     "Cancel",
@@ -98,6 +99,10 @@ class Wait(msgspec.Struct, forbid_unknown_fields=True):
     """Seconds that this call blocks; at most 50."""
     framed: bool = False
     """If the caller is an agent, fill in `framed` on the returned messages."""
+    questions: bool = True
+    """If false, this call does not listen for questions to the caller."""
+    max_answers: Annotated[int, Meta(ge=1)] | None = None
+    """Return at most this many replies, and leave the others queued."""
 
 
 class InboxMessage(msgspec.Struct, kw_only=True):
@@ -156,6 +161,8 @@ class Pull(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Seconds to wait if no message is queued; at most 50."""
     id: Line | msgspec.UnsetType = msgspec.UNSET
     """Fetch only the message with this full id, out of order and without waiting. `failed` is then empty."""
+    listen: bool = False
+    """Accept questions between pulls too, until this connection closes."""
 
 
 class Pulled(msgspec.Struct):
@@ -173,6 +180,17 @@ class Confirm(msgspec.Struct, forbid_unknown_fields=True):
 
     cursor: Annotated[int, Meta(ge=0)]
     """The `cursor` from that result."""
+
+
+class Ack(msgspec.Struct, forbid_unknown_fields=True):
+    """Acknowledge exactly these fetched messages.
+
+    Unlike `confirm`, this works on any connection, after the lease has ended and after a daemon restart. Messages that
+    are unknown, already acknowledged or not yet fetched are ignored.
+    """
+
+    ids: Annotated[list[Line], Meta(max_length=200)]
+    """Full message ids."""
 
 
 class Inbox(msgspec.Struct, forbid_unknown_fields=True):
@@ -293,6 +311,7 @@ METHODS: Methods = {
     "wait": (Wait, Waited),
     "pull": (Pull, Pulled),
     "confirm": (Confirm, Done),
+    "ack": (Ack, Done),
     "inbox": (Inbox, InboxRows),
     "show": (Show, Shown),
     "body": (BodyOf, Body),

@@ -40,6 +40,7 @@ class AskMethods:
     async def ask(self, params: Ask, caller: Caller, connection: Connection) -> Waited:
         sender = identity_of(caller)
         expires_in_ms = lifetime_ms(params.timeout_s, Kind.ASK)
+        known = await self._messages.sending.rows_for_key(params.key, sender)
         call = self._executor.calls.new()
         request = AskRequested(
             call=call,
@@ -52,6 +53,8 @@ class AskMethods:
             turn_id=TurnId(os.urandom(16).hex()),
             expires_in_ms=expires_in_ms,
             has_call=params.wait,
+            key=params.key,
+            known=known,
         )
         await self._executor.handle(request)
         result = await self._messages.sending.accepted(await result_of(self._executor, call, connection), caller)
@@ -67,8 +70,17 @@ class AskMethods:
         if question.gid != sender:
             name = self._executor.gateway.roster.address(question.gid, self._executor.gateway.settings.me.host)
             raise CallError(FAILED, "not-yours", f"only {name} can answer this question", "")
+        known = await self._messages.sending.rows_for_key(params.key, sender)
         call = self._executor.calls.new()
-        request = AnswerRequested(call=call, sender=sender, question=question, body=params.body, msg_id=self._new_id())
+        request = AnswerRequested(
+            call=call,
+            sender=sender,
+            question=question,
+            body=params.body,
+            msg_id=self._new_id(),
+            key=params.key,
+            known=known,
+        )
         await self._executor.handle(request)
         return await self._messages.sending.accepted(await result_of(self._executor, call, connection), caller)
 

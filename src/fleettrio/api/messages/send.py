@@ -217,7 +217,7 @@ class SendMethods:
     async def broadcast(self, params: schema.Broadcast, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
         expires_in_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.BROADCAST)
-        known = await self._rows_for_key(params.key, sender)
+        known = await self.rows_for_key(params.key, sender)
         call = self._executor.calls.new()
         await self._executor.handle(
             ask.BroadcastRequested(
@@ -241,7 +241,7 @@ class SendMethods:
     async def coord(self, params: schema.Coord, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
         expires_in_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.COORD)
-        known = await self._rows_for_key(params.key, sender)
+        known = await self.rows_for_key(params.key, sender)
         call = self._executor.calls.new()
         await self._executor.handle(
             ask.CoordRequested(
@@ -260,7 +260,7 @@ class SendMethods:
 
     async def reply(self, params: schema.Reply, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
-        known = await self._rows_for_key(params.key, sender)
+        known = await self.rows_for_key(params.key, sender)
         original = await self._lookup.to_reply(params.re, sender)
         call = self._executor.calls.new()
         await self._executor.handle(
@@ -328,7 +328,8 @@ class SendMethods:
         given = {key for key in keys if key}
         return await self._executor.store.rows_by_key(given, sender) if given else {}
 
-    async def _rows_for_key(self, key: str, sender: Gid) -> tuple[SentRow, ...]:
+    async def rows_for_key(self, key: str, sender: Gid) -> tuple[SentRow, ...]:
+        """Return the stored rows for one of the sender's idempotency keys."""
         return (await self._rows_by_key([key], sender)).get(key, _NO_ROWS)
 
     async def accepted(self, result: object, caller: Caller) -> schema.SendResult:

@@ -29,6 +29,7 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.bodies import load_for_delivery
 from fleettrio.runtime.tasks.drift import announce_worktree
 from fleettrio.runtime.tasks.framing import frame_for_display
+from fleettrio.schema.messages import Ack
 from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.gids import is_gid
 
@@ -39,7 +40,7 @@ _TOOLS = Interface(tools=True)
 
 
 class WaitMethods:
-    """Handlers for `wait`, `pull` and `confirm`."""
+    """Handlers for `wait`, `pull`, `confirm` and `ack`."""
 
     def __init__(self, executor: Executor, lookup: Lookup, viewer: Viewer) -> None:
         self._executor = executor
@@ -50,7 +51,7 @@ class WaitMethods:
         self._digests = Digests(executor)
 
     def methods(self) -> dict[str, Handler]:
-        return {"wait": self.wait, "pull": self.pull, "confirm": self.confirm}
+        return {"wait": self.wait, "pull": self.pull, "confirm": self.confirm, "ack": self.ack}
 
     async def wait(self, params: schema.Wait, caller: Caller, connection: Connection) -> schema.Waited:
         gid = identity_of(caller)
@@ -59,7 +60,11 @@ class WaitMethods:
         rows = [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
         waited_for = tuple(row for row in rows if not row.is_head)
         call = self._executor.calls.new()
-        await self._executor.handle(ask.WaitRequested(call, connection.session, gid, waited_for, params.until))
+        await self._executor.handle(
+            ask.WaitRequested(
+                call, connection.session, gid, waited_for, params.until, params.questions, params.max_answers
+            )
+        )
         limit_s = min(params.limit_s, MAX_WAIT_S)
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.WaitResult)
@@ -71,7 +76,8 @@ class WaitMethods:
                     await self._load_messages(keys, is_framed=is_framed) for keys in (result.answers, result.questions)
                 ]
             return schema.Waited(not questions, views, answers, result.cursor, questions)
-        await self._executor.handle(ask.CallAgain(connection.session, gid))
+        if params.questions:
+            await self._executor.handle(ask.CallAgain(connection.session, gid))
         rows = [await self._lookup.refresh(row) for row in rows]
         return schema.Waited(False, await self._viewer.sent(rows, tools=caller.uses_tools), [], 0)
 
@@ -93,7 +99,9 @@ class WaitMethods:
         call = self._executor.calls.new()
         has_failures = bool(self._gateway.unreported_failures(gid))  # they are reported without waiting
         wait = params.wait_s > 0 and msg_id is None and not has_failures
-        await self._executor.handle(ask.PullRequested(call, connection.session, gid, limit, wait, sender, msg_id))
+        await self._executor.handle(
+            ask.PullRequested(call, connection.session, gid, limit, wait, sender, msg_id, params.listen)
+        )
         limit_s = min(params.wait_s, MAX_WAIT_S) if wait else MAX_WAIT_S
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
@@ -104,7 +112,7 @@ class WaitMethods:
                 if messages or not result.keys:
                     return schema.Pulled(messages, result.cursor, await self._digests.take_failures(gid, interface))
             return None
-        if wait:
+        if wait and not params.listen:
             await self._executor.handle(ask.CallAgain(connection.session, gid))
         return schema.Pulled([], 0, await self._digests.take_failures(gid, interface))
 
@@ -112,6 +120,13 @@ class WaitMethods:
         identity_of(caller)
         call = self._executor.calls.new()
         await self._executor.handle(ask.Confirmed(call, connection.session, params.cursor))
+        await result_of(self._executor, call, connection)
+        return schema.Done()
+
+    async def ack(self, params: Ack, caller: Caller, connection: Connection) -> schema.Done:
+        gid = identity_of(caller)
+        call = self._executor.calls.new()
+        await self._executor.handle(ask.Acknowledged(call, gid, tuple(map(MsgId, params.ids))))
         await result_of(self._executor, call, connection)
         return schema.Done()
 

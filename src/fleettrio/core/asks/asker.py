@@ -18,7 +18,9 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import functools
+from collections.abc import Callable, Iterable, Sequence
+from typing import Protocol
 
 import msgspec
 
@@ -26,13 +28,13 @@ from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.roster import Roster, UnknownRecipient
 from fleettrio.core.inbound.gate import Decision, End
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, Fail, RecordSent, Resolve, StoreMessage
+from fleettrio.core.model.actions import Action, Fail, RecordKey, RecordSent, Resolve, StoreMessage
 from fleettrio.core.model.calls import Accepted, CallRegistry, WaitCall
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.envelopes import GatewayIdentity, check_body, message, sent_row
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.handlers import Refused
-from fleettrio.core.model.requests import AskRequested, CallAgain, CallEnded, CancelRequested
+from fleettrio.core.model.requests import AnswerRequested, AskRequested, CallAgain, CallEnded, CancelRequested
 from fleettrio.core.model.rows import ANSWERED, CALL, Entity, InboxRow, InboxState, Key, SentRow, SentState
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.receipts.abandoned import AbandonNotifier
@@ -46,12 +48,22 @@ from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope, 
 from fleettrio.wire.kinds import format_duration_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("ABANDONED", "LOST", "Asker", "PendingAsks")
+__all__ = ("ABANDONED", "LOST", "Asker", "Keys", "PendingAsks")
 
 ABANDONED = "abandoned"
 LOST = "lost-with-broker"
 POLL_S = 90.0
 """An ask is abandoned if its client does not poll again within this time."""
+
+
+class Keys(Protocol):
+    """The idempotency keys that questions and answers share with other messages (`core.outbound.idempotency`)."""
+
+    def replay(
+        self, event: AskRequested | AnswerRequested, to: Sequence[str], re: MsgId | None = None
+    ) -> list[Action] | None: ...
+
+    def register(self, key: str, sender: Gid, rows: dict[Key, SentRow]) -> RecordKey | None: ...
 
 
 class _PendingAsk(msgspec.Struct):
@@ -294,6 +306,7 @@ class Asker:
         ledger: Ledger,
         pending_asks: PendingAsks,
         step: Callable[[Entity], HopContext],
+        keys: Keys,
         body_limit: int,
         *,
         deliver_locally: Callable[[VerifiedEnvelope, Gid, Now], list[Action]],
@@ -304,11 +317,14 @@ class Asker:
         self._ledger = ledger
         self._pending_asks = pending_asks
         self._step = step
+        self._keys = keys
         self._body_limit = body_limit
         self._deliver_locally = deliver_locally
 
     def ask(self, event: AskRequested, now: Now) -> list[Action]:
         """Send a question and register it as pending, or fail the call."""
+        if (replayed := self._keys.replay(event, (event.to,))) is not None:
+            return replayed
         sender = self._roster.entities.get(event.sender)
         if sender is None:
             return [Fail(event.call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")]
@@ -334,12 +350,14 @@ class Asker:
             depth=step.depth,
             turn_id=event.turn_id,
         )
+        register_key = functools.partial(self._keys.register, event.key, event.sender)
         if self._is_full(target.gid):
             row = sent_row(envelope, encode_envelope(envelope), event.body, target.gid, target.host)
             failed = msgspec.structs.replace(
                 row, state=SentState.FAILED, reason=NO_WAITER, detail=BACKLOG, said_by="own"
             )
-            return [RecordSent(failed), Resolve(event.call, Accepted((failed,)))]
+            keyed = register_key({failed.key: failed})
+            return [*([keyed] if keyed else []), RecordSent(failed), Resolve(event.call, Accepted((failed,)))]
         self._pending_asks.begin((event.msg_id, target.gid), event, envelope.expires_at, now)
         return self._immediate.send(
             event.call,
@@ -349,6 +367,7 @@ class Asker:
             target.host,
             lambda question, now: self._deliver_locally(question, target.gid, now),
             now,
+            register_key,
         )
 
     def _validate(self, event: AskRequested) -> Action | None:

@@ -19,7 +19,15 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Resolve
 from fleettrio.core.model.calls import CallRegistry, PullCall, WaitCall
 from fleettrio.core.model.handlers import Handlers
-from fleettrio.core.model.requests import CallAgain, CallEnded, CallTimedOut, Confirmed, PullRequested, WaitRequested
+from fleettrio.core.model.requests import (
+    Acknowledged,
+    CallAgain,
+    CallEnded,
+    CallTimedOut,
+    Confirmed,
+    PullRequested,
+    WaitRequested,
+)
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
 
@@ -51,6 +59,7 @@ class LongPolls:
             WaitRequested: self.wait,
             PullRequested: self.pull,
             Confirmed: self.confirmed,
+            Acknowledged: self.acknowledged,
             CallEnded: self.ended,
             CallTimedOut: self.timed_out,
             CallAgain: self.call_again,
@@ -59,7 +68,9 @@ class LongPolls:
     def wait(self, event: WaitRequested, now: Now) -> list[Action]:
         """Start waiting for the delivery of sent messages, or for their answers."""
         rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
-        wait = WaitCall(event.call, rows, event.session, event.gid, event.until)
+        wait = WaitCall(
+            event.call, rows, event.session, event.gid, event.until, event.takes_questions, event.max_answers
+        )
         self._calls.add_wait(wait)
         if event.until != "answer":
             return self._calls.resolve_if_complete(wait)
@@ -67,7 +78,7 @@ class LongPolls:
         actions = self._inbox.pull_delivery.offer_queued_replies(wait, now)
         if self._calls.is_waiting(wait.call):
             actions += self._calls.resolve_if_complete(wait)
-        if self._calls.is_waiting(wait.call):
+        if wait.takes_questions and self._calls.is_waiting(wait.call):
             actions += self._responder.call_began(wait, now)
         if not self._calls.is_waiting(wait.call):
             self._pending_asks.poll_ended(wait, now)
@@ -77,6 +88,8 @@ class LongPolls:
         """Offer queued messages to a client, or wait for some if the request asks for it."""
         pull = PullCall(event.call, event.session, event.gid, event.limit, event.sender, event.wait, event.msg_id)
         self._calls.add_pull(pull)
+        if event.listen:
+            self._responder.listen(event.session, event.gid)
         if pull.wait:
             self._responder.call_began(pull, now)
         return [*self._inbox.pull(pull, now), *self._inbox.selector.resolve_if_nonblocking(pull)]
@@ -87,12 +100,24 @@ class LongPolls:
         acknowledged = self._inbox.hook_delivery.acknowledge(session, cursor, now)
         return [*self._inbox.pull_delivery.acknowledge(session, cursor, now), *acknowledged, Resolve(event.call, None)]
 
+    def acknowledged(self, event: Acknowledged, now: Now) -> list[Action]:
+        """Apply a client's acknowledgement of individual messages, which has the same effect as replying to them."""
+        actions: list[Action] = []
+        for msg_id in event.msg_ids:
+            if row := self._inbox.ledger.get((msg_id, event.gid)):
+                self._inbox.pull_delivery.on_acknowledged(row, now)
+                actions += self._inbox.confirm_by_reply(row, now)
+        return [*actions, Resolve(event.call, None)]
+
     def ended(self, event: CallEnded, now: Now) -> list[Action]:
         """Release everything held by a cancelled call or a disconnected client."""
         if event.call is not None:
             self._calls.end(event.call)
             self._pings.end(event.call)
-        actions = self._inbox.session_gone(event.session, now) if event.gone else []
+        actions: list[Action] = []
+        if event.gone:
+            self._responder.session_gone(event.session)
+            actions += self._inbox.session_gone(event.session, now)
         actions += self._inbox.pull_delivery.call_ended(event.call, now) if event.call is not None else []
         actions += self._inbox.hook_delivery.call_ended(event, now)
         for end in self._on_call_ended:

@@ -8,8 +8,9 @@
     waiting, offered ──expiresAt──► expired · ──ABANDONED──► recalled · ──daemon restarts──► failed(no-waiter)
 
 Rules:
-1. A question is delivered only to a listener: a call that is waiting now, or the next call of a client that was told to
-   poll again less than 90 s ago. It is never injected into an agent or kept for a later client.
+1. A question is delivered only to a listener: a call that is waiting now, or the next call of a client that either was
+   told to poll again less than 90 s ago, or pulled with `listen` and is still connected. It is never injected into an
+   agent or kept for a later client.
 2. A delivered question stays `offered` until it is answered. Only its recipient can answer it.
 3. The asker's host decides which answer came first and whether the asker is still waiting. A second answer is therefore
    sent as well, since the first may have been lost.
@@ -18,11 +19,12 @@ Rules:
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from fleettrio.core.asks.asker import ABANDONED, PendingAsks
+from fleettrio.core.asks.asker import ABANDONED, Keys, PendingAsks
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
@@ -68,6 +70,7 @@ class Responder:
         calls: CallRegistry,
         timers: Timers,
         pending_asks: PendingAsks,
+        keys: Keys,
         body_limit: int,
     ) -> None:
         self._me = me
@@ -80,7 +83,10 @@ class Responder:
         self._calls = calls
         self._timers = timers
         self._pending_asks = pending_asks
+        self._keys = keys
         self._body_limit = body_limit
+        self._listeners: dict[str, Gid] = {}
+        """Client sessions that listen until they end, with their entity."""
         self._between_polls: dict[str, tuple[Gid, Seconds]] = {}
         """Client sessions that are expected to poll again, with their entity and the time their last call ended."""
 
@@ -129,7 +135,7 @@ class Responder:
         return (row for row in self._ledger.rows.values() if row.gid == gid and row.kind == Kind.ASK)
 
     def _is_listening(self, gid: Gid, sender: Gid, now: Now) -> bool:
-        if self._calls.listener(gid, sender) or self._calls.pull_for(gid, sender):
+        if self._calls.listener(gid, sender) or self._calls.pull_for(gid, sender) or gid in self._listeners.values():
             return True
         return self._last_poll_end(gid) + REPOLL_GRACE_S > now.mono
 
@@ -157,6 +163,13 @@ class Responder:
         is_pending = any(row.state is InboxState.WAITING for row in self.open_questions(call.gid))
         return self._offer_to(call, now) if is_pending and isinstance(call, WaitCall) else []
 
+    def listen(self, session: str, gid: Gid) -> None:
+        """Count a client as listening until its session ends."""
+        self._listeners[session] = gid
+
+    def session_gone(self, session: str) -> None:
+        self._listeners.pop(session, None)
+
     def call_again(self, event: CallAgain, now: Now) -> None:
         """Count a client as listening for the next `REPOLL_GRACE_S` seconds."""
         self._between_polls = {
@@ -170,6 +183,8 @@ class Responder:
         """Validate and send a local client's answer to a question."""
         key = event.question.key
         question = self._ledger.get(key) or event.question
+        if (replayed := self._keys.replay(event, (question.sender,), question.msg_id)) is not None:
+            return replayed
         if refused := self._validate(event, question, now):
             return [refused]
         if question.from_host != self._me.host:
@@ -202,6 +217,7 @@ class Responder:
             question.from_host,
             lambda answer, now: self._pending_asks.receive_answer(answer, question.sender, sent, now),
             now,
+            functools.partial(self._keys.register, event.key, event.sender),
         )
         return [*self._end(question, InboxState.DRAINED, "", now, via="answer"), *actions]
 

@@ -17,11 +17,11 @@ from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import summarise_request
-from fleettrio.core.model.actions import Action, Fail, RecordSent
+from fleettrio.core.model.actions import Action, Fail, RecordKey, RecordSent
 from fleettrio.core.model.calls import CallRegistry, SendCall
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, message, sent_row
 from fleettrio.core.model.handlers import Refused
-from fleettrio.core.model.rows import Entity, SentState
+from fleettrio.core.model.rows import Entity, Key, SentRow, SentState
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED, NO_BROKER, MalformedEnvelope
 from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId
@@ -72,15 +72,21 @@ class ImmediateSender:
         host: HostId,
         deliver_locally: LocalHandler,
         now: Now,
+        register_key: Callable[[dict[Key, SentRow]], RecordKey | None] = lambda _: None,
     ) -> list[Action]:
-        """Send a message to `gid` on `host`. `call` completes with the publish result (`Accepted`)."""
+        """Send a message to `gid` on `host`. `call` completes with the publish result (`Accepted`).
+
+        `register_key` returns the record of the message's idempotency key, which is stored together with its row.
+        """
         header = encode_envelope(envelope)
         row, key = sent_row(envelope, header, body, gid, host), (envelope.msg_id, gid)
         if summary := summarise_request(envelope.kind, body, self._roster):
             row = msgspec.structs.replace(row, about=summary)
         if host != self._me.host:
             self._outbox.accept(row, now)
-            publish = self._links.link_for(host, envelope.kind).publish_sent((row,), envelope, body)
+            publish = self._links.link_for(host, envelope.kind).publish_sent(
+                (row,), envelope, body, register_key({key: row})
+            )
             self._calls.add_send(SendCall(call, {key: row}))
             return [publish]
         row = msgspec.structs.replace(row, state=SentState.CONFIRMED)
@@ -93,7 +99,8 @@ class ImmediateSender:
             return [Fail(call, FAILED, reason, str(refused))]
         latest = self._outbox.get(key) or row
         self._calls.add_send(SendCall(call, {key: latest}))
-        return [RecordSent(row), *actions]
+        keyed = register_key({key: latest})
+        return [*([keyed] if keyed else []), RecordSent(row), *actions]
 
 
 class ControlRequest(msgspec.Struct, frozen=True, kw_only=True):

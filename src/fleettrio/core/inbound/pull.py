@@ -8,7 +8,8 @@ An *offer* is a batch of messages leased to a client until the client acknowledg
 
 Invariants:
 1. `offered` is committed before the client receives the message, so a redelivery after a crash is always marked.
-2. Only the client can acknowledge a message, with `confirm(cursor)` or a reply. Sending it to the client is not enough.
+2. Only the client can acknowledge a message, with `confirm(cursor)`, `ack(ids)` or a reply. Sending it to the client is
+   not enough.
 3. Questions are offered before other messages. An acknowledged question stays `offered` until it is answered
    (`core.asks.responder`).
 4. If a call is cancelled before the client receives its result, the messages are requeued at once and not marked
@@ -154,7 +155,7 @@ class PullDelivery:
         queued = self._ledger.queue(wait.gid).in_order()
         rows = [row for row in queued if row.kind in _ANSWERS and (row.re, row.sender) in wait.rows]
         deliverable = [row for row in rows if not isinstance(self._gate.check(row, now), Hold)]
-        return self.offer_replies(wait, deliverable, now) if deliverable else []
+        return self.offer_replies(wait, deliverable[: wait.max_answers], now) if deliverable else []
 
     def acknowledge(self, session: str, cursor: int, now: Now) -> list[Action]:
         """Acknowledge all offers made to `session`, up to and including `cursor`."""
@@ -169,6 +170,12 @@ class PullDelivery:
                 self._fetched_at[gid] = now.mono
                 actions += self._ledger.check_full(gid, now)
         return actions
+
+    def on_acknowledged(self, row: InboxRow, now: Now) -> None:
+        """Note that a client acknowledged `row` by its id. A question stays offered, but is not offered again."""
+        self._fetched_at[row.gid] = now.mono
+        if row.kind == Kind.ASK:
+            self.forget(row)
 
     def confirm_by_reply(self, row: InboxRow, now: Now) -> list[Action]:
         """Treat a reply to an offered message as its acknowledgement, even if the lease has expired."""
@@ -211,8 +218,11 @@ class PullDelivery:
     def forget(self, row: InboxRow) -> None:
         """Detach a finished message from its offer, so that lease expiry and acknowledgements no longer affect it."""
         key = row.key
-        self._cursor_by_key.pop(key, None)
+        cursor = self._cursor_by_key.pop(key, 0)
         self._withdrawn.discard(key)
+        offer = self._offers.get(cursor)
+        if offer and all(self._cursor_by_key.get(other) != cursor for other in offer.keys):
+            self._close(cursor)
 
     def forget_client(self, gid: Gid) -> None:
         """Discard the state of a permanently removed entity."""

@@ -170,6 +170,8 @@ class WaitCall(SendCall):
     session: str
     gid: Gid
     until: str
+    takes_questions: bool = True
+    max_answers: int | None = None
 
     def waits_for(self, row: SentRow) -> bool:
         if self.until == "delivered":
@@ -302,7 +304,7 @@ class CallRegistry:
 
         A call that awaits an answer from `sender` itself is preferred.
         """
-        waits = self.answer_waits_of(gid)
+        waits = [wait for wait in self.answer_waits_of(gid) if wait.takes_questions]
         return next((w for w in waits if any(to == sender for _, to in w.rows)), waits[0] if waits else None)
 
     def is_open(self, call: int) -> bool:

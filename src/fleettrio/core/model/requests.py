@@ -13,6 +13,7 @@ from fleettrio.core.model.tiers import Lane
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, TurnId
 
 __all__ = (
+    "Acknowledged",
     "AnswerRequested",
     "AskRequested",
     "AttachRequested",
@@ -154,6 +155,8 @@ class AskRequested(Request, frozen=True, kw_only=True):
     session: str = ""
     expires_in_ms: int | None = None
     has_call: bool = True
+    key: str = ""
+    known: tuple[SentRow, ...] = ()
 
 
 class AnswerRequested(Request, frozen=True, kw_only=True):
@@ -163,6 +166,8 @@ class AnswerRequested(Request, frozen=True, kw_only=True):
     question: InboxRow
     body: bytes
     msg_id: MsgId
+    key: str = ""
+    known: tuple[SentRow, ...] = ()
 
 
 class CoordRequested(Request, frozen=True, kw_only=True):
@@ -196,6 +201,8 @@ class WaitRequested(Request, frozen=True):
     gid: Gid
     rows: tuple[SentRow, ...]
     until: str
+    takes_questions: bool = True
+    max_answers: int | None = None
 
 
 class PullRequested(Request, frozen=True):
@@ -208,6 +215,8 @@ class PullRequested(Request, frozen=True):
     wait: bool
     sender: Gid | None = None
     msg_id: MsgId | None = None
+    listen: bool = False
+    """Whether the session listens for questions until it ends."""
 
 
 class Confirmed(Request, frozen=True):
@@ -216,6 +225,14 @@ class Confirmed(Request, frozen=True):
     needs_store: ClassVar[bool] = False
     session: str
     cursor: int
+
+
+class Acknowledged(Request, frozen=True):
+    """Acknowledge individual messages that were offered to `gid`, in any session."""
+
+    needs_store: ClassVar[bool] = False
+    gid: Gid
+    msg_ids: tuple[MsgId, ...]
 
 
 class CallEnded(Event, frozen=True):

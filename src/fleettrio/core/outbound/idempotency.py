@@ -13,8 +13,16 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, Fail, RecordKey
 from fleettrio.core.model.calls import CallRegistry, SendCall
-from fleettrio.core.model.requests import BroadcastRequested, CoordRequested, ReplyRequested, SendRequested
+from fleettrio.core.model.requests import (
+    AnswerRequested,
+    AskRequested,
+    BroadcastRequested,
+    CoordRequested,
+    ReplyRequested,
+    SendRequested,
+)
 from fleettrio.core.model.rows import Key, SentRow
+from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import USAGE
 from fleettrio.ids import Gid, MsgId, short_id
@@ -23,6 +31,8 @@ __all__ = ("IdempotencyKeys",)
 
 _MAX_CACHED_KEYS = 1_024
 """Far more keys than can be in flight. Older keys are read from the store."""
+
+_Direct = SendRequested | ReplyRequested | AskRequested | AnswerRequested
 
 
 class IdempotencyKeys:
@@ -34,10 +44,8 @@ class IdempotencyKeys:
         self._calls = calls
         self._cache: OrderedDict[tuple[Gid, str], dict[Key, SentRow]] = OrderedDict()
 
-    def replay(
-        self, event: SendRequested | ReplyRequested, to: Sequence[str], re: MsgId | None = None
-    ) -> list[Action] | None:
-        """Answer a send or reply whose key was used before. Return None if the key is new or absent."""
+    def replay(self, event: _Direct, to: Sequence[str], re: MsgId | None = None) -> list[Action] | None:
+        """Answer a request for a direct message whose key was used before. Return None if the key is new or absent."""
         rows = self._rows(event.sender, event.key, event.known)
         return self._answer(event.call, rows, self._find_conflict(event, rows.values(), to, re)) if rows else None
 
@@ -84,7 +92,7 @@ class IdempotencyKeys:
         return []
 
     def _find_conflict(
-        self, event: SendRequested | ReplyRequested, rows: Collection[SentRow], to: Iterable[str], re: MsgId | None
+        self, event: _Direct, rows: Collection[SentRow], to: Iterable[str], re: MsgId | None
     ) -> Fail | None:
         """Return an error if the request differs from the messages that its key first created.
 
@@ -93,13 +101,17 @@ class IdempotencyKeys:
         requested = {target.gid for address in to if isinstance(target := self._roster.resolve(address), Target)}
         original = {row.gid for row in rows}
         same_recipients = {gid for gid in original if self._roster.knows(gid)} <= requested <= original
-        same_text = all(leaf_of(row.header, event.body) == row.leaf and row.re == re for row in rows)
+        is_live = isinstance(event, AskRequested | AnswerRequested)
+        same_text = all(
+            leaf_of(row.header, event.body) == row.leaf and row.re == re and (row.kind in LIVE_KINDS) == is_live
+            for row in rows
+        )
         if same_recipients and same_text:
             return None
         ids = ", ".join(sorted({short_id(row.msg_id) for row in rows}))
         return _conflict(event, f"{'other recipients' if same_text else 'another message'} ({ids})")
 
 
-def _conflict(event: SendRequested | ReplyRequested | BroadcastRequested | CoordRequested, earlier_use: str) -> Fail:
+def _conflict(event: _Direct | BroadcastRequested | CoordRequested, earlier_use: str) -> Fail:
     text = f"key {event.key[:64]} was used for {earlier_use}"
     return Fail(event.call, USAGE, "key-conflict", text, "use a new key for each new message")
