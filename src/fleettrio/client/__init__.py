@@ -1,1 +1,7 @@
-"""The Python client for the daemon's local socket. See `connection.Client`."""
+"""The Python clients for the daemon's local socket.
+
+- `blocking` and `asynchronous` are the two forms of the client that `fleettrio` exports. Both only drive the generators
+  in `operations`, which run over the connections in `pool` and yield the `effects` that they need performed.
+- `connection` makes single calls to any socket method, for the CLI.
+- All of them share `protocol` and `errors`.
+"""

@@ -1,0 +1,191 @@
+"""The async form of the client, for asyncio and Trio through AnyIO."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import os
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+
+import anyio
+import anyio.lowlevel
+
+from fleettrio.client.effects import Acquire, Effect, Invoke, Operation, Ready, Sleep
+from fleettrio.client.errors import ClientClosed
+from fleettrio.client.operations import RECONNECT_S, BaseClient, Operations
+from fleettrio.client.results import BaseClaim, BaseMessage, Sent
+
+__all__ = ("AsyncClaim", "AsyncClient", "AsyncMessage", "connect_async")
+
+P = ParamSpec("P")
+T = TypeVar("T")
+R = TypeVar("R", bound=contextlib.AbstractAsyncContextManager[Any, None])
+
+
+async def _perform(effect: Effect) -> bool:
+    match effect:
+        case Ready(socket, for_writing, limit_s):
+            with anyio.move_on_after(limit_s):
+                await (anyio.wait_writable if for_writing else anyio.wait_readable)(socket)
+                return True
+            return False
+        case Acquire(semaphore, limit_s):
+            await anyio.lowlevel.checkpoint()  # a call that is already cancelled must send nothing
+            with contextlib.suppress(anyio.WouldBlock):
+                semaphore.acquire_nowait()
+                return True
+            with anyio.move_on_after(limit_s):
+                await semaphore.acquire()
+                return True
+            return False
+        case Sleep(seconds):
+            await anyio.sleep(seconds)
+        case Invoke(function, argument):
+            if inspect.isawaitable(result := function(argument)):
+                await result
+    return True
+
+
+async def _run(operation: Operation[T]) -> T:
+    with contextlib.closing(operation):
+        step: Callable[[], Effect] = operation.__next__
+        while True:
+            try:
+                effect = step()
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            step = functools.partial(operation.send, await _perform(effect))
+
+
+def _method(
+    operation: Callable[Concatenate[Any, P], Operation[T]],
+) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
+    """Turn an operation into an async method with the same parameters and docstring."""
+
+    @functools.wraps(operation)
+    async def method(client: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await _run(operation(client._operations, *args, **kwargs))
+
+    return method
+
+
+class _Opening(Generic[R]):
+    """The result of a call that can be used with either `await` or `async with`."""
+
+    def __init__(self, opening: Coroutine[Any, Any, R]) -> None:
+        self._opening = opening
+
+    def __await__(self) -> Generator[Any, None, R]:
+        return self._opening.__await__()
+
+    async def __aenter__(self) -> R:
+        self._resource = await self._opening
+        return self._resource
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._resource.__aexit__(None, None, None)
+
+
+class AsyncMessage(BaseMessage["AsyncClient"]):
+    """A received message."""
+
+    async def ack(self) -> None:
+        """Acknowledge this message, so that it is not delivered again."""
+        await self._client.ack(self)
+
+    async def reply(self, body: str | bytes, *, key: str = "") -> Sent:
+        """Reply to this message or answer this question, which also acknowledges it."""
+        return await self._client.reply(self, body, key=key)
+
+
+class AsyncClaim(BaseClaim["AsyncClient"]):
+    """A granted claim. As a context manager, it is released on exit, even if the task is cancelled."""
+
+    async def release(self) -> None:
+        """Release the claim."""
+        await self._client.release(self)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        with anyio.CancelScope(shield=True):
+            await self.release()
+
+
+_Operations = Operations[AsyncMessage, AsyncClaim]
+
+
+class _Inbox:
+    """An iterator that, unlike an async generator, survives a cancelled step and needs no clean-up."""
+
+    def __init__(self, operations: _Operations) -> None:
+        self._operations = operations
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> AsyncMessage:
+        try:
+            return await _run(self._operations.next_message())
+        except ClientClosed:
+            raise StopAsyncIteration from None
+
+
+class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
+    """An async client, created by `connect_async`. The tasks of one event loop can share it."""
+
+    _message_type = AsyncMessage
+    _claim_type = AsyncClaim
+
+    send = _method(_Operations.send)
+    request = _method(_Operations.request)
+    wait = _method(_Operations.wait)
+    cancel = _method(_Operations.cancel)
+    reply = _method(_Operations.reply)
+    ask = _method(_Operations.ask)
+    answer = _method(_Operations.answer)
+    broadcast = _method(_Operations.broadcast)
+    receive = _method(_Operations.receive)
+    ack = _method(_Operations.ack)
+    release = _method(_Operations.release)
+    agents = _method(_Operations.agents)
+
+    def claim(self, key: str, *, take_lapsed: bool = False) -> _Opening[AsyncClaim]:
+        """Claim `key` or `host:key`, with `await` or `async with`. Raise `ClaimHeld` if another agent holds it."""
+        return _Opening(_run(self._operations.claim(key, take_lapsed=take_lapsed)))
+
+    def inbox(self) -> AsyncIterator[AsyncMessage]:
+        """Iterate over incoming messages until the client is closed. Acknowledge or reply to each."""
+        return _Inbox(self._operations)
+
+    async def aclose(self) -> None:
+        """Disconnect. Unacknowledged messages are delivered again, and calls in other tasks raise `ClientClosed`."""
+        with anyio.CancelScope(shield=True):
+            await _run(self._pool.close())
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+
+def connect_async(
+    *,
+    home: str | os.PathLike[str] | None = None,
+    token: str | None = None,
+    reconnect_s: float = RECONNECT_S,
+    on_failure: Callable[[str], object] | None = None,
+) -> _Opening[AsyncClient]:
+    """Connect to the local daemon, with `await` or `async with`. The arguments and errors are those of `connect`."""
+
+    async def connect() -> AsyncClient:
+        client = AsyncClient(home, token, reconnect_s, on_failure, anyio.Semaphore)
+        await _run(client._pool.open())
+        return client
+
+    return _Opening(connect())

@@ -1,0 +1,142 @@
+"""The blocking form of the client. It imports no event loop."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import selectors
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+
+from fleettrio.client.effects import Acquire, Effect, Invoke, Operation, Ready, Sleep
+from fleettrio.client.errors import ClientClosed
+from fleettrio.client.operations import RECONNECT_S, BaseClient, Operations
+from fleettrio.client.results import BaseClaim, BaseMessage, Sent
+
+__all__ = ("Claim", "Client", "Message", "connect")
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _perform(effect: Effect) -> bool:
+    match effect:
+        case Ready(socket, for_writing, limit_s):
+            with selectors.PollSelector() as selector:
+                selector.register(socket, selectors.EVENT_WRITE if for_writing else selectors.EVENT_READ)
+                return bool(selector.select(limit_s))
+        case Acquire(semaphore, limit_s):
+            return bool(semaphore.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX)))
+        case Sleep(seconds):
+            time.sleep(seconds)
+        case Invoke(function, argument):
+            function(argument)
+    return True
+
+
+def _run(operation: Operation[T]) -> T:
+    with contextlib.closing(operation):
+        step: Callable[[], Effect] = operation.__next__
+        while True:
+            try:
+                effect = step()
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            step = functools.partial(operation.send, _perform(effect))
+
+
+def _method(operation: Callable[Concatenate[Any, P], Operation[T]]) -> Callable[Concatenate[Client, P], T]:
+    """Turn an operation into a blocking method with the same parameters and docstring."""
+
+    @functools.wraps(operation)
+    def method(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return _run(operation(client._operations, *args, **kwargs))
+
+    return method
+
+
+class Message(BaseMessage["Client"]):
+    """A received message."""
+
+    def ack(self) -> None:
+        """Acknowledge this message, so that it is not delivered again."""
+        self._client.ack(self)
+
+    def reply(self, body: str | bytes, *, key: str = "") -> Sent:
+        """Reply to this message or answer this question, which also acknowledges it."""
+        return self._client.reply(self, body, key=key)
+
+
+class Claim(BaseClaim["Client"]):
+    """A granted claim. As a context manager, it is released on exit."""
+
+    def release(self) -> None:
+        """Release the claim."""
+        self._client.release(self)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+
+_Operations = Operations[Message, Claim]
+
+
+class Client(BaseClient[Message, Claim]):
+    """A blocking client, created by `connect`. Threads can share it."""
+
+    _message_type = Message
+    _claim_type = Claim
+
+    send = _method(_Operations.send)
+    request = _method(_Operations.request)
+    wait = _method(_Operations.wait)
+    cancel = _method(_Operations.cancel)
+    reply = _method(_Operations.reply)
+    ask = _method(_Operations.ask)
+    answer = _method(_Operations.answer)
+    broadcast = _method(_Operations.broadcast)
+    receive = _method(_Operations.receive)
+    ack = _method(_Operations.ack)
+    claim = _method(_Operations.claim)
+    release = _method(_Operations.release)
+    agents = _method(_Operations.agents)
+
+    def inbox(self) -> Iterator[Message]:
+        """Iterate over incoming messages until the client is closed. Acknowledge or reply to each."""
+        with contextlib.suppress(ClientClosed):
+            while True:
+                yield _run(self._operations.next_message())
+
+    def close(self) -> None:
+        """Disconnect. Unacknowledged messages are delivered again, and calls in other threads raise `ClientClosed`."""
+        _run(self._pool.close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def connect(
+    *,
+    home: str | os.PathLike[str] | None = None,
+    token: str | None = None,
+    reconnect_s: float = RECONNECT_S,
+    on_failure: Callable[[str], object] | None = None,
+) -> Client:
+    """Connect to the local daemon. Raise `DaemonMissing` if it is not running, or `NoIdentity`.
+
+    `home` and `token` override `FLEETTRIO_HOME` and `FLEETTRIO_TOKEN`. A call waits up to `reconnect_s` for a stopped
+    daemon to return. `on_failure` gets one line for each message that fails after it was sent; the default logs it.
+    """
+    client = Client(home, token, reconnect_s, on_failure, threading.Semaphore)
+    _run(client._pool.open())
+    return client

@@ -1,0 +1,473 @@
+"""The client's logic, written once as generators that the blocking and the async client drive.
+
+Invariants:
+1. Every call that creates a message has an idempotency key, so the pool can repeat it after a daemon restart.
+2. Messages are fetched one at a time and acknowledged by id, so an acknowledgement never covers another message.
+3. The daemon may give an awaited reply to an inbox poll instead of the waiting call. The poll then passes it on, or the
+   waiting call reads it from the store.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import functools
+import logging
+import math
+import os
+import time
+from collections.abc import Callable, Iterator
+from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack
+
+from fleettrio import schema
+from fleettrio.client.effects import Invoke, Operation, Semaphore
+from fleettrio.client.errors import (
+    CallFailed,
+    ClaimHeld,
+    ConnectionLost,
+    DaemonEnded,
+    DaemonMissing,
+    MessageExpired,
+    MessageFailed,
+    OutcomeUnknown,
+    ReplyTimeout,
+)
+from fleettrio.client.pool import Channel, NoChannel, Pool, Use
+from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error
+from fleettrio.config.paths import resolve_paths
+from fleettrio.errors import EXPIRED, NO_BROKER, USAGE
+from fleettrio.schema import AgentView, InboxMessage, MessageView
+from fleettrio.schema.asks import Answer, Ask
+from fleettrio.schema.claims import Claim, Claimed, Release
+from fleettrio.schema.messages import Ack
+
+__all__ = ("RECONNECT_S", "BaseClient", "BroadcastOptions", "Operations", "SendOptions")
+
+M = TypeVar("M", bound=BaseMessage[Any])
+K = TypeVar("K", bound=BaseClaim[Any])
+
+RECONNECT_S = 60.0
+_POLL_S = 50.0
+"""The longest poll that the daemon allows."""
+_MAX_RETURNED = 1024
+_UNDELIVERABLE = frozenset({"too-late", "recipient-gone"})
+"""Errors with which the daemon refuses a valid message, besides those with the exit code `NO_BROKER`."""
+
+
+class BroadcastOptions(TypedDict, total=False):
+    """Optional arguments of `broadcast`. They mean the same as in the socket API."""
+
+    when: Literal["idle", "turn", "now"]
+    intent: Literal["directive", "handoff", "warning"]
+    priority: int
+    expires_s: float
+    wants_reply: bool
+
+
+class SendOptions(BroadcastOptions, total=False):
+    """Optional arguments of `send` and `request`."""
+
+    live: bool
+    supersedes: str
+
+
+class _Awaited:
+    """The state of one wait for a reply, which outlives its connections."""
+
+    def __init__(self, key: str, deadline: float, on_question: Callable[[Any], object] | None) -> None:
+        self.key = key
+        self.deadline = deadline
+        self.on_question = on_question
+        self.views: list[MessageView] = []
+        self.from_inbox: InboxMessage | None = None
+
+
+class Operations(Generic[M, K]):
+    """The state and operations of one client. `M` and `K` are its types of message and claim."""
+
+    def __init__(
+        self,
+        pool: Pool,
+        owner: object,
+        message_type: type[M],
+        claim_type: type[K],
+        on_failure: Callable[[str], object] | None,
+    ) -> None:
+        self._pool = pool
+        self._owner = owner
+        self._message_type = message_type
+        self._claim_type = claim_type
+        self._on_failure = on_failure or _log_failure
+        self._awaited: dict[str, _Awaited] = {}
+        self._returned: collections.deque[str] = collections.deque(maxlen=_MAX_RETURNED)
+        """The ids of the latest replies that waits returned, which the inbox must not return again."""
+        self._unclaimed: collections.deque[InboxMessage] = collections.deque()
+        """Replies that the inbox passed to a wait which ended without them."""
+
+    # --- sending
+
+    def send(self, to: str, body: str | bytes, *, key: str = "", **options: Unpack[SendOptions]) -> Operation[Sent]:
+        """Send a message to `name`, `name@host` or `role:NAME`, and return once it is queued for the recipient."""
+        params = schema.Send(to=[to], body=_encode(body), key=key or _new_key(), **options)
+        return Sent.of((yield from self._submit("send", params)))
+
+    def broadcast(
+        self, body: str | bytes, *, group: str = "all", key: str = "", **options: Unpack[BroadcastOptions]
+    ) -> Operation[Sent]:
+        """Send a message to every member of a group. Raise `MessageFailed` if it fails for any of them."""
+        params = schema.Broadcast(group=group, body=_encode(body), key=key or _new_key(), **options)
+        return Sent.of((yield from self._submit("broadcast", params)))
+
+    def reply(self, message: M | str, body: str | bytes, *, key: str = "") -> Operation[Sent]:
+        """Reply to a message or message id, which also acknowledges it. A `Message` that is a question is answered."""
+        if not isinstance(message, str) and message.is_question:
+            return (yield from self.answer(message, body, key=key))
+        params = schema.Reply(re=_id_of(message), body=_encode(body), key=key or _new_key())
+        return (yield from self._respond("reply", params, params.re))
+
+    def answer(self, question: M | str, body: str | bytes, *, key: str = "") -> Operation[Sent]:
+        """Answer a question, given as a message or its id."""
+        params = Answer(_id_of(question), _encode(body), key or _new_key())
+        return (yield from self._respond("answer", params, params.id))
+
+    def cancel(self, msg_id: str) -> Operation[Sent]:
+        """Recall a sent message. The result's `state` is `recalled` if the recipient will never see it."""
+        shown: schema.Shown = yield from self._pool.call("cancel", schema.Cancel(msg_id))
+        return Sent.of(shown.messages)
+
+    def _respond(self, method: str, params: schema.Reply | Answer, msg_id: str) -> Operation[Sent]:
+        try:
+            views = yield from self._submit(method, params)
+        except (MessageFailed, MessageExpired) as problem:
+            if problem.reason in _UNDELIVERABLE:  # nobody is left to respond to, so a redelivery would fail again
+                yield from self.ack(msg_id)
+            raise
+        self._pool.settle(msg_id)
+        return Sent.of(views)
+
+    def _submit(
+        self, method: str, params: schema.Send | schema.Broadcast | schema.Reply | Answer, deadline: float = math.inf
+    ) -> Operation[list[MessageView]]:
+        """Create a message and return its statuses, or raise the error for its outcome."""
+
+        def submit(channel: Channel) -> Operation[list[MessageView]]:
+            views: list[MessageView] = (yield from channel.call(method, params)).messages
+            if method != "answer" and any(view.state == "outcome-unknown" for view in views):
+                # The daemon may have crashed before publishing, and does not store the body. Recipients drop a copy.
+                with contextlib.suppress(CallFailed):
+                    yield from channel.call("retry", schema.Retry(views[0].msg_id, params.body))
+                views = (yield from channel.call(method, params)).messages
+            return views
+
+        with _message_errors(params.key):
+            views = yield from self._pool.run(Use.CALL, submit, deadline)
+        if error := outcome_error(views, params.key):
+            raise error
+        return views
+
+    # --- waiting for replies
+
+    def request(
+        self,
+        to: str,
+        body: str | bytes,
+        *,
+        timeout_s: float | None = 600.0,
+        on_question: Callable[[M], object] | None = None,
+        key: str = "",
+        **options: Unpack[SendOptions],
+    ) -> Operation[M]:
+        """Send a message and return its reply, already acknowledged. Raise `ReplyTimeout` after `timeout_s`.
+
+        `on_question` is called with each question that the caller receives meanwhile.
+        """
+        awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question)
+        options.setdefault("wants_reply", True)
+        params = schema.Send(to=[to], body=_encode(body), key=awaited.key, **options)
+        awaited.views = yield from self._submit("send", params, awaited.deadline)
+        return (yield from self._await_reply(awaited))
+
+    def wait(
+        self, msg_id: str, *, timeout_s: float | None = 600.0, on_question: Callable[[M], object] | None = None
+    ) -> Operation[M]:
+        """Return the reply to a message that the caller sent earlier, like `request`."""
+        awaited = _Awaited("", _deadline(timeout_s), on_question)
+        shown: schema.Shown = yield from self._pool.call("show", schema.Show(msg_id))
+        awaited.views = shown.messages
+        return (yield from self._await_reply(awaited))
+
+    def ask(
+        self,
+        to: str,
+        body: str | bytes,
+        *,
+        timeout_s: float = 600.0,
+        on_question: Callable[[M], object] | None = None,
+        key: str = "",
+    ) -> Operation[M]:
+        """Ask an agent that is listening now, and return its answer. Raise `MessageExpired` after `timeout_s`."""
+        awaited = _Awaited(key or _new_key(), math.inf, on_question)  # the daemon enforces the timeout
+        params = Ask(to=to, body=_encode(body), timeout_s=timeout_s, limit_s=0, key=awaited.key)
+
+        def ask(channel: Channel) -> Operation[M]:
+            # The question is withdrawn when its connection closes, so the same one must wait for the answer.
+            awaited.views = (yield from channel.call("ask", params)).messages
+            return (yield from self._poll_reply(channel, awaited))
+
+        with _message_errors(awaited.key, awaited):
+            return (yield from self._pool.run(Use.WAIT, ask))
+
+    def _await_reply(self, awaited: _Awaited) -> Operation[M]:
+        msg_id = awaited.views[0].msg_id
+        self._awaited[msg_id] = awaited
+        poll, deadline = functools.partial(self._poll_reply, awaited=awaited), awaited.deadline
+        try:
+            with _message_errors(awaited.key, awaited):
+                try:
+                    return (yield from self._pool.run(Use.WAIT, poll, deadline, queue_until=deadline))
+                except (NoChannel, DaemonMissing, DaemonEnded) as problem:
+                    if isinstance(problem, NoChannel) or time.monotonic() >= awaited.deadline:
+                        raise _timeout(awaited) from None
+                    raise
+        finally:
+            self._awaited.pop(msg_id, None)
+            if awaited.from_inbox is not None and awaited.from_inbox.msg_id not in self._returned:
+                self._unclaimed.append(awaited.from_inbox)
+
+    def _poll_reply(self, channel: Channel, awaited: _Awaited) -> Operation[M]:
+        ids, on_question = [awaited.views[0].msg_id], awaited.on_question
+        while (reply := awaited.from_inbox) is None:
+            params = schema.Wait(ids, limit_s=_poll_s(awaited.deadline), questions=bool(on_question), max_answers=1)
+            waited: schema.Waited = yield from channel.call("wait", params)
+            awaited.views = waited.messages
+            if waited.answers:
+                (reply,) = waited.answers
+                break
+            for question in waited.questions:
+                assert on_question is not None
+                yield Invoke(on_question, self._message(question))
+            if waited.done and awaited.from_inbox is None:
+                return self._take_reply(channel, (yield from self._stored_reply(channel, awaited)))
+            if not waited.done and time.monotonic() >= awaited.deadline:
+                raise _timeout(awaited)
+        return self._take_reply(channel, self._message(reply))
+
+    def _take_reply(self, channel: Channel, reply: M) -> M:
+        self._returned.append(reply.id)
+        channel.post_ack(reply.id)
+        self._pool.settle(reply.id)
+        return reply
+
+    def _stored_reply(self, channel: Channel, awaited: _Awaited) -> Operation[M]:
+        """Read the reply that ended a wait but was delivered elsewhere, or raise the error that rules one out."""
+        reply_id = next((view.answered_by for view in awaited.views if view.answered_by), None)
+        if reply_id is None:
+            raise outcome_error(awaited.views, awaited.key) or MessageFailed(
+                f"message {awaited.views[0].short} has no recipient that could reply",
+                hint="check the group's members with `fleettrio list`",
+                reason="no-recipients",
+                deliveries=awaited.views,
+                key=awaited.key,
+            )
+        shown: schema.Shown = yield from channel.call("show", schema.Show(reply_id))
+        view = next(view for view in shown.messages if view.direction == "in")
+        if view.state == "failed":  # its sender has been notified of the failure, so it must not be used
+            text = f"the reply to {awaited.views[0].short} was not delivered: {view.sentence}"
+            hint = f"fleettrio show {view.short}"
+            raise MessageFailed(text, hint=hint, reason=view.reason, deliveries=awaited.views, key=awaited.key)
+        stored: schema.Body = yield from channel.call("body", schema.BodyOf(reply_id))
+        return self._message_type(
+            id=reply_id,
+            kind=view.kind,
+            sender=view.sender,
+            body=stored.body,
+            trace_id=view.trace_id,
+            re=view.re,
+            redelivered=True,
+            _client=self._owner,
+        )
+
+    # --- receiving
+
+    def receive(self, timeout_s: float | None = None) -> Operation[M | None]:
+        """Return the next message, or None after `timeout_s`. It is delivered again unless it is acknowledged."""
+        return (yield from self._receive(_deadline(timeout_s), listen=False))
+
+    def next_message(self) -> Operation[M]:
+        """Return the next message to a caller that will keep fetching, so that questions queue while it works."""
+        message = yield from self._receive(math.inf, listen=True)
+        assert message is not None
+        return message
+
+    def ack(self, message: M | str) -> Operation[None]:
+        """Acknowledge one message, given as a message or its full id, so that it is not delivered again."""
+        yield from self._pool.call("ack", Ack([_id_of(message)]))
+        self._pool.settle(_id_of(message))
+
+    def _receive(self, deadline: float, *, listen: bool) -> Operation[M | None]:
+        def pull(channel: Channel) -> Operation[schema.Pulled]:
+            params = schema.Pull(limit=1, wait_s=_poll_s(deadline), listen=listen)
+            call = channel.resume(params.wait_s) if channel.pending else channel.call("pull", params)
+            pulled: schema.Pulled = (yield from call) or schema.Pulled([], 0)
+            for message in pulled.messages:
+                self._pool.hold(channel, message.msg_id)
+            return pulled
+
+        while True:
+            with contextlib.suppress(IndexError):
+                return self._message(self._unclaimed.popleft())
+            try:
+                pulled = yield from self._pool.run(Use.INBOX, pull, queue_until=deadline)
+            except NoChannel:
+                return None
+            for line in pulled.failed:
+                self._on_failure(line)
+            for message in pulled.messages:
+                awaited = self._awaited.get(message.re or "")
+                if message.msg_id in self._returned:
+                    yield from self.ack(message.msg_id)
+                elif awaited is not None and awaited.from_inbox is None:
+                    awaited.from_inbox = message
+                else:
+                    return self._message(message)
+            if not pulled.messages and time.monotonic() >= deadline:
+                return None
+
+    def _message(self, message: InboxMessage) -> M:
+        return self._message_type(
+            id=message.msg_id,
+            kind=message.kind,
+            sender=message.sender,
+            body=message.body,
+            trace_id=message.trace_id,
+            re=message.re,
+            wants_reply=message.wants_reply or message.kind == "ASK",
+            redelivered=message.repeat,
+            intent=message.intent,
+            stale=message.stale,
+            _client=self._owner,
+        )
+
+    # --- the fleet
+
+    def agents(self) -> Operation[list[AgentView]]:
+        """List the agents in the fleet."""
+        fleet: schema.Fleet = yield from self._pool.call("list", schema.Empty())
+        return fleet.agents
+
+    def claim(self, key: str, *, take_lapsed: bool = False) -> Operation[K]:
+        """Claim `key` or `host:key` for this agent. Raise `ClaimHeld` if another agent holds it."""
+        claimed: Claimed = yield from self._pool.call("claim", Claim(key, take_lapsed))
+        if not claimed.granted:
+            hint = "take it over with take_lapsed=True" if claimed.lapsed else "choose other work, or try again later"
+            text = f"{key!r} is held by {claimed.holder}"
+            raise ClaimHeld(text, hint=hint, holder=claimed.holder, lapsed=claimed.lapsed)
+        return self._claim_type(f"{claimed.arbiter}:{claimed.key}", claimed.fence, self._owner)
+
+    def release(self, claim: K | str) -> Operation[None]:
+        """Release a claim, given as a claim or its key. Raise `CallFailed` if this agent does not hold it."""
+        params = Release(claim) if isinstance(claim, str) else Release(claim.key, claim.fence)
+        attempts = 0
+
+        def release(channel: Channel) -> Operation[None]:
+            nonlocal attempts
+            attempts += 1
+            try:
+                yield from channel.call("release", params)
+            except CallFailed as problem:
+                if attempts == 1 or problem.reason != "refused":  # otherwise an earlier attempt released it
+                    raise
+
+        yield from self._pool.run(Use.CALL, release)
+
+
+class BaseClient(Generic[M, K]):
+    """The part of a client that is the same in its blocking and async forms."""
+
+    _message_type: type[M]
+    _claim_type: type[K]
+
+    def __init__(
+        self,
+        home: str | os.PathLike[str] | None,
+        token: str | None,
+        reconnect_s: float,
+        on_failure: Callable[[str], object] | None,
+        semaphore: Callable[[int], Semaphore],
+    ) -> None:
+        _check_duration("reconnect_s", reconnect_s)
+        env = dict(os.environ)
+        if home is not None:
+            env["FLEETTRIO_HOME"] = os.path.abspath(os.path.expanduser(home))
+        token = env.get("FLEETTRIO_TOKEN", "") if token is None else token
+        self._pool = Pool(resolve_paths(env).socket, token, reconnect_s, semaphore)
+        self._operations = Operations(self._pool, self, self._message_type, self._claim_type, on_failure)
+
+    @property
+    def address(self) -> str:
+        """The caller's own address, `name@host`."""
+        return f"{self._pool.welcome.caller}@{self._pool.welcome.host}"
+
+
+@contextlib.contextmanager
+def _message_errors(key: str, awaited: _Awaited | None = None) -> Iterator[None]:
+    """Translate the errors that say something about a message's outcome."""
+    try:
+        yield
+    except (ConnectionLost, DaemonMissing) as problem:
+        views = awaited.views if awaited else []
+        if isinstance(problem, DaemonMissing) and not views:
+            raise
+        hint = "when the daemon is running again, repeat the call with this error's `key`, or wait for its `id`"
+        text = f"the outcome of the message is unknown: {problem}"
+        raise OutcomeUnknown(text, hint=hint, reason=problem.reason, deliveries=views, key=key) from problem
+    except CallFailed as problem:
+        if problem.reason not in _UNDELIVERABLE and problem.exit_code != NO_BROKER:
+            raise
+        kind = MessageExpired if problem.exit_code == EXPIRED else MessageFailed
+        raise kind(str(problem), hint=problem.hint, reason=problem.reason, key=key) from None
+
+
+def _timeout(awaited: _Awaited) -> ReplyTimeout:
+    view = awaited.views[0]
+    text = f"no reply to message {view.short} from {view.recipient} yet: {view.sentence}"
+    hint = "pass this error's `id` to wait() or cancel()"
+    return ReplyTimeout(text, hint=hint, deliveries=awaited.views, key=awaited.key)
+
+
+def _log_failure(line: str) -> None:
+    logging.getLogger("fleettrio.client").warning("a sent message failed: %s", line)
+
+
+def _encode(body: str | bytes) -> bytes:
+    if not isinstance(body, str | bytes):
+        raise TypeError(f"the body must be str or bytes, not {type(body).__name__}")
+    try:
+        return body.encode() if isinstance(body, str) else body
+    except UnicodeEncodeError as problem:
+        text = f"the body has a lone surrogate at index {problem.start}; nothing was sent"
+        raise CallFailed(text, hint="pass it as bytes", reason="bad-request", exit_code=USAGE) from None
+
+
+def _id_of(message: BaseMessage[Any] | str) -> str:
+    return message if isinstance(message, str) else message.id
+
+
+def _new_key() -> str:
+    return os.urandom(16).hex()
+
+
+def _check_duration(name: str, seconds: float) -> None:
+    if seconds < 0 or math.isnan(seconds):
+        raise ValueError(f"{name} must be at least 0, not {seconds}")
+
+
+def _deadline(timeout_s: float | None) -> float:
+    if timeout_s is None:
+        return math.inf
+    _check_duration("timeout_s", timeout_s)
+    return time.monotonic() + timeout_s
+
+
+def _poll_s(deadline: float) -> float:
+    return max(0.0, min(_POLL_S, deadline - time.monotonic()))

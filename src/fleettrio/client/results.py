@@ -1,0 +1,85 @@
+"""The values that the client returns, and the translation of message statuses into errors."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+from typing import Generic, TypeVar
+
+from fleettrio.client.errors import MessageError, MessageExpired, MessageFailed, OutcomeUnknown
+from fleettrio.errors import EXPIRED, UNKNOWN
+from fleettrio.schema import MessageView
+
+__all__ = ("BaseClaim", "BaseMessage", "Sent", "outcome_error")
+
+C = TypeVar("C")
+
+
+@dataclasses.dataclass(frozen=True)
+class Sent:
+    """A sent message. `deliveries` has its status for each recipient."""
+
+    id: str
+    trace_id: str
+    state: str
+    deliveries: tuple[MessageView, ...] = dataclasses.field(repr=False)
+
+    @classmethod
+    def of(cls, views: Sequence[MessageView]) -> Sent:
+        first = views[0]
+        return cls(first.msg_id, first.trace_id, first.state, tuple(view for view in views if not view.is_head))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class BaseMessage(Generic[C]):
+    """The fields of a received message."""
+
+    id: str
+    kind: str
+    """`SEND`, `BROADCAST`, `REPLY`, `ASK`, `ANSWER` or `COORD`."""
+    sender: str
+    """`name@host`."""
+    body: bytes
+    """The exact bytes that were sent. They are not sanitised."""
+    trace_id: str
+    re: str | None
+    """The id of the message that this one replies to."""
+    wants_reply: bool = False
+    redelivered: bool = False
+    """Whether the message may have been delivered before."""
+    intent: str = "directive"
+    stale: str = ""
+    """Describes how the worktree has changed since the message was written."""
+    _client: C = dataclasses.field(repr=False, compare=False)
+
+    @property
+    def text(self) -> str:
+        """The body decoded as UTF-8, with U+FFFD in place of invalid bytes."""
+        return self.body.decode("utf-8", "replace")
+
+    @property
+    def is_question(self) -> bool:
+        return self.kind == "ASK"
+
+
+@dataclasses.dataclass(frozen=True)
+class BaseClaim(Generic[C]):
+    """The fields of a granted claim."""
+
+    key: str
+    """`host:key`, where `host` granted the claim."""
+    fence: int
+    """The fencing token, which increases with every grant."""
+    _client: C = dataclasses.field(repr=False, compare=False)
+
+
+def outcome_error(views: Sequence[MessageView], key: str = "") -> MessageError | None:
+    """Return the error for the worst status of a message, or None if it is delivered or on its way to everyone."""
+    bad = [view for view in views if view.exit_code and view.state != "answered"]
+    if not bad:
+        return None
+    worst = min(bad, key=lambda view: (view.exit_code == UNKNOWN, view.exit_code == EXPIRED))
+    kind = {UNKNOWN: OutcomeUnknown, EXPIRED: MessageExpired}.get(worst.exit_code, MessageFailed)
+    text = f"message {worst.short} to {worst.recipient}: {worst.sentence}"
+    hint = f"fleettrio show {worst.short}"
+    return kind(text, hint=hint, reason=worst.reason or worst.state, deliveries=views, key=key)
