@@ -246,9 +246,11 @@ class Operations(Generic[M, K]):
             for question in waited.questions:
                 assert on_question is not None
                 yield Invoke(on_question, self._message(question))
-            if waited.done and awaited.from_inbox is None:
+            if awaited.from_inbox is not None:
+                continue
+            if waited.done:
                 return self._take_reply(channel, (yield from self._stored_reply(channel, awaited)))
-            if not waited.done and time.monotonic() >= awaited.deadline:
+            if time.monotonic() >= awaited.deadline:
                 raise _timeout(awaited)
         return self._take_reply(channel, self._message(reply))
 

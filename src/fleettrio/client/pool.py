@@ -255,6 +255,9 @@ class Pool:
             except GeneratorExit:
                 channel.is_spent |= not channel.leases
                 raise
+            except BaseException as problem:  # a signal handler can raise anywhere, even between a read and its use
+                channel.is_spent |= not isinstance(problem, ClientError)
+                raise
             finally:
                 self._give_back(channel, idle)
         finally:
@@ -264,6 +267,7 @@ class Pool:
         """Return a connection, and whether it is new. An interrupted poll is resumed first."""
         with self._lock:
             self._check_open()
+            self._trim()
             idle.sort(key=lambda channel: channel.pending == "pull")
             while idle:
                 channel = idle.pop()

@@ -11,7 +11,8 @@ from fleettrio.schema.sends import SendResult
 __all__ = ("METHODS", "Answer", "Ask")
 
 
-class Ask(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+# Defaults are omitted because a daemon of release 0.1.0, which may still be running, rejects `key`.
+class Ask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
     """Ask a question and wait for the answer. Fails if the recipient is not currently listening."""
 
     to: Line
@@ -27,7 +28,7 @@ class Ask(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Idempotency key, as for `send`."""
 
 
-class Answer(msgspec.Struct, forbid_unknown_fields=True):
+class Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Answer an open question that was addressed to the caller."""
 
     id: Line

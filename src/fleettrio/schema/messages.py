@@ -89,7 +89,8 @@ class MessageView(msgspec.Struct, kw_only=True):
     """The stage of a pending message to a bridged host: `spooled`, `exported` or `accepted` (by the rendezvous)."""
 
 
-class Wait(msgspec.Struct, forbid_unknown_fields=True):
+# Requests with fields newer than release 0.1.0 omit their defaults, because its daemon may still be running.
+class Wait(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Wait for replies to, or the delivery of, messages that the caller sent."""
 
     ids: Annotated[list[Line], Meta(max_length=1000)]
@@ -151,7 +152,7 @@ class Waited(msgspec.Struct):
     """Questions that the caller received while waiting. Display, confirm and answer them, then wait again."""
 
 
-class Pull(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class Pull(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
     """Fetch the caller's queued messages. They are delivered again unless acknowledged with `confirm`."""
 
     sender: Line = ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import gc
 import tracemalloc
@@ -170,3 +171,18 @@ def test_loop_detection_holds_a_long_exchange_between_two_programs(host, backgro
     assert raised.value.deliveries[0].reason == "loop"
     host.ok("resume", raised.value.deliveries[0].trace_id)
     assert caller.wait(raised.value.id).text == "done job 4"
+
+
+def test_call_waits_while_the_daemon_has_too_many_connections(host, background, connect, new_token):
+    token = new_token(host)
+    impatient, patient = connect(host, token, reconnect_s=0), connect(host, token)
+    sent = patient.send(patient.address, "hello")
+    with contextlib.ExitStack() as others:
+        with contextlib.suppress(fleettrio.CallFailed):
+            while True:
+                others.enter_context(host.client())
+        polling = background(patient.receive, BOUND_S)
+        with pytest.raises(fleettrio.CallFailed) as raised:
+            impatient.receive(0)
+        assert raised.value.reason == "busy"
+    assert polling.result(BOUND_S).id == sent.id
