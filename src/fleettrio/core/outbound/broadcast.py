@@ -114,9 +114,7 @@ class Broadcasts:
             key = row.key
             rows[key] = self._outbox.get(key) or row
         if keyed := self._outbound.keys.register(event.key, event.sender, rows):
-            # Store the key and all its rows in one transaction, or a crash could leave it with only the local members.
-            unstored = [RecordSent(row) for row in rows.values() if row.state is SentState.ACCEPTED]
-            actions = [keyed, *unstored, *actions]
+            actions.insert(0, keyed)
         self._calls.add_send(SendCall(event.call, rows))
         return actions
 
