@@ -24,6 +24,7 @@ from fleettrio.bench.samples import Samples, ratios
 from fleettrio.bench.scraper import Scraper
 from fleettrio.client.connection import Client
 from fleettrio.schema import Confirm, Empty, Pull, Send, SendMany, Wait
+from fleettrio.schema.claims import Claim
 
 __all__ = ("measure_metrics_cost",)
 
@@ -67,8 +68,7 @@ def _measure_rounds(context: Context, rounds: int, pairs: int) -> tuple[Samples,
                 costs.append(_run_round(hosts, source, sink, (sending, receiving), pairs))
         expected = (_WARMUP_PAIRS + rounds * pairs) * _BATCH
         for scraper, side in ((sending, "sent"), (receiving, "received")):
-            counted = scraper.total(f"fleettrio_{side}_outcomes_total")
-            if abs(counted - expected) > expected / 100:  # a slow commit can move a count into the next batch
+            if (counted := scraper.total(f"fleettrio_{side}_outcomes_total")) != expected:
                 raise MeasurementFailed(f"the metrics count {counted:.0f} {side} messages instead of {expected}")
     return Samples(tuple(cost[True] for cost in costs)), Samples(tuple(cost[False] for cost in costs))
 
@@ -110,6 +110,8 @@ def _hop(source: Client, sink: Client, batch: SendMany) -> None:
         if time.monotonic() > deadline:
             raise MeasurementFailed(f"a delivery receipt did not arrive within {_WAIT_S:g} s")
         time.sleep(_POLL_S)
+    # Outcomes are recorded after their commit. Commits are ordered, so wait for a later one.
+    source.call("claim", Claim(received[-1]))
 
 
 def _exact_cpu_s(pid: int) -> float:
