@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
-import shutil
-from collections.abc import Iterator
-
 from fleettrio.bench.processes import MeasurementFailed
-from fleettrio.testing.hosts import Host, end_process
+from fleettrio.testing.dashboard import open_browser, running_dashboard
+from fleettrio.testing.hosts import Host
+from fleettrio.testing.waiting import HostTrouble
 
 __all__ = ("time_first_views",)
 
 _TIMEOUT_MS = 60_000
-_LOOPBACK_ONLY = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
 _STOPWATCH = """
 window.painted = new Promise(resolve => new MutationObserver(() => {
   // A task that is queued from an animation frame runs after that frame is painted.
@@ -27,19 +24,12 @@ def time_first_views(host: Host, count: int) -> tuple[float, ...]:
     Raises `MeasurementFailed`.
     """
     try:
-        from playwright.sync_api import Error, sync_playwright
+        from playwright.sync_api import Error
     except ImportError:
         raise MeasurementFailed("Playwright is not installed; run: pip install playwright") from None
-    chromium = shutil.which("chromium") or shutil.which("chromium-browser")
-    if chromium is None:
-        raise MeasurementFailed("chromium is not on PATH; run: apt-get install chromium")
     times = []
     try:
-        with (
-            _dashboard(host) as url,
-            sync_playwright() as playwright,
-            playwright.chromium.launch(executable_path=chromium, args=[_LOOPBACK_ONLY]) as browser,
-        ):
+        with open_browser() as browser, running_dashboard(host) as url:
             for _ in range(count):
                 with browser.new_context() as profile:
                     page = profile.new_page()
@@ -47,20 +37,9 @@ def time_first_views(host: Host, count: int) -> tuple[float, ...]:
                     page.goto(url, timeout=_TIMEOUT_MS)
                     page.wait_for_selector("body[data-state=live]", state="attached", timeout=_TIMEOUT_MS)
                     times.append(float(page.evaluate("window.painted")))
+    except HostTrouble as error:
+        raise MeasurementFailed(str(error)) from None
     except Error as error:
         reason = error.message.partition("\n")[0]  # the other lines quote the URL and its token
         raise MeasurementFailed(f"Chromium did not show the dashboard: {reason.partition('#')[0]}") from None
     return tuple(times)
-
-
-@contextlib.contextmanager
-def _dashboard(host: Host) -> Iterator[str]:
-    """Run the host's dashboard, and yield its URL."""
-    with host.popen("dashboard", "--port", "0") as process:
-        try:
-            url = process.stdout.readline().decode().strip()
-            if not url:
-                raise MeasurementFailed(f"the dashboard did not start: {process.stderr.read().decode().strip()}")
-            yield url
-        finally:
-            end_process(process)

@@ -37,10 +37,8 @@ def running_dashboard(host: Host, port: int = 0) -> Iterator[str]:
 @contextlib.contextmanager
 def open_browser() -> Iterator[Browser]:
     """Start a headless Chromium that can reach only loopback. Raise `HostTrouble` if it is not installed."""
-    try:
-        from playwright.sync_api import sync_playwright
-    except ImportError:
-        raise HostTrouble("Playwright is not installed; run: pip install playwright") from None
+    from playwright.sync_api import sync_playwright
+
     chromium = shutil.which("chromium") or shutil.which("chromium-browser")
     if chromium is None:
         raise HostTrouble("chromium is not on PATH; run: apt-get install chromium")
