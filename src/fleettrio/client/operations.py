@@ -5,6 +5,8 @@ Invariants:
 2. Messages are fetched one at a time and acknowledged by id, so an acknowledgement never covers another message.
 3. The daemon may give an awaited reply to an inbox poll instead of the waiting call. The poll then passes it on, or the
    waiting call reads it from the store.
+4. A request or question starts its own trace, one hop deeper than the last message from the inbox. A series of them is
+   therefore not a loop, but programs that keep triggering each other reach the daemon's limit on depth.
 """
 
 from __future__ import annotations
@@ -50,6 +52,7 @@ RECONNECT_S = 60.0
 _POLL_S = 50.0
 """The longest poll that the daemon allows."""
 _MAX_RETURNED = 1024
+_MAX_DEPTH = 65_536
 _UNDELIVERABLE = frozenset({"too-late", "recipient-gone"})
 """Errors with which the daemon refuses a valid message, besides those with the exit code `NO_BROKER`."""
 
@@ -98,6 +101,8 @@ class Operations(Generic[M, K]):
         self._message_type = message_type
         self._claim_type = claim_type
         self._on_failure = on_failure or _log_failure
+        self._depth = 1
+        """The depth of the next request or question."""
         self._awaited: dict[str, _Awaited] = {}
         self._returned: collections.deque[str] = collections.deque(maxlen=_MAX_RETURNED)
         """The ids of the latest replies that waits returned, which the inbox must not return again."""
@@ -183,7 +188,7 @@ class Operations(Generic[M, K]):
         """
         awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question)
         options.setdefault("wants_reply", True)
-        params = schema.Send(to=[to], body=_encode(body), key=awaited.key, **options)
+        params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **options)
         awaited.views = yield from self._submit("send", params, awaited.deadline)
         return (yield from self._await_reply(awaited))
 
@@ -207,7 +212,7 @@ class Operations(Generic[M, K]):
     ) -> Operation[M]:
         """Ask an agent that is listening now, and return its answer. Raise `MessageExpired` after `timeout_s`."""
         awaited = _Awaited(key or _new_key(), math.inf, on_question)  # the daemon enforces the timeout
-        params = Ask(to=to, body=_encode(body), timeout_s=timeout_s, limit_s=0, key=awaited.key)
+        params = Ask(to=to, body=_encode(body), timeout_s=timeout_s, limit_s=0, key=awaited.key, depth=self._depth)
 
         def ask(channel: Channel) -> Operation[M]:
             # The question is withdrawn when its connection closes, so the same one must wait for the answer.
@@ -331,6 +336,7 @@ class Operations(Generic[M, K]):
                 elif awaited is not None and awaited.from_inbox is None:
                     awaited.from_inbox = message
                 else:
+                    self._depth = min(message.depth + 1, _MAX_DEPTH)
                     return self._message(message)
             if not pulled.messages and time.monotonic() >= deadline:
                 return None

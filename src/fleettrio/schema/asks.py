@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.schema.base import Line, Methods, Seconds
+from fleettrio.schema.base import Depth, Line, Methods, Seconds
 from fleettrio.schema.messages import Waited
 from fleettrio.schema.sends import SendResult
 
@@ -26,6 +26,8 @@ class Ask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_onl
     """Seconds that this call blocks; at most 50. If `done` is false, continue with `wait` on the question's id."""
     key: Line = ""
     """Idempotency key, as for `send`."""
+    depth: Depth | msgspec.UnsetType = msgspec.UNSET
+    """Start a new trace at this depth, as for `send`."""
 
 
 class Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):

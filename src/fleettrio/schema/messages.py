@@ -136,6 +136,8 @@ class InboxMessage(msgspec.Struct, kw_only=True):
     """The full message, sanitised and framed for an agent to read, if that was requested."""
     sender_gid: str = ""
     expires_at: int = 0
+    depth: int = 0
+    """The number of agent-to-agent hops since operator input."""
 
 
 class Waited(msgspec.Struct):

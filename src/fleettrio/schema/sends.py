@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from fleettrio.schema.base import Line, Methods, Path
+from fleettrio.schema.base import Depth, Line, Methods, Path
 from fleettrio.schema.messages import MessageView
 
 __all__ = (
@@ -61,6 +61,12 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Seconds to delay the send. The message is created when it is due, but its snapshot is taken now."""
     remind_s: float = 0.0
     """Remind the sender if there is no reply this many seconds after sending; 0 disables the reminder."""
+    depth: Depth | msgspec.UnsetType = msgspec.UNSET
+    """Start a new trace at this depth: one more than that of the message being processed, or else 1.
+
+    By default, a message continues the trace of the last one that its sender received, so a series of requests looks
+    like a loop. Ignored for a push agent and for the operator.
+    """
 
 
 class Broadcast(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

@@ -161,18 +161,6 @@ def test_threads_share_a_client_that_keeps_no_more_connections_or_memory(host, b
     assert after - before < 25_000
 
 
-def test_loop_detection_holds_a_long_exchange_between_two_programs(host, background, connect):
-    caller, worker = connect(host), connect(host)
-    background(lambda: [message.reply(f"done {message.text}") for message in iter(worker.inbox().__next__, None)])
-    for number in range(4):
-        caller.request(worker.address, f"job {number}")
-    with pytest.raises(fleettrio.ReplyTimeout) as raised:
-        caller.request(worker.address, "job 4", timeout_s=0.2)
-    assert raised.value.deliveries[0].reason == "loop"
-    host.ok("resume", raised.value.deliveries[0].trace_id)
-    assert caller.wait(raised.value.id).text == "done job 4"
-
-
 def test_call_waits_while_the_daemon_has_too_many_connections(host, background, connect, new_token):
     token = new_token(host)
     impatient, patient = connect(host, token, reconnect_s=0), connect(host, token)

@@ -53,6 +53,7 @@ class AskMethods:
             turn_id=TurnId(os.urandom(16).hex()),
             expires_in_ms=expires_in_ms,
             has_call=params.wait,
+            step=self._messages.sending.declared_hop(sender, params.depth),
             key=params.key,
             known=known,
         )

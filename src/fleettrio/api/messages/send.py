@@ -29,6 +29,7 @@ from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
@@ -207,6 +208,7 @@ class SendMethods:
             shared=shared,
             claim=params.claim,
             remind_ms=delay_ms(params.remind_s, "--remind") or None,
+            step=self.declared_hop(sender, params.depth),
             key=params.key,
             known=known,
         )
@@ -327,6 +329,13 @@ class SendMethods:
         """Return the stored rows for each of the sender's idempotency keys."""
         given = {key for key in keys if key}
         return await self._executor.store.rows_by_key(given, sender) if given else {}
+
+    def declared_hop(self, sender: Gid, depth: int | msgspec.UnsetType) -> HopContext | None:
+        """Return the depth that a program gave. A push agent's is not used, so that it stays under the loop guard."""
+        if depth is msgspec.UNSET or sender == self._gateway.settings.me.human:
+            return None
+        entity = self._gateway.roster.entities.get(sender)
+        return HopContext(depth) if entity is not None and entity.takes == "pull" else None
 
     async def rows_for_key(self, key: str, sender: Gid) -> tuple[SentRow, ...]:
         """Return the stored rows for one of the sender's idempotency keys."""

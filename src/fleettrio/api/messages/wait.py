@@ -160,6 +160,7 @@ class WaitMethods:
                 body=message.body,
                 framed=frame_for_display(row, message.body, self._executor).framed if is_framed else "",
                 sender_gid=row.sender,
+                depth=row.depth,
             )
             for row, message in zip(rows, stored, strict=True)
             if row is not None and message is not None

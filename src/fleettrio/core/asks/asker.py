@@ -337,7 +337,7 @@ class Asker:
             return [Fail(event.call, USAGE, "own-question", text, hint, tool_hint=tool_hint)]
         if refused := self._validate(event) or self._immediate.check_sendable(event.call, Kind.ASK, target.host, now):
             return [refused]
-        step = self._step(sender)
+        step = event.step or self._step(sender)
         envelope = message(
             self._me,
             Kind.ASK,

@@ -86,7 +86,7 @@ class SendRequested(Request, frozen=True, kw_only=True):
     remind_ms: int | None = None
     """Remind the sender if no reply has arrived after this delay."""
     step: HopContext | None = None
-    """For a scheduled send, the hop depth and trace of the turn that scheduled it."""
+    """The hop depth and trace, if the sender gave them or they are those of the turn that scheduled the send."""
     key: str = ""
     """An idempotency key, stored with the messages. `known` holds the rows already stored under it."""
     known: tuple[SentRow, ...] = ()
@@ -155,6 +155,7 @@ class AskRequested(Request, frozen=True, kw_only=True):
     session: str = ""
     expires_in_ms: int | None = None
     has_call: bool = True
+    step: HopContext | None = None
     key: str = ""
     known: tuple[SentRow, ...] = ()
 

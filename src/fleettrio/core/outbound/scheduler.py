@@ -159,7 +159,7 @@ class Scheduler:
         if len(self._jobs) >= MAX_JOBS:
             text = f"this host has reached its limit of {MAX_JOBS} scheduled messages and reminders"
             return [Fail(send.call, FAILED, "too-many", text, "fleettrio cancel ID")]
-        step = self._outbound.next_hop(self._roster.entities[send.sender])
+        step = send.step or self._outbound.next_hop(self._roster.entities[send.sender])
         request: dict[str, Any] = {
             "to": list(send.to),
             "body": send.body,
