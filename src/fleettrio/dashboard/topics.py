@@ -9,8 +9,9 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Inbox, Status, Trace
-from fleettrio.schema.dead_letters import ListLetters
+from fleettrio.schema.dead_letters import DeadLetters, ListLetters
 from fleettrio.schema.overview import ShowOverview
 from fleettrio.schema.regions import Regions, ShowRegions
 
@@ -36,10 +37,9 @@ class Topic:
 
 def topics_of(view: str, trace_id: str) -> list[Topic]:
     """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
-    limit = MAX_DEAD_LETTERS if view == "dead-letters" else 0
     topics = [
         Topic("fleet", _read_fleet, 1.0),
-        Topic("dead_letters", lambda client: {"dead_letters": client.call("dlq_list", ListLetters(limit))}, 5.0, 30.0),
+        Topic("dead_letters", _list_dead_letters if view == "dead-letters" else _count_dead_letters, 5.0, 30.0),
     ]
     if view == "regions":
         topics.append(Topic("regions", _read_regions, 10.0, 60.0))  # relays store a record of every call
@@ -60,6 +60,18 @@ def _read_fleet(client: Client) -> Values:
         "unread": client.call("inbox", Inbox()),
         **msgspec.structs.asdict(client.call("overview", ShowOverview())),
     }
+
+
+def _list_dead_letters(client: Client) -> Values:
+    return {"dead_letters": client.call("dlq_list", ListLetters(MAX_DEAD_LETTERS))}
+
+
+def _count_dead_letters(client: Client) -> Values:
+    totals: DeadLetters = client.call("dlq_list", ListLetters(0))
+    if not totals.counted:
+        text, hint = "the broker does not let this host count dead letters", "open the list instead"
+        raise CallFailed(text, hint=hint, reason="not-allowed", exit_code=FAILED)
+    return {"dead_letters": totals}
 
 
 def _trace_reader(trace_id: str, *, local: bool) -> Callable[[Client], Values]:

@@ -52,7 +52,7 @@ function navigate() {
   // URLSearchParams decodes without throwing on a malformed escape.
   state.trace = view === "conversation" ? new URLSearchParams(`id=${id}`).get("id") : "";
   state.view = state.trace ? "conversations" : view === "conversations" || DETAIL_VIEWS.has(view) ? view : "fleet";
-  state.conversation = state.conversation_error = null;
+  state.conversation = state.conversation_error = state.dead_letters_error = null;
   forgetLoaded();
   subscribe();
   changed();
