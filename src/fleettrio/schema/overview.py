@@ -35,7 +35,7 @@ class PauseView(msgspec.Struct, kw_only=True):
 
     scope: Literal["all", "host", "agent", "trace"]
     target: str
-    """The value to pass to `resume`: a host, an agent's address or a trace id. Empty for `all`."""
+    """The value to pass to `resume`: `@host`, an agent's address or a trace id. Empty for `all`."""
     by: str
     """Who paused delivery."""
     at: int

@@ -17,7 +17,7 @@ class Pause(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """
 
     target: Line = ""
-    """An agent (`name` or `name@host`), a host, a trace id, or a message id, which selects its trace."""
+    """An agent (`name` or `name@host`), a host (`host` or `@host`), a trace id, or a message id for its trace."""
     all: bool = False
     """Apply to all delivery on every host, instead of to `target`."""
 

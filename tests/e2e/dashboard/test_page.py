@@ -180,9 +180,10 @@ def test_agent_is_paused_and_resumed(fleet, page, host):
 
 def test_host_conversation_and_fleet_are_paused_and_resumed(fleet, page):
     message = Agent(fleet, "alpha").send(Agent(fleet, "beta").address, b"hello")
+    fleet["alpha"].ok("attach", "--name", "beta")  # an agent with the host's name must not be paused instead
     open_conversation(page, message)
     for selector, action, pause in (
-        ("article[data-host=beta] > .title", "pause", ("host", "beta")),
+        ("article[data-host=beta] > .title", "pause", ("host", "@beta")),
         ("#conversations", "pause", ("trace", message.trace_id)),
         ("header", "pause-all", ("all", "")),
     ):

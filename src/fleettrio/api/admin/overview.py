@@ -69,7 +69,9 @@ class OverviewMethods:
             is_known = self._gateway.roster.knows(Gid(target))
             address = self._gateway.roster.address(Gid(target), HostId("")) if is_known else target
             return PauseView(scope="agent", target=address, by=by, at=at)
-        return PauseView(scope="trace" if is_trace_id(target) else "host", target=target, by=by, at=at)
+        if is_trace_id(target):
+            return PauseView(scope="trace", target=target, by=by, at=at)
+        return PauseView(scope="host", target=f"@{target}", by=by, at=at)  # an agent may have the same name
 
     async def _conversations(self, limit: int) -> list[MessageView]:
         received, sent = await self._store.latest_per_trace(limit)

@@ -87,8 +87,8 @@ class PauseMethods:
         if isinstance(found, Target):
             hosts = list(dict.fromkeys((self._me, found.host)))
             return found.gid, roster.address(found.gid, found.host), hosts, False
-        if name in {self._me, *roster.fleet_hosts, *roster.peers}:
-            return name, f"host {name}", list(dict.fromkeys((self._me, HostId(name)))), True
+        if (host := HostId(name.removeprefix("@"))) in {self._me, *roster.fleet_hosts, *roster.peers}:
+            return host, f"host {host}", list(dict.fromkeys((self._me, host))), True
         if "@" not in name and (trace_id := await self._trace(name, gid)):
             return trace_id, f"trace {trace_id}", self._all_hosts(), False
         raise CallError(

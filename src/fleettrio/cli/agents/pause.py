@@ -17,7 +17,7 @@ __all__ = ("pause", "resume")
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio pause worker@beta\n"
-    "  fleettrio pause beta              # everything on a host\n"
+    "  fleettrio pause beta              # everything on a host; also @beta\n"
     "  fleettrio pause 4e736             # a conversation, by trace or message id\n"
     "  fleettrio pause --all",
 )

@@ -4,8 +4,6 @@ import { h } from "./dom.js";
 import { state } from "./state.js";
 import { age, badge, button, conversationUrl, count, name, shorten, withCode } from "./widgets.js";
 
-const LISTED_SEPARATELY = ["paused", "loop"];
-
 const item = (key, label, content, ...buttons) =>
   h("li", { "data-key": key }, label, h("div", { class: "content" }, content), h("div", { class: "actions" }, buttons));
 
@@ -34,18 +32,21 @@ const check = (found, index) =>
     [found.detail, found.fix && h("div", { class: "hint" }, withCode(found.fix))]);
 
 function paused({ scope, target, by, at }) {
-  const subject = { all: "All delivery", host: `Host ${target}`, agent: name(target) }[scope] ?? conversationLink(target);
+  const subject = { all: "All delivery", host: `Host ${target.slice(1)}`, agent: name(target) }[scope] ?? conversationLink(target);
   return item(`paused ${target}`, badge("paused"), [h("strong", {}, subject), " paused by ", name(by), `, ${age(at)} ago`],
     scope === "all" ? button("Resume", "resume-all") : button("Resume", "resume", target));
 }
 
 export function attention() {
+  const agents = state.agents.filter((agent) => agent.status === "blocked");
+  const local = agents.filter((agent) => agent.host === state.daemon.host);
+  const listedAbove = new Set(["paused", "loop", ...local.map((agent) => `agent ${agent.name}`)]);
   const items = [
-    ...state.agents.filter((agent) => agent.status === "blocked").map((agent) => () => blocked(agent)),
+    ...agents.map((agent) => () => blocked(agent)),
     ...state.loops.map((id) => () => loop(id)),
     ...state.unread.messages.map((message) => () => unread(message)),
     ...state.pauses.map((pause) => () => paused(pause)),
-    ...state.checks.filter((one) => !LISTED_SEPARATELY.includes(one.name)).map((one, index) => () => check(one, index)),
+    ...state.checks.filter((one) => !listedAbove.has(one.name)).map((one, index) => () => check(one, index)),
   ];
   const unlisted = state.unread.total - state.unread.messages.length;
   const total = items.length + unlisted;

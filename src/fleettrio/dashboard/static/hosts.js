@@ -37,7 +37,7 @@ function agentRow({ agent, queue, rank }, host) {
 }
 
 function hostCard({ host, rows }) {
-  const isPaused = pauseOf("host", host.host);
+  const isPaused = pauseOf("host", `@${host.host}`);
   const [shown, more] = shorten(rows, AGENTS_PER_HOST, `host ${host.host}`);
   const notes = [
     host.is_self && "this host",
@@ -50,7 +50,7 @@ function hostCard({ host, rows }) {
     h("div", { class: "title" },
       h("h3", {}, name(host.host)), badge(host.status), (isPaused || host.paused) && badge("paused"),
       h("span", { class: "hint" }, notes.filter(Boolean).join(" · ")),
-      h("div", { class: "actions" }, pauseButton(isPaused, host.host, `host ${host.host}`))),
+      h("div", { class: "actions" }, pauseButton(isPaused, `@${host.host}`, `host ${host.host}`))),
     shown.length > 0 && h("table", { class: "agents" },
       h("thead", {}, h("tr", {},
         column("Agent"), column("State"),
