@@ -15,7 +15,7 @@ import termios
 import msgspec
 
 from fleettrio.panes.terminal import PaneFacts
-from fleettrio.processes import arguments_of, status_of
+from fleettrio.processes import arguments_of, is_running, status_of
 
 __all__ = ("MAX_CANONICAL_LINE", "Foreground", "foreground", "is_canonical_mode", "unwrapped")
 
@@ -41,8 +41,9 @@ def foreground(facts: PaneFacts) -> Foreground:
     status = status_of(facts.pid)
     group = status.foreground_group if status else 0
     argv = [os.fsencode(arg).decode("utf-8", "replace") for arg in arguments_of(group)]
-    if not argv:  # the group's leader has exited or, on macOS, belongs to another user
-        return Foreground(group, unwrapped(facts.command.lstrip("-")) in SHELLS, (facts.command,))
+    if not argv:  # the group's leader has exited, is in the middle of an exec or, on macOS, belongs to another user
+        is_starting = sys.platform == "linux" and is_running(group)
+        return Foreground(group, not is_starting and unwrapped(facts.command.lstrip("-")) in SHELLS, (facts.command,))
     name = unwrapped(argv[0].rpartition("/")[2].lstrip("-"))
     # `sh -c …` and `bash script` run programs. A shell that was given only flags is interactive.
     is_interactive = all(arg.startswith("-") for arg in argv[1:]) and "-c" not in argv

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from fleettrio.panes.foreground import foreground
@@ -130,6 +131,19 @@ async def test_interactive_shell_is_distinguished_from_other_programs(
         lambda: command_line.read_bytes().split(b"\0")[:-1] == [word.encode() for word in argv],
     )
     assert foreground(await facts(room, pane)).at_shell_prompt is at_prompt
+
+
+async def test_script_that_replaces_itself_is_never_a_shell_prompt(room: TmuxRoom, tmp_path: Path) -> None:
+    """Linux shows no arguments during an exec, and tmux then still reports the wrapper's shell."""
+    script = tmp_path / "wrapper"
+    script.write_text(': >> "$0.ran"; exec sh "$0"')
+    pane = room.run(["sh", str(script)])
+    await until("the script is running", script.with_suffix(".ran").exists)
+    found = msgspec.structs.replace(await facts(room, pane), command="sh")
+    try:
+        assert not any(foreground(found).at_shell_prompt for _ in range(1_000))
+    finally:
+        script.write_text("")
 
 
 @pytest.mark.parametrize(
