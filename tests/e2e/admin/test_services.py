@@ -236,7 +236,8 @@ def test_units_bring_the_fleet_back_with_its_queued_messages_after_everything_is
         desk.ok("send", "reader@laptop", "queued in the broker")
 
         fake.kill_all()
-        assert (daemon_pid(desk), daemon_pid(laptop), broker_pid(desk.paths)) == (0, 0, 0)
+        # A killed process holds its lock until its last thread has exited.
+        wait_until("all have ended", lambda: not (daemon_pid(desk) or daemon_pid(laptop) or broker_pid(desk.paths)))
         fake.boot()
 
         wait_until("both hosts are connected", lambda: is_connected(desk) and is_connected(laptop), BROKER_S)
