@@ -115,8 +115,8 @@ def send(
 
     With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
     sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
-    supersedes, cwd, paths, on_stale, claim, key and, in seconds, expires_s, after_s and remind_s. The exit code is that
-    of the worst outcome. One result is printed per line, in order:
+    supersedes, cwd, paths, on_stale, claim, key, depth and, in seconds, expires_s, after_s and remind_s. The exit code
+    is that of the worst outcome. One result is printed per line, in order:
 
     \b
       {"line": 1, "messages": [{"msg_id", "gid", "state"}]}
