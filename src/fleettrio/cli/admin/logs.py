@@ -87,14 +87,14 @@ def logs(follow: bool, lines: int | None, trace_id: str | None, level: str, as_j
     def matching(entries: Iterable[Entry]) -> Iterator[Entry]:
         return (entry for entry in entries if entry.level not in hidden and (not ids or _is_about(entry, ids)))
 
-    with contextlib.closing(LogReader(path)) as reader:
+    normal_ends = [KeyboardInterrupt] if follow else []
+    with contextlib.suppress(*normal_ends), contextlib.closing(LogReader(path)) as reader:
         last = collections.deque(matching(parse_lines(reader.read(final=not follow))), lines)
         if ids and lines and not last:
             note(f"no line matches; {_DEBUG_HINT}. To see them now, run `fleettrio trace {trace_id}`")
         _print(last, render)
         if follow:
-            with contextlib.suppress(KeyboardInterrupt):
-                _print(matching(parse_lines(_follow(reader))), render)
+            _print(matching(parse_lines(_follow(reader))), render)
     return 0
 
 
