@@ -46,13 +46,13 @@ __all__ = ("Channel", "NoChannel", "Pool", "Use")
 T = TypeVar("T")
 
 _LEASE_S = 120.0
-"""How long the daemon reserves a fetched message for its connection."""
+"""The duration of the daemon's lease on a fetched message."""
 _MAX_IDLE = 4
 _RETRY_S = 0.05
 _STABLE_S = 15.0
 """A connection that fails after this long starts a new outage, with its own time limit."""
 _BROKER_S = 10.0
-"""How long to wait for a restarted daemon to reach its broker. Until it does, sends to other hosts fail."""
+"""The time limit for a restarted daemon to reach its broker. Until it does, sends to other hosts fail."""
 _DRAIN_S = 5.0
 
 

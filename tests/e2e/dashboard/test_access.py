@@ -1,4 +1,4 @@
-"""Who can use the dashboard, and what its server refuses."""
+"""The dashboard's access control and request validation."""
 
 import contextlib
 import http.client
