@@ -78,8 +78,8 @@ class Received:
         self.numbers.append(number_of(data))
         return len(self.numbers) == COUNT
 
-    def report(self) -> None:
-        self._meter.end(got=len(self.numbers), distinct=len(set(self.numbers) & set(range(COUNT))))
+    def report(self, **timings: float) -> None:
+        self._meter.end(got=len(self.numbers), distinct=len(set(self.numbers) & set(range(COUNT))), **timings)
 
 
 class RoundTrips:

@@ -128,11 +128,12 @@ class Caller:
             self._ask()
 
 
-job.run(
-    {
-        "publish": lambda: with_channel(Publisher),
-        "consume": consume,
-        "serve": serve,
-        "call": lambda: with_channel(Caller),
-    }
-)
+if __name__ == "__main__":
+    job.run(
+        {
+            "publish": lambda: with_channel(Publisher),
+            "consume": consume,
+            "serve": serve,
+            "call": lambda: with_channel(Caller),
+        }
+    )

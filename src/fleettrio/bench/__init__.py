@@ -17,6 +17,9 @@ from __future__ import annotations
 __all__ = ("BENCHMARKS",)
 
 BENCHMARKS = {
+    "commands": "fleettrio.bench.commands",
+    "repository": "fleettrio.bench.repository",
+    "baseline": "fleettrio.bench.baseline",
     "micro": "fleettrio.bench.micro",
     "wire": "fleettrio.bench.wire",
     "hop": "fleettrio.bench.hop",

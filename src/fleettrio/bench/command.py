@@ -56,6 +56,9 @@ def bench(
     Compares fleettrio with other clients doing the same work in the same run. KIND is one of:
 
     \b
+    commands   start-up time of send, reply and inbox --take
+    repository send from a large repository, against a small one
+    baseline   hop and round trip against a peer with equal guarantees
     micro      headers, frames, signatures and envelopes in isolation
     wire       bytes and frames per message between host and broker
     hop        throughput between two hosts through the broker

@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 import msgspec
 
@@ -80,6 +80,11 @@ class HostPair:
     def lane(self) -> str:
         """The path that alpha publishes through: `fast`, or `stock` for the standard path."""
         return self.alpha.status().lane.partition(" ")[0]
+
+    @property
+    def labels(self) -> dict[str, Any]:
+        """The configuration, as keyword arguments for a result row."""
+        return {"implementation": self.implementation, "lane": self.lane, "fsync": "FULL"}
 
     def __enter__(self) -> Self:
         self._context.progress.step(f"starting two hosts ({self.implementation})")

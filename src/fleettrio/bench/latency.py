@@ -1,4 +1,4 @@
-"""Latency of single messages: request and reply against plain AMQP (G8), and each delivery path (G14)."""
+"""Latency of single messages: request and reply against the peers, and each delivery path."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import os
 import pathlib
 import sqlite3
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from fleettrio.bench.context import Context
 from fleettrio.bench.delivery_paths import PATHS, Agent, DeliveryPath, run_agent
 from fleettrio.bench.hop import implementations
 from fleettrio.bench.host_pair import BODY, HostPair
-from fleettrio.bench.peers import PEERS, PeerMissing, Peers
+from fleettrio.bench.peers import BASELINE, PEERS, Peer, PeerMissing, Peers
 from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.bench.results import Goal, Row, at_most, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import Samples, alternate, quantile
@@ -23,15 +23,23 @@ from fleettrio.client.connection import Client
 from fleettrio.schema import Confirm, Send, Show, Wait
 from fleettrio.testing.agents.room import TmuxRoom
 
-__all__ = ("measure", "time_delivery")
+__all__ = ("measure", "measure_round_trips", "time_delivery")
 
 CALLS = 100
 _WARMUP = 10
 _READS = 60
 _MAX_OVERHEAD_MS = 50
 """The latency that a delivery path may add to its transport's fixed delay."""
-_PEERS = ("aio-pika", "raw socket", "pika", "aio-pika/uvloop")
-_ROW_SUFFIXES = {"raw socket": "raw", "pika": "pika", "aio-pika/uvloop": "uvloop"}
+_ROWS = {
+    BASELINE.name: "latency.baseline{}",
+    "aio-pika": "G8{}",
+    "raw socket": "G8{}.raw",
+    "pika": "G8{}.pika",
+    "aio-pika/uvloop": "G8{}.uvloop",
+}
+"""Peer name → row id, with a place for the percentile."""
+_GOAL = ratio_at_least(1 / 2.3)
+"""The median round trip may take 2.3 times as long as the baseline's."""
 _TRIP = "request and reply round trip"
 _DISK = "SQLite commits"
 _COMMITS = 4
@@ -45,14 +53,15 @@ def measure(context: Context) -> Iterator[Row]:
             implementation: stack.enter_context(HostPair(context, implementation, agents=0, env=room.env))
             for implementation in implementations()
         }
-        yield from _measure_round_trips(context, pairs)
+        yield from measure_round_trips(context, pairs, [PEERS[name] for name in _ROWS])
         yield from _measure_paths(context, pairs[implementations()[0]], room)
 
 
-# --- round trips (G8)
+# --- round trips
 
 
-def _measure_round_trips(context: Context, pairs: dict[str, HostPair]) -> Iterator[Row]:
+def measure_round_trips(context: Context, pairs: Mapping[str, HostPair], with_peers: Sequence[Peer]) -> Iterator[Row]:
+    """Time a 1 KiB request and its 1 KiB reply on each running pair of hosts, in alternation with the peers."""
     peers, trips, failures = Peers(context), dict[str, list[list[float]]](), dict[str, str]()
     with contextlib.ExitStack() as stack:
         cases: dict[str, Callable[[int], list[float]]] = {}
@@ -61,9 +70,10 @@ def _measure_round_trips(context: Context, pairs: dict[str, HostPair]) -> Iterat
             pair.wait_known(answering.address)
             client = stack.enter_context(pair.alpha.client())
             cases[implementation] = functools.partial(_round_trips, client, answering)
-        for name in _PEERS:
-            cases[name] = functools.partial(peers.trips, PEERS[name])
-        cases[_DISK] = functools.partial(_commits, context.folder / "commits.db")
+        for peer in with_peers:
+            cases[peer.name] = functools.partial(peers.trips, peer)
+        if PEERS["aio-pika"] in with_peers:
+            cases[_DISK] = functools.partial(_commits, context.folder / "commits.db")
         for name in list(cases):
             context.progress.step(f"{name}: warming up")
             try:
@@ -76,29 +86,29 @@ def _measure_round_trips(context: Context, pairs: dict[str, HostPair]) -> Iterat
         for number, name, found in alternate(bound, context.rounds):
             trips[name].append(found)
             context.progress.step(f"{name}: {1e3 * quantile(found, 0.5):.2f} ms", number + 1, context.rounds)
-    for implementation, pair in pairs.items():
-        yield from _round_trip_rows(trips, failures, implementation, pair.lane)
-    peer = None if "aio-pika" in failures else _ms(trips["aio-pika"], 0.5)
-    title = f"{_COMMITS} sequential 1 KiB commits in plain SQLite: median"
-    yield row("room.commits", title, "ms", _ms(trips[_DISK], 0.5), peer, peer_name="aio-pika" if peer else "")
+    for pair in pairs.values():
+        yield from _round_trip_rows(trips, failures, pair, with_peers)
+    if _DISK in trips:
+        theirs = None if "aio-pika" in failures else _ms(trips["aio-pika"], 0.5)
+        title = f"{_COMMITS} sequential 1 KiB commits in plain SQLite: median"
+        yield row("room.commits", title, "ms", _ms(trips[_DISK], 0.5), theirs, peer_name="aio-pika")
 
 
 def _round_trip_rows(
-    trips: dict[str, list[list[float]]], failures: dict[str, str], implementation: str, lane: str
+    trips: dict[str, list[list[float]]], failures: dict[str, str], pair: HostPair, peers: Sequence[Peer]
 ) -> Iterator[Row]:
-    labels: dict[str, Any] = {"implementation": implementation, "lane": lane, "fsync": "FULL"}
-    for case, share, goal in (("G8", 0.5, ratio_at_least(1.0)), ("G8.p99", 0.99, ratio_at_least(1 / 1.5))):
-        title = f"{_TRIP}: {'median' if share == 0.5 else 'p99'}"
-        wanted = goal if implementation == "compiled" else None
-        for name in _PEERS:
-            is_goal = name == "aio-pika"
-            row_id = case if is_goal else f"{case}.{_ROW_SUFFIXES[name]}"
-            failure = "; ".join(failures[one] for one in (implementation, name) if one in failures)
-            if failure:
-                yield failed_row(row_id, title, "ms", failure, goal=wanted if is_goal else None, **labels)
-                continue
-            ours, theirs = (_ms(trips[one], share) for one in (implementation, name))
-            yield row(row_id, title, "ms", ours, theirs, peer_name=name, goal=wanted if is_goal else None, **labels)
+    ours, labels = pair.implementation, pair.labels
+    for suffix, label, share in (("", "median", 0.5), (".p99", "p99", 0.99)):
+        for peer in peers:
+            row_id, title = _ROWS[peer.name].format(suffix), f"{_TRIP}: {label}"
+            goal = _GOAL if peer is BASELINE and ours == "compiled" and not suffix else None
+            common = {"peer_name": peer.name, "goal": goal, **labels}
+            if ours in failures:
+                yield failed_row(row_id, title, "ms", failures[ours], **common)
+            elif peer.name in failures:
+                yield row(row_id, title, "ms", _ms(trips[ours], share), notes=[failures[peer.name]], **common)
+            else:
+                yield row(row_id, title, "ms", _ms(trips[ours], share), _ms(trips[peer.name], share), **common)
 
 
 def _ms(rounds: list[list[float]], share: float) -> Samples:
@@ -115,6 +125,8 @@ def _round_trips(client: Client, agent: Agent, count: int) -> list[float]:
         seconds.append(time.perf_counter() - began)
         if not result.done or [answer.re for answer in result.answers] != [message.msg_id]:
             raise MeasurementFailed(f"a request got no reply within a minute: {message.sentence}")
+        if len(result.answers[0].body) != BODY:
+            raise MeasurementFailed(f"a reply has {len(result.answers[0].body)} bytes instead of {BODY}")
         client.call("confirm", Confirm(result.cursor))
         sent.append(message.msg_id)
     for msg_id in sent:

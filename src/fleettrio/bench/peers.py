@@ -5,8 +5,10 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import importlib.util
+import pathlib
 import secrets
 import sys
+import tempfile
 from collections.abc import Iterator
 from typing import Any
 
@@ -21,7 +23,7 @@ from fleettrio.testing.definitions import definitions
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("PEERS", "Peer", "PeerMissing", "Peers", "command_of", "suspect")
+__all__ = ("BASELINE", "PEERS", "Peer", "PeerMissing", "Peers", "command_of", "suspect")
 
 QUEUES = ("hop", "ask", "answer")
 WINDOWS = (64, 256, 1024)
@@ -50,9 +52,13 @@ class Peer:
     venv: str = ".venv"
 
 
+BASELINE = Peer("baseline", "baseline.py", "pika", 0.0)
+"""The peer with fleettrio's guarantees. Its rate depends on the disk, so it has no expected share."""
+
 PEERS = {
     peer.name: peer
     for peer in (
+        BASELINE,
         Peer("raw socket", "raw_socket.py", "pamqp", 1.0),
         Peer("pika", "pika_select.py", "pika", 0.45),
         Peer("aio-pika", "aio_pika_client.py", "aio_pika", 0.14),
@@ -84,6 +90,8 @@ class Peers:
         self._broker: BrokerNode = context.broker()
         self._port = port or self._broker.port
         self._vhost = ""
+        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="peers-", dir=context.folder))
+        """The folder for the baseline's stores."""
         self._windows: dict[str, int] = {}
 
     def hop(self, peer: Peer, count: int, window: int, body: int = BODY) -> HopResult:
@@ -114,7 +122,10 @@ class Peers:
         with self._run(peer, "serve", job) as serving:
             wait_ready(serving)
             with self._run(peer, "call", job) as calling:
-                return msgspec.json.decode(last_line(calling), type=_Report).seconds
+                seconds = msgspec.json.decode(last_line(calling), type=_Report).seconds
+            if peer is BASELINE:
+                last_line(serving)  # If it were killed now, its last receipt would stay queued for the next round.
+        return seconds
 
     def best_window(self, peer: Peer, count: int) -> int:
         """Return the peer's fastest window size, trying each with `count` messages on first use."""
@@ -140,7 +151,8 @@ class Peers:
 
     def _job(self, count: int, window: int, body: int = BODY) -> bytes:
         address = {"host": "127.0.0.1", "port": self._port, "vhost": self._vhost}
-        return msgspec.json.encode({**address, "count": count, "window": window, "body": body})
+        load = {"count": count, "window": window, "body": body}
+        return msgspec.json.encode({**address, **load, "folder": str(self.folder)})
 
     def _run(self, peer: Peer, mode: str, job: bytes) -> contextlib.AbstractContextManager[Process]:
         command = [*command_of(peer), mode, *peer.options]

@@ -26,7 +26,8 @@ from fleettrio.testing.hosts import COMMAND
 __all__ = ("main",)
 
 _WAIT_S = 50.0
-ANSWER = b"done"
+ANSWER = os.urandom(1024)
+"""As large as the request, because the peers echo theirs."""
 
 
 def _connect() -> Client:
