@@ -1,0 +1,123 @@
+"""Count what both daemons spend on a hop, a round trip and a same-host message, with 1 KiB bodies.
+
+Each count includes the work that follows delivery: acknowledgements, receipts, deferred commits and the checkpoint.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import pathlib
+import random
+from collections.abc import Callable, Iterable, Mapping
+
+from fleettrio.bench.counts.cachegrind import CountingFailed
+from fleettrio.bench.counts.lock_step import Caller, LockStep, open_lock_step
+from fleettrio.schema import Attach, Confirm, Empty, Pull, Reply, Send, SendMany, Show, Wait
+
+__all__ = ("WORKLOADS", "count_messages")
+
+_BODY = random.Random(0).randbytes(1024)  # noqa: S311 - sample data
+_BATCH = 64
+_PULL = Pull(limit=200, wait_s=50)
+_DRAIN_MS = (10, 20, 40, 80, 150, 300, 300)
+"""The clock's steps after a workload, during which deferred work must finish."""
+
+
+class _Agents:
+    """An operator on alpha and a pull agent on each host."""
+
+    def __init__(self, hosts: LockStep) -> None:
+        self.hosts = hosts
+        self.operator = hosts.connect("alpha")
+        self.near, self.far = self._attach("near", "alpha"), self._attach("far", "beta")
+        hosts.wait("alpha to list the agent on beta", self._is_listed)
+
+    def _attach(self, name: str, host: str) -> Caller:
+        return self.hosts.connect(
+            host, self.hosts.connect(host).call("attach", Attach(name=name, takes="pull"))["token"]
+        )
+
+    def _is_listed(self) -> bool:
+        return any(agent["address"] == "far@beta" for agent in self.operator.call("status", Empty())["fleet"]["agents"])
+
+    def hop(self) -> list[str]:
+        return self._send_batch("far@beta", self.far)
+
+    def local(self) -> list[str]:
+        return self._send_batch("near@alpha", self.near)
+
+    def _send_batch(self, address: str, reader: Caller) -> list[str]:
+        pulling = reader.begin("pull", _PULL)
+        self.hosts.settle()
+        results = self.operator.call("send_many", SendMany([Send(to=[address], body=_BODY)] * _BATCH))["results"]
+        sent, received = [view["msg_id"] for result in results for view in result["messages"]], list[str]()
+        while True:
+            pulled = reader.result(pulling)
+            received += [message["msg_id"] for message in pulled["messages"]]
+            reader.call("confirm", Confirm(pulled["cursor"]))
+            if len(received) >= len(sent):
+                break
+            pulling = reader.begin("pull", _PULL)
+        if received != sent or len(sent) != _BATCH:
+            raise CountingFailed(f"of {_BATCH} messages, {len(sent)} were accepted and {len(received)} arrived")
+        return sent
+
+    def round_trip(self) -> list[str]:
+        pulling = self.far.begin("pull", _PULL)
+        (sent,) = self.operator.call("send", Send(to=["far@beta"], body=_BODY, wants_reply=True))["messages"]
+        waiting = self.operator.begin("wait", Wait(ids=[sent["msg_id"]]))
+        (request,) = self.far.result(pulling)["messages"]
+        self.far.call("reply", Reply(re=request["msg_id"], body=_BODY))
+        waited = self.operator.result(waiting)
+        if [answer["re"] for answer in waited["answers"]] != [sent["msg_id"]]:
+            raise CountingFailed("a request got no reply")
+        self.operator.call("confirm", Confirm(waited["cursor"]))
+        return [sent["msg_id"]]
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Workload:
+    run: Callable[[_Agents], list[str]]
+    """Perform one round and return the ids of the messages that the operator sent."""
+    warm_up: int
+    rounds: int
+    pause_ms: int
+    """The time between rounds. It is about what a round takes at full speed."""
+
+
+WORKLOADS = {
+    "hop": _Workload(_Agents.hop, 2, 8, 15),
+    "round-trip": _Workload(_Agents.round_trip, 10, 24, 8),
+    "local": _Workload(_Agents.local, 2, 8, 10),
+}
+
+
+def count_messages(
+    folder: pathlib.Path, names: Iterable[str], env: Mapping[str, str], *, under_valgrind: bool
+) -> dict[str, dict[str, float]]:
+    """Return each workload's counts per message or round trip. Raises `CountingFailed`."""
+    with open_lock_step(folder, env, under_valgrind=under_valgrind) as hosts:
+        agents = _Agents(hosts)
+        return {name: _count(agents, WORKLOADS[name]) for name in names}
+
+
+def _count(agents: _Agents, workload: _Workload) -> dict[str, float]:
+    _repeat(agents, workload, workload.warm_up)
+    before = agents.hosts.totals()
+    sent = _repeat(agents, workload, workload.rounds)
+    after = agents.hosts.totals()
+    shown = agents.operator.call("show", Show(id=sent[-1]))["messages"]
+    last = next(view for view in shown if view["msg_id"] == sent[-1])
+    if last["state"] not in ("drained", "answered"):
+        raise CountingFailed(f"the last message is still {last['state']}, so its receipt was not counted")
+    return {name: (after[name] - before[name]) / len(sent) for name in after}
+
+
+def _repeat(agents: _Agents, workload: _Workload, rounds: int) -> list[str]:
+    sent = []
+    for _ in range(rounds):
+        sent += workload.run(agents)
+        agents.hosts.sleep(workload.pause_ms)
+    for milliseconds in _DRAIN_MS:
+        agents.hosts.sleep(milliseconds)
+    return sent
