@@ -67,7 +67,7 @@ from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.agent import AgentTask
 from fleettrio.runtime.tasks.agent_watch import watch_program, watch_session_files
-from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks
+from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks, run_root_walks
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.launch import LaunchRunner
 from fleettrio.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
@@ -161,7 +161,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await local.start(watch_stalls, stall_detector, executor)
             await local.start(run_sweep, executor)
             await local.start(run_reads, read_recv, executor)
-            await local.start(run_drift_checks, drift_recv, executor)
+            await _start_drift(local, drift_recv, executor)
             sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
             await local.start(watch_session_files, executor)
             await local.start(_run_agents, watch_recv, executor, environments, token)
@@ -194,6 +194,13 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await _run_sessions(config, identity, executor, verifier, trust, rotator, relay, stopping)
             log.info("stopping")
             local.cancel_scope.cancel()
+
+
+async def _start_drift(
+    nursery: trio.Nursery, checks: trio.MemoryReceiveChannel[do.CheckDrift], executor: Executor
+) -> None:
+    nursery.start_soon(run_root_walks, executor)
+    await nursery.start(run_drift_checks, checks, executor)
 
 
 def _apply_problems(identity: Identity, gateway: Gateway, store: Store) -> None:

@@ -3,20 +3,18 @@
 Invariants:
 
 1. Nothing here modifies a repository.
-2. Each operation takes at most `LIMIT_S`, however large the repository is. On timeout the result is None (unknown). On
-   timeout or cancellation, git is killed immediately.
+2. Each operation takes at most `LIMIT_S`, however large the repository is.
 3. git is only queried about commits. File contents are read by `git.files`, never through git.
-4. git takes no locks, runs no hooks, filters, file system monitors or signature programs, makes no network requests,
-   and reads only the repository's own configuration.
-5. A missing repository, a repository without commits and a missing git program all give None rather than an error.
+4. None means that there is nothing to compare: no repository, no commit, or another repository. A timeout or a failure
+   always raises `GitError`, so that it cannot be mistaken for an unchanged worktree.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import re
-import subprocess
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TypeVar
@@ -25,41 +23,29 @@ import msgspec
 import trio
 
 from fleettrio.core.model.drift import Change, FileState, Relation, TreeState, WorktreeSnapshot
+from fleettrio.git.command import GitError, git_output, run_git
 from fleettrio.git.files import FingerprintError, find_worktree_root, read_file
+from fleettrio.git.roots import ROOT_COMMITS
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MAX_PATHS, Causal, is_branch, is_object_id, is_tree_path
 
 __all__ = (
     "LIMIT_S",
+    "TOO_SLOW",
+    "IncompleteComparison",
     "WorktreeInfo",
     "compare_worktree",
-    "git_output",
     "inspect_worktree",
     "mentioned_paths",
-    "run_git",
     "take_snapshot",
     "worktree_roots",
 )
 
-_OPTIONS = (
-    *("--no-optional-locks", "--no-pager"),
-    *("-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "-c", "log.showSignature=false"),
-)
-_GIT_ENV = {
-    "GIT_CONFIG_NOSYSTEM": "1",
-    "GIT_CONFIG_GLOBAL": os.devnull,
-    "GIT_ATTR_NOSYSTEM": "1",
-    "GIT_TERMINAL_PROMPT": "0",
-    "GIT_LITERAL_PATHSPECS": "1",
-    "GIT_NO_REPLACE_OBJECTS": "1",
-    "GIT_NO_LAZY_FETCH": "1",
-    "GIT_ALLOW_PROTOCOL": "none",  # for git versions that lack GIT_NO_LAZY_FETCH
-    "LC_ALL": "C",
-}
-
 T = TypeVar("T")
 
 LIMIT_S = 1.0
+TOO_SLOW = "reading the repository took too long"
+_SHALLOW = "a shallow clone lacks the first commit, which identifies the repository"
 _MAX_CHANGES = 100
 """Maximum number of commits listed per file."""
 _MAX_MENTIONS, _MAX_SCANNED_CHARS = 200, 64 * 1024
@@ -70,32 +56,12 @@ _READERS = trio.CapacityLimiter(4)
 _WORD = re.compile(r"[^\s`'\"()<>\[\]{},;|]+")
 
 
-async def git_output(tree: str, *command: str) -> str:
-    """Return the standard output of a git command, or "" if it failed."""
-    result = await run_git(tree, *command)
-    return result.stdout.decode("utf-8", "replace") if result and result.returncode == 0 else ""
+class IncompleteComparison(GitError):
+    """A comparison failed after it had related the commits. `seen` has that relation, but no files."""
 
-
-async def run_git(tree: str, *command: str) -> subprocess.CompletedProcess[bytes] | None:
-    """Run a git command in `tree`, or return None if git cannot be started. The caller sets the timeout."""
-    env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
-    env |= {**_GIT_ENV, "GIT_CEILING_DIRECTORIES": os.path.dirname(tree)}
-    try:
-        return await trio.run_process(
-            ["git", "-C", tree, *_OPTIONS, *command],
-            stdin=subprocess.DEVNULL,
-            capture_stdout=True,
-            stderr=subprocess.DEVNULL,
-            check=False,
-            env=env,
-            deliver_cancel=_kill,
-        )
-    except OSError:
-        return None
-
-
-async def _kill(process: trio.Process) -> None:
-    process.kill()
+    def __init__(self, problem: str, seen: TreeState) -> None:
+        super().__init__(problem)
+        self.seen = seen
 
 
 class WorktreeInfo(msgspec.Struct, frozen=True):
@@ -110,14 +76,11 @@ class WorktreeInfo(msgspec.Struct, frozen=True):
     """Empty if HEAD is detached or the name is too long to send."""
 
 
-async def inspect_worktree(cwd: str, repo: str = "") -> WorktreeInfo | None:
-    """Describe the worktree that contains `cwd`.
-
-    Pass the root commit's id as `repo` if an earlier call for the same directory already found it.
-    """
+async def inspect_worktree(cwd: str) -> WorktreeInfo | None:
+    """Describe the worktree that contains `cwd`."""
     with trio.move_on_after(LIMIT_S):
-        return await _inspect(cwd, repo)
-    return None
+        return await _inspect(cwd)
+    raise GitError(TOO_SLOW)
 
 
 async def worktree_roots(folders: Iterable[str]) -> dict[str, str]:
@@ -129,7 +92,7 @@ async def worktree_roots(folders: Iterable[str]) -> dict[str, str]:
 
     with trio.move_on_after(LIMIT_S):
         return await _in_thread(look_up)
-    return {}
+    raise GitError(TOO_SLOW)
 
 
 async def take_snapshot(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) -> WorktreeSnapshot | None:
@@ -140,9 +103,11 @@ async def take_snapshot(cwd: str, paths: Sequence[str], mentions: Sequence[str] 
     cannot be fingerprinted.
     """
     with trio.move_on_after(LIMIT_S):
-        worktree = await _inspect(cwd, "")
-        if worktree is None or not worktree.repo:
+        worktree = await _inspect(cwd)
+        if worktree is None:
             return None
+        if worktree.is_shallow:
+            raise GitError(_SHALLOW)
         tree = worktree.tree
         names = await _in_thread(lambda: [_tree_path(tree, cwd, path) for path in paths])
         if not paths:
@@ -173,29 +138,23 @@ async def take_snapshot(cwd: str, paths: Sequence[str], mentions: Sequence[str] 
             tuple(fingerprints.values()),
             worktree.branch,
         )
-    return None
+    raise GitError(TOO_SLOW)
 
 
-async def compare_worktree(cwd: str, causal: Causal, repo: str = "") -> TreeState | None:
-    """Compare the worktree that contains `cwd` with the sender's snapshot in `causal`.
-
-    Returns None if the worktree belongs to another repository or cannot be inspected.
-    """
-    with trio.move_on_after(LIMIT_S):
-        worktree = await _inspect(cwd, repo)
-        if worktree is None:
-            return None
-        base, relation = await _base(worktree, causal)
-        if worktree.repo != causal.repo and (worktree.repo or relation is Relation.MISSING or not base):
-            return None  # a shallow clone lacks its root commit, so it matches only if it has the base commit
-        if worktree.is_shallow and relation in (Relation.MISSING, Relation.DIVERGED):
-            relation = Relation.UNKNOWN  # the connecting history may have been truncated
-        count = 0
-        if relation is Relation.BEHIND:
-            count = int(await git_output(worktree.tree, "rev-list", "--count", f"{base}..HEAD") or 0)
-        files = await _changed_files(worktree, causal, base, relation)
-        return TreeState(worktree.head, base, relation, count, files, worktree.repo)
-    return None
+async def compare_worktree(cwd: str, causal: Causal, deadline: float = math.inf) -> TreeState | None:
+    """Compare the worktree that contains `cwd` with the sender's snapshot in `causal`, by `deadline` at the latest."""
+    seen, problem = None, TOO_SLOW
+    with trio.move_on_at(min(deadline, trio.current_time() + LIMIT_S)):
+        try:
+            worktree = await _inspect(cwd)
+            # A sender names a commit only if the recipient was in its repository, whose history may since be replaced.
+            if worktree is None or (worktree.repo not in ("", causal.repo) and not causal.head):
+                return None
+            seen = await _compare_commits(worktree, causal)
+            return msgspec.structs.replace(seen, files=await _changed_files(worktree, causal, seen.base, seen.relation))
+        except GitError as error:
+            problem = str(error)
+    raise IncompleteComparison(problem, seen) if seen else GitError(problem)
 
 
 def mentioned_paths(text: str) -> list[str]:
@@ -205,23 +164,36 @@ def mentioned_paths(text: str) -> list[str]:
     return list(dict.fromkeys(likely))[:_MAX_MENTIONS]
 
 
-async def _inspect(cwd: str, repo: str) -> WorktreeInfo | None:
+async def _inspect(cwd: str) -> WorktreeInfo | None:
     tree = await _in_thread(lambda: find_worktree_root(cwd))
     if tree is None:
         return None
     queries = ("--is-shallow-repository", "HEAD^{commit}", "--symbolic-full-name", "HEAD")
-    match (await git_output(tree, "rev-parse", *queries)).split("\n"):
+    try:
+        lines = (await git_output(tree, "rev-parse", *queries)).split("\n")
+    except GitError:
+        if (await run_git(tree, "rev-parse", "--quiet", "--verify", "HEAD", codes=(0, 1))).returncode:
+            return None  # the branch has no commit yet
+        raise
+    match lines:
         case [shallow, head, name, *_] if is_object_id(head):
             is_shallow = shallow == "true"
             branch = name.removeprefix("refs/heads/") if name.startswith("refs/heads/") and is_branch(name) else ""
         case _:
-            return None
-    if not repo and not is_shallow:
-        # Following first parents gives exactly one root commit and avoids walking the whole history.
-        repo = (
-            await git_output(tree, "rev-list", "--first-parent", "--max-parents=0", "--max-count=1", "HEAD")
-        ).strip()
-    return WorktreeInfo(tree, repo, head, is_shallow, branch)
+            raise GitError("git rev-parse printed no commit id")
+    return WorktreeInfo(tree, "" if is_shallow else await ROOT_COMMITS.find(tree, head), head, is_shallow, branch)
+
+
+async def _compare_commits(worktree: WorktreeInfo, causal: Causal) -> TreeState:
+    base, relation = await _base(worktree, causal)
+    if worktree.is_shallow and (relation is Relation.MISSING or not base):
+        raise GitError(_SHALLOW)  # only the base commit could show that this is the sender's repository
+    if worktree.is_shallow and relation is Relation.DIVERGED:
+        relation = Relation.UNKNOWN  # the connecting history may have been truncated
+    count = 0
+    if relation is Relation.BEHIND:
+        count = int(await git_output(worktree.tree, "rev-list", "--count", f"{base}..HEAD"))
+    return TreeState(worktree.head, base, relation, count, repo=worktree.repo)
 
 
 async def _base(worktree: WorktreeInfo, causal: Causal) -> tuple[str, Relation]:
@@ -238,8 +210,9 @@ async def _relation(worktree: WorktreeInfo, head: str) -> Relation:
         return Relation.UNKNOWN
     if head == worktree.head:
         return Relation.SAME
-    result = await run_git(worktree.tree, "merge-base", "--is-ancestor", head, "HEAD")
-    return {0: Relation.BEHIND, 1: Relation.DIVERGED}.get(result.returncode if result else -1, Relation.MISSING)
+    relations = {0: Relation.BEHIND, 1: Relation.DIVERGED, 128: Relation.MISSING}
+    result = await run_git(worktree.tree, "merge-base", "--is-ancestor", head, "HEAD", codes=tuple(relations))
+    return relations[result.returncode]
 
 
 async def _changed_files(

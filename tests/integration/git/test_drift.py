@@ -11,6 +11,7 @@ import trio
 
 from fleettrio.core.model.drift import Drift, Relation, drift
 from fleettrio.git import repository
+from fleettrio.git.command import GitError
 from fleettrio.git.files import MAX_BYTES, FingerprintError, find_worktree_root, read_file
 from fleettrio.git.repository import compare_worktree, inspect_worktree, mentioned_paths, take_snapshot
 from fleettrio.ids import WallMs
@@ -226,7 +227,14 @@ async def test_without_a_base_commit_only_later_changes_are_drift(repo: Repo, tm
 async def test_another_repository_gets_no_note(repo: Repo, tmp_path: Path) -> None:
     other = Repo.new(tmp_path / "other", crates__src__herdr_rs="something else\n")
     other.commit(3, "w9", crates__src__herdr_rs="again\n")
-    assert await drift_in(other, await causal_from(repo, repo.head, SOURCE_FILE)) is None
+    assert await drift_in(other, await causal_from(repo, "", SOURCE_FILE)) is None
+
+
+async def test_history_that_was_replaced_after_the_send_is_drift(repo: Repo) -> None:
+    causal = await causal_from(repo, repo.head, SOURCE_FILE)
+    repo.git("checkout", "-q", "--orphan", "fresh")
+    repo.commit(3, "w9", crates__src__herdr_rs="again\n")
+    assert_drift(await drift_in(repo, causal), "herdr.rs", causal.head[:7])
 
 
 async def test_shallow_clone_reports_drift_only_for_commits_it_has(repo: Repo, tmp_path: Path) -> None:
@@ -238,8 +246,10 @@ async def test_shallow_clone_reports_drift_only_for_commits_it_has(repo: Repo, t
     info = await inspect_worktree(shallow.cwd)
     assert info is not None
     assert (info.repo, info.head, info.is_shallow) == ("", repo.head, True)
-    assert await take_snapshot(shallow.cwd, ()) is None  # no snapshot without the root commit
-    assert await drift_in(shallow, causal) is None  # the commit is missing, so this may be another repository
+    with pytest.raises(GitError):  # no snapshot without the root commit
+        await take_snapshot(shallow.cwd, ())
+    with pytest.raises(GitError):  # the commit is missing, so this may be another repository
+        await drift_in(shallow, causal)
     at_the_tip = await causal_from(repo, repo.head, SOURCE_FILE)
     assert await drift_in(shallow, at_the_tip) is None
     shallow.write(2, crates__src__herdr_rs="three\n")
@@ -282,7 +292,7 @@ async def test_submodule_is_a_separate_repository(repo: Repo, tmp_path: Path) ->
         await take_snapshot(repo.cwd, ["vendor"])
 
 
-@pytest.mark.parametrize("kind", ["no repository", "no commit yet", "broken", "bare", "gone", "relative"])
+@pytest.mark.parametrize("kind", ["no repository", "no commit yet", "bare", "gone", "relative"])
 async def test_directory_without_commits_has_no_snapshot_and_no_drift(tmp_path: Path, kind: str) -> None:
     folder = tmp_path / "work"
     folder.mkdir()
@@ -290,9 +300,6 @@ async def test_directory_without_commits_has_no_snapshot_and_no_drift(tmp_path: 
     match kind:
         case "no commit yet":
             Repo(folder).git("init", "-q")
-        case "broken":
-            Repo.new(tmp_path / "around")  # a nearby repository must not be used instead
-            (folder / ".git").write_text("gitdir: nowhere\n")
         case "bare":
             Repo(folder).git("init", "-q", "--bare")
         case "gone":
@@ -302,6 +309,25 @@ async def test_directory_without_commits_has_no_snapshot_and_no_drift(tmp_path: 
     assert await inspect_worktree(cwd) is None
     assert await take_snapshot(cwd, ()) is None
     assert await compare_worktree(cwd, Causal(repo="a" * 40, head="b" * 40)) is None
+
+
+@pytest.mark.parametrize("kind", ["link", "object"])
+async def test_broken_repository_is_an_error(repo: Repo, kind: str) -> None:
+    cwd, head = f"{repo.cwd}/crates", repo.head
+    if kind == "link":  # the surrounding repository must not be used instead
+        (repo.folder / "crates" / ".git").write_text("gitdir: nowhere\n")
+    else:
+        (repo.folder / ".git" / "objects" / head[:2] / head[2:]).unlink()
+    with pytest.raises(GitError):
+        await take_snapshot(cwd, ())
+    with pytest.raises(GitError):
+        await compare_worktree(cwd, Causal(repo=head, head=head))
+
+
+async def test_damaged_index_is_an_error_instead_of_a_snapshot_without_files(repo: Repo) -> None:
+    (repo.folder / ".git" / "index").write_text("damaged")
+    with pytest.raises(GitError):
+        await take_snapshot(repo.cwd, (), [SOURCE_FILE])
 
 
 # --- the sender's snapshot ----------------------------------------------------------------------
@@ -381,13 +407,14 @@ async def test_hanging_git_is_killed_at_the_timeout(
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
     monkeypatch.setattr(repository, "LIMIT_S", 0.5)
-    with trio.fail_after(TIMEOUT_S):
-        assert await compare_worktree(repo.cwd, Causal(repo="a" * 40)) is None
+    with trio.fail_after(TIMEOUT_S), pytest.raises(GitError):
+        await compare_worktree(repo.cwd, Causal(repo="a" * 40))
 
 
-async def test_missing_git_gives_no_result(repo: Repo, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_missing_git_is_an_error(repo: Repo, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert await compare_worktree(repo.cwd, Causal(repo="a" * 40)) is None
+    with pytest.raises(GitError):
+        await compare_worktree(repo.cwd, Causal(repo="a" * 40))
 
 
 async def test_drift_check_runs_no_configured_program_and_leaves_the_index_unchanged(

@@ -14,9 +14,12 @@ from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.api.server.listener import CallError, Connection
+from fleettrio.core.model.unchecked import unchecked
 from fleettrio.git import repository
-from fleettrio.runtime.tasks.drift import announce_worktree
+from fleettrio.git.roots import NEARBY
+from fleettrio.runtime.tasks.drift import announce_worktree, run_root_walks
 from fleettrio.testing.broker_model.session import MemoryBroker
+from fleettrio.testing.histories import make_history
 from tests.support.core.builders import agent
 from tests.support.repositories import Repo
 from tests.support.runtime_host import LIMIT_S, Pane, RuntimeHost, running, until, until_stored
@@ -144,7 +147,42 @@ async def test_hanging_git_delays_delivery_only_until_its_timeout(
     monkeypatch.setattr(repository, "LIMIT_S", 0.2)
     stage.pane.not_ready = ""
     await until(lambda: stage.pane.texts, "the frame")
-    assert (await stage.wait_for(sent, "injected")).stale == ""
+    note = unchecked(repository.TOO_SLOW).note
+    assert (await stage.wait_for(sent, "injected")).stale == note
+    assert note in stage.pane.texts[0].framed
+
+
+async def test_pull_client_is_told_that_the_check_failed(stage: Stage) -> None:
+    sent = await stage.send("puller@beta", paths=[HERDR], on_stale="drop")
+    await stage.wait_for(sent, "held")
+    (stage.theirs.folder / ".git" / "HEAD").write_text("damaged")
+    caller = Caller(stage.beta.gid("puller"), "puller")
+    pulled = await InspectMethods(stage.beta.executor).waiting.pull(schema.Pull(), caller, HERE)
+    assert ["rev-parse" in message.stale for message in pulled.messages] == [True]
+
+
+async def test_moved_head_is_stale_even_if_the_files_cannot_be_compared(stage: Stage) -> None:
+    stage.pane.not_ready = "it is busy"
+    sent = await stage.send("worker@beta", paths=[HERDR], on_stale="drop")
+    head = stage.theirs.commit(5, "w9", crates__src__herdr_rs="two\n")
+    tree = stage.theirs.git("rev-parse", "HEAD^{tree}")
+    (stage.theirs.folder / ".git" / "objects" / tree[:2] / tree[2:]).unlink()
+    stage.pane.not_ready = ""
+    view = await stage.wait_for(sent, "failed")
+    assert view.reason == "stale-dropped"
+    assert head[:7] in view.detail
+    assert "ls-tree" in view.detail
+
+
+async def test_worktree_is_announced_when_its_long_walk_ends(
+    stage: Stage, tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    long, roster = Repo(make_history(tmp_path / "long", 2 * NEARBY, "walker")), stage.beta.gateway.roster
+    gid = stage.beta.gid("puller")
+    roster.put(msgspec.structs.replace(roster.entities[gid], cwd=long.cwd))
+    nursery.start_soon(run_root_walks, stage.beta.executor)
+    await repository.inspect_worktree(long.cwd)
+    await until(lambda: stage.alpha.gateway.roster.repo_and_head(gid)[1] == long.head, "the announcement")
 
 
 async def test_message_is_requeued_when_the_drift_check_is_cancelled(
