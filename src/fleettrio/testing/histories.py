@@ -6,21 +6,32 @@ import os
 import subprocess
 from pathlib import Path
 
-__all__ = ("TRACKED_FILE", "make_history")
+__all__ = ("TRACKED_FILE", "add_commit", "make_history")
 
 TRACKED_FILE = "notes.txt"
 
 
 def make_history(folder: Path, commits: int, author: str = "ann") -> Path:
     """Create a worktree with a linear history and no commit graph. Histories of different authors are unrelated."""
-    env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
-    env |= {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": os.devnull}
     script = "".join(
         f"commit refs/heads/main\ncommitter {author} <{author}@example.org> {1_600_000_000 + number} +0000\n"
         f"data 6\nchange\nM 644 inline {TRACKED_FILE}\ndata 9\n{number:08}\n\n"
         for number in range(commits)
     )
     folder.mkdir(parents=True)
-    for command, given in ((("init", "-b", "main"), ""), (("fast-import",), script), (("reset", "--hard"), "")):
-        subprocess.run(["git", *command], cwd=folder, env=env, input=given.encode(), capture_output=True, check=True)
+    _git(folder, "init", "-b", "main")
+    _git(folder, "fast-import", given=script)
+    _git(folder, "reset", "--hard")
     return folder
+
+
+def add_commit(folder: Path) -> None:
+    """Add an empty commit, without starting git's maintenance."""
+    options = ("user.name=ann", "user.email=ann@example.org", "maintenance.auto=false")
+    _git(folder, *(word for option in options for word in ("-c", option)), "commit", "--allow-empty", "-m", "change")
+
+
+def _git(folder: Path, *command: str, given: str = "") -> None:
+    env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
+    env |= {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": os.devnull}
+    subprocess.run(["git", *command], cwd=folder, env=env, input=given.encode(), capture_output=True, check=True)
