@@ -107,17 +107,18 @@ class Client:
             (self.home / name).write_text(content if isinstance(content, str) else json.dumps(content))
 
     @contextlib.contextmanager
-    def running(self, mode, options=""):
+    def running(self, mode, options="", after_setup="true"):
         """Start the client with `fleettrio CLIENT` (mode `launch`), or by itself after `setup` and `attach`.
 
-        Mode `attach` is for a home in which another client has already been set up.
+        Mode `attach` is for a home in which another client has already been set up. `after_setup` is a shell command.
         """
         options = f"{OPTIONS[self.harness]} {options}"
         if mode == "launch":
             command = f"fleettrio {self.harness} --name {self.name} -- {options}"
         else:
             attach = f"fleettrio attach --name {self.name} --here --harness {self.harness}"
-            command = f'fleettrio setup {self.harness} --yes && eval "$({attach})" && clear && {self.harness} {options}'
+            setup = f"fleettrio setup {self.harness} --yes && {after_setup}"
+            command = f'{setup} && eval "$({attach})" && clear && {self.harness} {options}'
         self.tmux("new-session", "-d", "-x", "150", "-y", "45", "-c", str(self.work), "sh")
         try:
             self.keys(command, "Enter")

@@ -130,6 +130,7 @@ class Model(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.inputs = []
+        self.arrivals = {}
         self.calls = {}
         self.gates = collections.defaultdict(threading.Event)
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -150,6 +151,7 @@ class Model(ThreadingHTTPServer):
         if not tools:  # a side request, such as the session title
             return "title", "", {}
         text = "\n".join(new_input(request))
+        self.arrivals.setdefault(text, time.monotonic())
         self.inputs.append(text)
         scripts = list(SCRIPT.finditer(text))
         if not scripts:

@@ -43,8 +43,10 @@ from fleettrio.transports.nonces import PromptConfirmations
 
 __all__ = ("Terminal", "TerminalSnapshot", "TerminalTransport", "enter_blocked_reason", "interpret_screen")
 
-FIRST_POLL_S, POLL_S = 0.005, 0.05
-"""The first and the longest polling interval. Taking a snapshot costs about as long as the first."""
+FIRST_POLL_S, POLL_S = 0.003, 0.05
+"""The shortest and the longest polling interval. Taking a snapshot costs about as long as the shortest."""
+ECHO_GROWTH = 1.1
+"""The interval grows slowly while waiting for the paste to appear, because only that wait delays the message."""
 HOOK_TIMEOUT_S = 2.0
 """How long to wait for the prompt hook after the text has left a working agent's composer."""
 OTHER_FORM: dict[EnterForm, EnterForm] = {"Enter": "C-m", "C-m": "Enter"}
@@ -246,7 +248,9 @@ class TerminalTransport:
     async def _submit(self, mark: str, confirmed: trio.Event, *, mid_turn: bool) -> Delivery:
         """Submit the pasted text that contains `mark`: wait for it to appear, press Enter, and wait for a turn."""
         pasted = await self._poll_until(
-            self._harness.echo_s, lambda snapshot: not snapshot.takes_enter or snapshot.holds(mark, self._harness)
+            self._harness.echo_s,
+            lambda snapshot: not snapshot.takes_enter or snapshot.holds(mark, self._harness),
+            ECHO_GROWTH,
         )
         if pasted is None:
             return Delivery.unconfirmed(f"the paste did not appear in the input box; {ENTER_NOT_PRESSED}")
@@ -343,9 +347,11 @@ class TerminalTransport:
             self._pane_pid = screen.facts.pid
         return interpret_screen(screen, self._harness, self._program)
 
-    async def _poll_until(self, timeout_s: float, test: Callable[[TerminalSnapshot], bool]) -> TerminalSnapshot | None:
+    async def _poll_until(
+        self, timeout_s: float, test: Callable[[TerminalSnapshot], bool], growth: float = 2.0
+    ) -> TerminalSnapshot | None:
         """Poll until a snapshot passes `test`. Return None on timeout; raise `TerminalError` if the terminal closes."""
-        backoff = Backoff(POLL_S, first_s=FIRST_POLL_S)
+        backoff = Backoff(POLL_S, first_s=FIRST_POLL_S, growth=growth)
         with trio.move_on_after(timeout_s):
             while True:
                 snapshot = await self._snapshot()
