@@ -17,11 +17,9 @@ from fleettrio.bench.processes import MeasurementFailed, run_process, wait_ready
 from fleettrio.integrations.harnesses import claude
 from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.testing.agents.room import TmuxRoom
-from fleettrio.testing.agents.room import composer as composer_command
 from fleettrio.testing.agents.room import harness as harness_command
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from fleettrio.transports.harness import load_harness
 
 __all__ = ("PATHS", "Agent", "DeliveryPath", "run_agent")
 
@@ -33,12 +31,13 @@ _TIMEOUT_S = 30.0
 class DeliveryPath:
     """A delivery mechanism and the function that starts its fake agent.
 
-    `fixed_ms` is the delay that the transport always adds so that typed text arrives intact. `reports_idle` is true if
-    the agent reports the end of each turn.
+    `goal_ms` bounds the median time from a send until the agent reads it. `reports_idle` is true if the agent reports
+    the end of each turn.
     """
 
     name: str
     start: Callable[[AgentSpec], contextlib.AbstractContextManager[None]]
+    goal_ms: float = 50.0
     fixed_ms: float = 0.0
     reports_idle: bool = False
 
@@ -156,30 +155,30 @@ def _process(spec: AgentSpec) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _tmux(spec: AgentSpec) -> Iterator[None]:
-    with _pane(spec, composer_command(spec.log), "script"):
+    """Run a fake Claude Code without hooks, so that each message is typed with that harness's shipped settings."""
+    with _pane(spec, "--work", "0"):
         yield
 
 
 @contextlib.contextmanager
 def _hook(spec: AgentSpec) -> Iterator[None]:
     """Run an idle fake Claude Code with fleettrio's hooks; the waiting hook wakes it for each message."""
-    host_env = {name: spec.host.env[name] for name in ("FLEETTRIO_HOME", "PYTHONPATH")}
-    home = spec.log.with_suffix("")
-    home.mkdir()
-    assignments = [f"{name}={value}" for name, value in {**host_env, "HOME": str(home)}.items()]
-    command = harness_command("claude", spec.log, "--settings", json.dumps(claude.settings()))
-    with _pane(spec, ["env", *assignments, *command], "claude"):
+    with _pane(spec, "--settings", json.dumps(claude.settings())):
         yield
 
 
 @contextlib.contextmanager
-def _pane(spec: AgentSpec, command: list[str], harness: str) -> Iterator[None]:
+def _pane(spec: AgentSpec, *options: str) -> Iterator[None]:
+    host_env = {name: spec.host.env[name] for name in ("FLEETTRIO_HOME", "PYTHONPATH")}
+    home = spec.log.with_suffix("")
+    home.mkdir()
+    assignments = [f"{name}={value}" for name, value in {**host_env, "HOME": str(home)}.items()]
     assert spec.room is not None
-    pane = spec.room.run(command)
+    pane = spec.room.run(["env", *assignments, *harness_command("claude", spec.log, *options)])
     try:
         room = spec.room
         wait_until(f"{spec.name} is on the screen", lambda: "stand-in agent" in room.screen(pane))
-        spec.attach(pane=f"{spec.room.socket}:{pane}", harness=harness)
+        spec.attach(pane=f"{spec.room.socket}:{pane}", harness="claude")
         yield
     finally:
         spec.room.tmux("kill-pane", "-t", pane, check=False)
@@ -192,7 +191,7 @@ PATHS = {
         DeliveryPath("mcp", _mcp),
         DeliveryPath("stream", _stream),
         DeliveryPath("process", _process),
-        DeliveryPath("tmux", _tmux, 1e3 * load_harness("script").settle_s),
-        DeliveryPath("hook", _hook, 1e3 * load_harness("claude").settle_s, reports_idle=True),
+        DeliveryPath("tmux", _tmux, goal_ms=80.0),
+        DeliveryPath("hook", _hook, reports_idle=True),
     )
 }
