@@ -1,4 +1,4 @@
-"""Build the optional Cython extension. All other build settings are in pyproject.toml.
+"""Build the optional Cython extension, and ship the benchmarks' peers. Other build settings are in pyproject.toml.
 
 FLEETTRIO_EXTENSIONS   yes: require the extension; no: skip it; unset: build it if possible
 FLEETTRIO_TRACE=1      enable line tracing for coverage; never use this for a wheel
@@ -9,9 +9,23 @@ from __future__ import annotations
 
 import glob
 import os
+import shutil
 import sys
 
 from setuptools import Extension, setup
+from setuptools.command.build_py import build_py
+
+
+class BuildWithPeers(build_py):
+    """Copies `benchmarks/peers` into the package, so that `fleettrio bench` can run them without a checkout."""
+
+    def run(self) -> None:
+        super().run()
+        if not self.editable_mode:
+            folder = os.path.join(self.build_lib, "fleettrio", "bench", "peer_programs")
+            os.makedirs(folder, exist_ok=True)
+            for file in glob.glob("benchmarks/peers/*.py"):
+                shutil.copy(file, folder)
 
 
 def extensions() -> list[Extension]:
@@ -45,4 +59,4 @@ def extensions() -> list[Extension]:
     return built
 
 
-setup(ext_modules=extensions())
+setup(ext_modules=extensions(), cmdclass={"build_py": BuildWithPeers})

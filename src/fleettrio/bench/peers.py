@@ -1,4 +1,4 @@
-"""Run the baseline AMQP clients in `benchmarks/peers`, each at its fastest window size."""
+"""Run the AMQP clients in `benchmarks/peers`, which `setup.py` also copies into the installed package."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class PeerMissing(FleetTrioError):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Peer:
-    """A baseline client and the library that it needs.
+    """A client to compare with, and the library that it needs.
 
     `expected_share` is its expected throughput as a fraction of the raw socket's; a far lower result makes the
     comparison unreliable. The values are about half of those observed on two busy cores, because the raw socket gains
@@ -49,7 +49,8 @@ class Peer:
     library: str
     expected_share: float
     options: tuple[str, ...] = ()
-    venv: str = ".venv"
+    venv: str = ""
+    """The checkout's separate environment for a library that conflicts with fleettrio's dependencies."""
 
 
 BASELINE = Peer("baseline", "baseline.py", "pika", 0.0)
@@ -96,6 +97,7 @@ class Peers:
 
     def hop(self, peer: Peer, count: int, window: int, body: int = BODY) -> HopResult:
         """Publish `count` messages of `body` bytes from one process while another consumes them."""
+        command_of(peer)  # Report a missing peer before preparing its queues.
         with self._queues():
             return self._hop(peer, count, self._job(count, window, body))
 
@@ -162,14 +164,15 @@ class Peers:
 def command_of(peer: Peer) -> list[str]:
     """Return the interpreter and script that run `peer`. Raises `PeerMissing`."""
     root = checkout()
-    if root is None:
-        raise PeerMissing(f"{peer.name}: benchmarks/peers is available only in a source checkout")
-    file = root / "benchmarks" / "peers" / peer.file
-    python = root / peer.venv / "bin" / "python"
-    if peer.venv != ".venv" and python.exists():
+    folder = root / "benchmarks" / "peers" if root else pathlib.Path(__file__).with_name("peer_programs")
+    file = folder / peer.file
+    if root and peer.venv and (python := root / peer.venv / "bin" / "python").exists():
         return [str(python), str(file)]
     if importlib.util.find_spec(peer.library) is None:
-        raise PeerMissing(f"{peer.name}: {peer.library} is not installed (make peers)")
+        advice = "run `make peers` in a checkout" if peer.venv else f"python -m pip install {peer.library}"
+        raise PeerMissing(f"the {peer.name} peer needs {peer.library}, which is not installed; {advice}")
+    if not file.exists():
+        raise PeerMissing(f"the {peer.name} peer is missing from {folder}; reinstall fleettrio from a full checkout")
     return [sys.executable, str(file)]
 
 
