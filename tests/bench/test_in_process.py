@@ -17,10 +17,9 @@ def test_single_message_benchmark_produces_a_result(monkeypatch: pytest.MonkeyPa
     assert None not in (row.measured, row.peer), row
 
 
-def test_local_benchmark_produces_a_result(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(local, "_COUNT", 128)
+def test_local_benchmark_produces_a_result() -> None:
     with Context(rounds=1) as context:
-        rows = list(local.measure(context))
+        rows = list(local.measure(context, 128))
     assert rows
     assert all(None not in (row.measured, row.peer) for row in rows), rows
 

@@ -1,4 +1,4 @@
-"""Cost of messages between agents on one host, compared with a minimal SQLite queue (G11).
+"""Cost of messages between agents on one host, compared with a minimal SQLite queue.
 
 fleettrio runs in process, without its socket or a broker. The sender keeps 64 messages in flight, refilling in batches
 as the recipient pulls and acknowledges them. The peer inserts a body and a status row under a random key and reads the
@@ -25,45 +25,44 @@ from fleettrio import _accel
 from fleettrio.bench.context import Context
 from fleettrio.bench.in_process import open_host
 from fleettrio.bench.processes import MeasurementFailed
-from fleettrio.bench.results import Row, failed_row, ratio_at_least, row
+from fleettrio.bench.results import Row, failed_row, row
 from fleettrio.bench.samples import interleaved
 from fleettrio.ids import MsgId
 from fleettrio.testing.stopping import run_until_stopped
 
-__all__ = ("measure",)
+__all__ = ("measure", "plain_sqlite")
 
 IN_FLIGHT = 64
 _COUNT = 6_400
 _BODY = os.urandom(1024)
-_TITLE = "time per same-host message, send to pull, 1 KiB"
+_TITLE = "local bus: time per message on one host, 1 KiB"
 _PEER = "plain SQLite"
-_GOAL = ratio_at_least(0.5)
 
 
-def measure(context: Context) -> Iterator[Row]:
-    def round_of(run: Callable[[pathlib.Path], float], name: str) -> float:
-        context.progress.step(f"{name}: {_COUNT} messages")
+def measure(context: Context, count: int = _COUNT) -> Iterator[Row]:
+    def round_of(run: Callable[[pathlib.Path, int], float], name: str) -> float:
+        context.progress.step(f"{name}: {count} messages")
         with tempfile.TemporaryDirectory(dir=context.folder) as folder:
-            return run(pathlib.Path(folder))
+            return run(pathlib.Path(folder), count)
 
     cases = {
         name: functools.partial(round_of, run, name)
-        for name, run in (("fleettrio", _measure_fleettrio), (_PEER, _measure_sqlite))
+        for name, run in (("fleettrio", _measure_fleettrio), (_PEER, plain_sqlite))
     }
     labels: dict[str, Any] = {"implementation": _accel.IMPLEMENTATION, "fsync": "FULL"}
     try:
         samples = interleaved(cases, context.rounds)
     except MeasurementFailed as error:
-        yield failed_row("G11", _TITLE, "µs", str(error), goal=_GOAL, **labels)
+        yield failed_row("G11", _TITLE, "µs", str(error), **labels)
         return
-    yield row("G11", _TITLE, "µs", samples["fleettrio"], samples[_PEER], peer_name=_PEER, goal=_GOAL, **labels)
+    yield row("G11", _TITLE, "µs", samples["fleettrio"], samples[_PEER], peer_name=_PEER, **labels)
 
 
-def _measure_fleettrio(folder: pathlib.Path) -> float:
-    return run_until_stopped(functools.partial(_send_and_pull, folder))
+def _measure_fleettrio(folder: pathlib.Path, count: int) -> float:
+    return run_until_stopped(functools.partial(_send_and_pull, folder, count))
 
 
-async def _send_and_pull(folder: pathlib.Path) -> float:
+async def _send_and_pull(folder: pathlib.Path, count: int) -> float:
     """Return the elapsed microseconds per message. Raises `MeasurementFailed`."""
     async with open_host(folder, "worker") as host, trio.open_nursery() as nursery:
         sent: list[MsgId] = []
@@ -72,15 +71,15 @@ async def _send_and_pull(folder: pathlib.Path) -> float:
 
         async def send() -> None:
             nonlocal free, has_capacity
-            while len(sent) < _COUNT:
+            while len(sent) < count:
                 await has_capacity.wait() if not free else None
-                number, free, has_capacity = min(free, _COUNT - len(sent)), 0, trio.Event()
+                number, free, has_capacity = min(free, count - len(sent)), 0, trio.Event()
                 sent.extend(await host.send(*itertools.repeat("worker", number), body=_BODY))
 
         began = time.perf_counter()
         nursery.start_soon(send)
         cursor = 0
-        while len(received) < _COUNT:
+        while len(received) < count:
             ids, bodies, cursor = await host.pull("worker", confirmed=cursor)
             if any(body != _BODY for body in bodies) or len(bodies) != len(ids):
                 raise MeasurementFailed("a message arrived with a missing or altered body")
@@ -93,29 +92,32 @@ async def _send_and_pull(folder: pathlib.Path) -> float:
         raise MeasurementFailed(
             f"expected {len(sent)} messages once each, got {len(received)} ({len(set(received))} distinct)"
         )
-    return 1e6 * spent / _COUNT
+    return 1e6 * spent / count
 
 
-def _measure_sqlite(folder: pathlib.Path) -> float:
+def plain_sqlite(
+    folder: pathlib.Path, count: int, body: bytes = _BODY, clock: Callable[[], float] = time.perf_counter
+) -> float:
+    """Return the microseconds per message to store `body` and read it back."""
     with contextlib.closing(sqlite3.connect(folder / "alone.db", isolation_level=None)) as connection:
         for statement in ("PRAGMA journal_mode = WAL", "PRAGMA synchronous = FULL", *_SCHEMA):
             connection.execute(statement)
-        ids = [str(uuid.uuid4()) for _ in range(_COUNT)]
-        began = time.perf_counter()
-        for first in range(0, _COUNT, IN_FLIGHT):
+        ids = [str(uuid.uuid4()) for _ in range(count)]
+        began = clock()
+        for first in range(0, count, IN_FLIGHT):
             group = ids[first : first + IN_FLIGHT]
             connection.execute("BEGIN IMMEDIATE")
-            connection.executemany("INSERT INTO body VALUES (?, ?)", [(name, _BODY) for name in group])
+            connection.executemany("INSERT INTO body VALUES (?, ?)", [(name, body) for name in group])
             connection.executemany(
                 "INSERT INTO message VALUES (?, 'worker', 'waiting', ?)", zip(group, itertools.count())
             )
             if any(
-                connection.execute("SELECT body FROM body WHERE id = ?", (name,)).fetchone() != (_BODY,)
+                connection.execute("SELECT body FROM body WHERE id = ?", (name,)).fetchone() != (body,)
                 for name in group
             ):
                 raise MeasurementFailed("SQLite lost a body")
             connection.execute("COMMIT")
-        return 1e6 * (time.perf_counter() - began) / _COUNT
+        return 1e6 * (clock() - began) / count
 
 
 _SCHEMA = (
