@@ -1,7 +1,8 @@
 """Check that the files, links, names and commands mentioned in the documentation and in `--help` exist.
 
 Also compares the pages of `reference.py` and docs/reference/wire.md with the code, and requirements.lock with
-pyproject.toml. Run by `make check`. The state tables and the performance figures are checked by their own tests.
+pyproject.toml, and checks the length of docs/performance.md and the commits of the recorded benchmark results. Run by
+`make check`. The state tables and the performance figures are checked by their own tests.
 """
 
 from __future__ import annotations
@@ -18,11 +19,13 @@ from pathlib import Path
 import click
 from reference import PROGRAMS, anchor, render_pages, walk_commands
 
+from fleettrio.bench.recorded import unknown_commits
 from fleettrio.bridge.refusals import HINTS
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.signing import REFUSAL_REASONS
 
 ROOT = Path(__file__).resolve().parent.parent
+MAX_PERFORMANCE_WORDS = 1200
 FENCED = re.compile(r"^ *```\w*\n.*?^ *```$", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"^```\w*\n.*?^```$|`[^`\n]+`", re.MULTILINE | re.DOTALL)
 COMMAND = r"(fleettrio|fleettrio-bridge) ([a-z][a-z-]*)(?: ([a-z]+))?"
@@ -149,10 +152,19 @@ def check_lock_file() -> Iterator[str]:
         yield "requirements.lock: must not name an index or a URL"
 
 
+def check_performance() -> Iterator[str]:
+    if (words := len(read("docs/performance.md").split())) > MAX_PERFORMANCE_WORDS:
+        yield f"docs/performance.md: has {words} words; the limit is {MAX_PERFORMANCE_WORDS}, tables included"
+    for file, commit in unknown_commits(ROOT):
+        yield f"{file.relative_to(ROOT)}: commit {commit!r} is not in this branch's history; commit, then record again"
+
+
 def main() -> None:
     problems = [*check_help(), *check_generated_pages(), *check_wire_page(), *check_bridge_page(), *check_lock_file()]
+    problems += check_performance()
     # CHANGES.md is exempt, because it may name things that no longer exist.
-    for page in sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - {ROOT / "CHANGES.md"}):
+    pages = {page for pattern in ("*.md", "docs/**/*.md", "benchmarks/**/*.md") for page in ROOT.glob(pattern)}
+    for page in sorted(pages - {ROOT / "CHANGES.md"}):
         for check in (check_references, check_links, check_commands):
             problems += [f"{page.relative_to(ROOT)}: {problem}" for problem in check(page)]
     if problems:

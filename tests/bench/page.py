@@ -6,34 +6,56 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
-from fleettrio.bench.recorded import Recorded, newest, read_csv
-from fleettrio.bench.report import format_value, goal_summary
-from fleettrio.bench.results import Row
+from fleettrio.bench.recorded import Recorded, read_csv
+from fleettrio.bench.report import format_spread, format_value, goal_count
+from fleettrio.bench.results import MORE_IS_BETTER, Row
 
-__all__ = ("IDLE_NOTE", "NO_RESULTS", "PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")
+__all__ = ("NO_RESULTS", "OTHERS", "PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")
 
 ROOT = Path(__file__).parents[2]
 PAGE, RESULTS = ROOT / "docs" / "performance.md", ROOT / "benchmarks" / "results"
 _MARKED = re.compile(r"<!-- figures: ([a-z-]+) -->\n(.*?)<!-- end -->\n", re.DOTALL)
 NO_RESULTS = "No results are recorded.\n"
-IDLE_NOTE = "The machine was idle at the start of every run.\n"
-_AXES = {"in flight": "in flight", "body": "body bytes", "inboxes": "inboxes"}
+OTHERS = {
+    "hop": ("G5", "Hop throughput"),
+    "local": ("G11", "Message on one host"),
+    "curve": ("curve.in-flight.1", "One message in flight"),
+    "scale": ("G10", "CPU tracking 200 hosts"),
+    "failover": ("failover", "Recovery from node failure"),
+    "qos": ("qos.uplink", "Ping during a flood"),
+    "relay": ("relay.rate", "Between regions"),
+    "bridge": ("bridge.rate", "Without a broker"),
+    "monitoring": ("monitoring.scrape", "Scrape, 100,000 messages"),
+    "micro": ("receive", "Decode and verify"),
+    "wire": ("wire.bytes", "Traffic per message"),
+}
+"""Benchmark → the id and short name of the one row that the page shows."""
+_BASELINE = {
+    "hop.baseline": "Throughput, 1 KiB",
+    "hop.baseline.large": "Throughput, 256 KiB",
+    "latency.baseline": "Round trip",
+    "hop.baseline.cpu": "CPU per message",
+    "hop.inboxes": "100 active inboxes, against one",
+}
 _MAX_IDLE_LOAD_PER_CORE = 0.5
+_PROFILED_PACKAGES = 5
+
+Results = Mapping[str, Sequence[Recorded]]
 
 
-def recorded(folder: Path = RESULTS) -> list[Recorded]:
-    """Return the newest recorded result for each row."""
-    return list(newest(record for file in sorted(folder.glob("*.csv")) for record in read_csv(file)).values())
+def recorded(folder: Path = RESULTS) -> Results:
+    """Return the results of each benchmark."""
+    return {file.stem: read_csv(file) for file in sorted(folder.glob("*.csv"))}
 
 
 def draw(page: Path = PAGE, folder: Path = RESULTS) -> None:
     """Regenerate every table on the page."""
-    records = recorded(folder)
+    results = recorded(folder)
     text = _MARKED.sub(
-        lambda mark: f"<!-- figures: {mark[1]} -->\n{TABLES[mark[1]](records)}<!-- end -->\n", _text(page)
+        lambda mark: f"<!-- figures: {mark[1]} -->\n{TABLES[mark[1]](results)}<!-- end -->\n", _text(page)
     )
     page.write_text(text, encoding="utf-8")
 
@@ -46,110 +68,103 @@ def _text(page: Path) -> str:
     return page.read_text(encoding="utf-8")
 
 
+def _rows(results: Results, benchmark: str) -> dict[str, Row]:
+    """Return a benchmark's rows by id, without those of the pure-Python fallback."""
+    return {one.row.id: one.row for one in results.get(benchmark, ()) if one.row.implementation != "pure"}
+
+
 # --- tables
 
 
-def _environment(records: Sequence[Recorded]) -> str:
-    times: dict[tuple[str, str, str, str], list[str]] = {}
-    for record in records:
-        times.setdefault((record.commit, record.machine, record.python, record.load), []).append(record.when)
-    rows = [
-        (f"`{commit}`", *others, min(at) if min(at) == max(at) else f"{min(at)} to {max(at)}")
-        for (commit, *others), at in times.items()
-    ]
-    return _table(("commit", "machine", "Python", "load average at start", "recorded"), rows)
+def _environment(results: Results) -> str:
+    """List each commit and machine with its benchmarks, newest first. The largest group needs no names."""
+    groups: dict[tuple[str, str, str], list[str]] = {}
+    firsts = {name: records[0] for name, records in results.items() if records}
+    for name, first in sorted(firsts.items(), key=lambda item: item[1].when, reverse=True):
+        groups.setdefault((first.commit, first.machine, first.python), []).append(name)
+    largest = max(groups.values(), key=len, default=None)
+    lines, previous = [], ()
+    for (commit, *system), names in sorted(groups.items(), key=lambda item: item[1] is largest):
+        label = ", ".join(f"`{name}`" for name in sorted(names))
+        if names is largest:
+            label = "The rest" if len(groups) > 1 else "All"
+        changed = [part for part in system if part not in previous]
+        lines.append(f"- {label}: {'; '.join((f'commit `{commit}`', *changed))}.\n")
+        previous = tuple(system)
+    if busy := [f"`{name}`" for name, first in firsts.items() if _was_busy(first)]:
+        lines.append(f"- Started under load: {', '.join(busy)}.\n")
+    return "".join(lines) or NO_RESULTS
 
 
-def _load(records: Sequence[Recorded]) -> str:
-    """Report whether the one-minute load average was high at the start of any run."""
-    if not records:
-        return NO_RESULTS
-    loads = [(float(record.load.partition(" ")[0] or 0), int(record.machine.split()[0])) for record in records]
-    busy = [load for load, cores in loads if load > _MAX_IDLE_LOAD_PER_CORE * cores]
-    if not busy:
-        return IDLE_NOTE
-    return (
-        f"{len(busy)} of the {len(records)} recorded results come from a run that started on a busy machine "
-        f"(load average up to {max(busy)}).\n"
-    )
+def _was_busy(record: Recorded) -> bool:
+    return float(record.load.split()[0]) > _MAX_IDLE_LOAD_PER_CORE * int(record.machine.split()[0])
 
 
-def _goals(records: Sequence[Recorded]) -> str:
-    return "; ".join(goal_summary(record.row for record in records)) + ".\n"
+def _comparison(benchmark: str, peer: str, names: Mapping[str, str] | None = None) -> Callable[[Results], str]:
+    """Return a renderer for the rows in `names`, or for all of a benchmark's rows under their own names."""
 
-
-def _section(ids: str) -> Callable[[Sequence[Recorded]], str]:
-    """Return a renderer for the rows whose id matches the regular expression `ids`."""
-
-    def table(records: Sequence[Recorded]) -> str:
-        rows = [record.row for record in records if re.fullmatch(ids, record.row.id)]
-        pure = {row.id: _value(row) for row in rows if row.implementation == "pure"}
-        headers = ("row", "measurement", "result", "peer", "ratio", "±", "goal", "pure Python")
+    def table(results: Results) -> str:
+        rows = _rows(results, benchmark)
+        shown = names or {row.id: row.name[0].upper() + row.name[1:] for row in rows.values()}
         lines = [
-            (row.id, row.title, _value(row), _peer(row), _ratio(row), _spread(row), _goal(row), pure.get(row.id, "–"))
-            for row in rows
-            if row.implementation != "pure"
+            (name, _value(row.measured, row.unit), _value(row.peer, row.unit), _ratio(row), _goal(row))
+            for row_id, name in shown.items()
+            if (row := rows.get(row_id))
         ]
-        used = [index for index in range(len(headers)) if any(line[index] != "–" for line in lines)]
-        return _table([headers[index] for index in used], [[line[index] for index in used] for line in lines])
+        return _table(("Measure", "fleettrio", peer, "Ratio", "Goal"), lines)
 
     return table
 
 
-def _profile(records: Sequence[Recorded]) -> str:
-    """Tabulate only the latest profile, because earlier ones may list different packages."""
-    profiled = [record for record in records if record.row.goal_id == "profile"]
-    latest = max((record.when for record in profiled), default="")
-    shares: dict[str, dict[str, str]] = {}
-    for record in profiled:
-        if record.when == latest:
-            _, side, package = record.row.id.split(".")
-            shares.setdefault(package, {})[side] = _value(record.row)
-    rows = [(f"`{name}`", sides.get("sending", "–"), sides.get("receiving", "–")) for name, sides in shares.items()]
-    return _table(("package", "sending daemon", "receiving daemon"), rows)
-
-
-def _curves(records: Sequence[Recorded]) -> str:
-    by_key = {record.row.key: record.row for record in records}
+def _paths(results: Results) -> str:
+    rows = _rows(results, "latency")
     lines = []
-    for row in by_key.values():
-        if row.goal_id != "curve" or row.implementation != "compiled" or row.unit != "msg/s":
-            continue
-        ((axis, size),) = row.at.items()
-        others = (f"{row.id} pure", f"{row.id}.p50 compiled", f"{row.id}.p99 compiled")
-        pure, median, p99 = (_value(by_key[key]) if key in by_key else "–" for key in others)
-        lines.append((f"{_AXES[axis]}: {size:,.0f}".replace(",", " "), _value(row), pure, _peer(row), median, p99))
-    return _table(("parameter", "compiled", "pure Python", "peer", "median latency", "p99 latency"), lines)
+    for row_id, local in rows.items():
+        path = row_id.removeprefix("G14.here.")
+        if remote := None if "." in path else rows.get(f"G14.{path}"):
+            worse = remote if local.met else local
+            lines.append((path, _value(local.measured, "ms"), _value(remote.measured, "ms"), _goal(worse)))
+    return _table(("Path", "Local", "Remote", "Goal"), lines)
 
 
-def _paths(records: Sequence[Recorded]) -> str:
-    by_id = {record.row.id: record.row for record in records if record.row.goal_id == "G14"}
+def _profile(results: Results) -> str:
+    shares: dict[str, dict[str, float]] = {}
+    for row in _rows(results, "profile").values():
+        _, side, package = row.id.split(".")
+        shares.setdefault(package, {})[side] = row.measured or 0.0
+    packages = sorted(shares, key=lambda package: -sum(shares[package].values()))[:_PROFILED_PACKAGES]
+    lines = [
+        (side.capitalize(), *(f"{shares[name][side]:.0f}%" if side in shares[name] else "<1%" for name in packages))
+        for side in ("sending", "receiving")
+        if packages
+    ]
+    return _table(("Daemon", *(f"`{name}`" for name in packages)), lines)
+
+
+def _others(results: Results) -> str:
     lines = []
-    for path in dict.fromkeys(name.split(".")[-1] for name in by_id if not name.endswith(".p99")):
-        rows = [by_id.get(f"G14.{origin}{path}{suffix}") for origin in ("here.", "") for suffix in ("", ".p99")]
-        goal = next((row.goal for row in rows if row and row.goal), "–")
-        statuses = dict.fromkeys(row.status for row in rows if row and row.status)
-        lines.append((path, *(_value(row) if row else "–" for row in rows), goal, ", ".join(statuses)))
-    return _table(("path", "local median", "local p99", "remote median", "remote p99", "goal", "status"), lines)
+    for benchmark, (row_id, name) in OTHERS.items():
+        rows = _rows(results, benchmark)
+        if row := rows.get(row_id):
+            peer = "" if row.peer is None else f" ({row.peer_label}: {_value(row.peer)})"
+            goals = goal_count(rows.values()).replace(" of ", "/") if any(one.goal for one in rows.values()) else "–"
+            link = f"[{benchmark}](../benchmarks/results/{benchmark}.csv)"
+            lines.append((link, f"{name}: {_value(row.measured, row.unit)}{peer}", goals))
+    return _table(("Benchmark", "Example", "Goals met"), lines)
 
 
-TABLES: dict[str, Callable[[Sequence[Recorded]], str]] = {
-    "goals": _goals,
-    "environment": _environment,
-    "load": _load,
-    "throughput": _section(r"G[567](\..+)?|room\.(broker|programs|hop)"),
-    "qos": _section(r"qos\..+"),
-    "curves": _curves,
-    "latency": _section(r"G8(\.p99|\.pika)?|room\.commits"),
+TABLES: dict[str, Callable[[Results], str]] = {
+    "commands": _comparison("commands", "Empty Python"),
+    "repository": _comparison(
+        "repository",
+        "100 commits",
+        {"repository.send": "Send", "repository.commit": "After a commit", "repository.first": "First send"},
+    ),
     "paths": _paths,
-    "scale": _section(r"G(9|1[0-3])(\..+)?"),
-    "monitoring": _section(r"monitoring\..+"),
-    "failover": _section("failover"),
-    "micro": _section(r"G[1-4](\..+)?|send|receive"),
-    "wire": _section(r"wire\..+"),
-    "relay": _section(r"relay\..+"),
-    "bridge": _section(r"bridge\..+"),
+    "baseline": _comparison("baseline", "Baseline", _BASELINE),
     "profile": _profile,
+    "others": _others,
+    "environment": _environment,
 }
 """Marker name → function that renders the Markdown for that marker."""
 
@@ -161,25 +176,22 @@ def _table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join((f"| {' | '.join(headers)} |", f"|{'---|' * len(headers)}", *lines, ""))
 
 
-def _value(row: Row) -> str:
-    return format_value(row.measured, row.unit) if row.measured is not None else "–"
-
-
-def _spread(row: Row) -> str:
-    return f"{row.spread:.0%}" if row.spread else "–"
-
-
-def _goal(row: Row) -> str:
-    return f"{row.goal}: {row.status}" if row.goal else "–"
-
-
-def _peer(row: Row) -> str:
-    if row.peer is None:
-        return "–"
-    # The `growth` rows use the smallest size of their own series as the peer.
-    name = f"N = {row.peer_name}:" if row.peer_name.isdigit() else row.peer_name
-    return f"{name} {format_value(row.peer, row.unit)}"
+def _value(value: float | None, unit: str = "") -> str:
+    return "–" if value is None else f"{format_value(value).replace(' ', ',')} {unit}".strip().replace(" %", "%")
 
 
 def _ratio(row: Row) -> str:
-    return f"{format_value(row.ratio)} ×" if row.ratio is not None else "–"
+    """Format fleettrio's figure divided by the peer's. For times, that is the inverse of the recorded ratio."""
+    if row.ratio is None:
+        return "–"
+    spread = f" ±{format_spread(max(row.spread, 0.01))}" if row.spread else ""
+    return f"{row.ratio if row.unit in MORE_IS_BETTER else 1 / row.ratio:.2f}×{spread}"
+
+
+def _goal(row: Row) -> str:
+    if not row.goal:
+        return "–"
+    sign, bound, unit = row.goal.split()
+    if unit == "×" and row.unit not in MORE_IS_BETTER:
+        sign, bound = "≤", f"{1 / float(bound):.2g}"
+    return f"{sign}{bound}{'' if unit == '×' else ' '}{unit}: {row.status}"

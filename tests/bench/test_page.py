@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import msgspec
 import pytest
 
-from fleettrio.bench.recorded import append_csv
-from fleettrio.bench.results import Row, failed_row
-from tests.bench.page import IDLE_NOTE, NO_RESULTS, PAGE, TABLES, draw, recorded, tables_on_page
+from fleettrio.bench import BENCHMARKS
+from fleettrio.bench.recorded import write_csv
+from fleettrio.bench.results import Row, at_most, failed_row, ratio_at_least, row
+from fleettrio.bench.samples import Samples
+from tests.bench.page import NO_RESULTS, OTHERS, PAGE, TABLES, draw, recorded, tables_on_page
 
 FLAME_GRAPHS = PAGE.parent / "performance" / "flamegraphs"
 
@@ -32,44 +33,67 @@ def test_every_table_is_on_the_page() -> None:
     assert tables_on_page().keys() == TABLES.keys()
 
 
-def test_tables_show_newest_results_and_mark_missing_ones(tmp_path: Path) -> None:
-    page, results = tmp_path / "performance.md", tmp_path / "results"
-    results.mkdir()
-    markers = "".join(f"<!-- figures: {name} -->\nold\n<!-- end -->\n" for name in ("goals", "throughput", "scale"))
-    page.write_text(f"Words.\n\n{markers}", "utf-8")
-    rows = [
-        Row(id="G7", title="CPU", unit="µs", measured=measured, implementation="compiled", goal="≤ 80 µs", met=is_met)
-        for measured, is_met in ((210.0, False), (79.0, True))
-    ]
-    append_csv(results / "hop.csv", [*rows, failed_row("G5", "hop", "msg/s", "why", implementation="pure")], {})
-    draw(page, results)
+def record(folder: Path, name: str, *rows: Row, commit: str = "abc", load: str = "0.4 9.0 9.0") -> None:
+    write_csv(folder / f"{name}.csv", rows, {"commit": commit, "load": load, "machine": "2 × a processor"})
+
+
+def test_every_benchmark_has_a_place_on_the_page() -> None:
+    assert BENCHMARKS.keys() == {"commands", "repository", "baseline", "latency", *OTHERS}
+    assert TABLES["others"](recorded()).count("../benchmarks/results/") == len(OTHERS)
+
+
+def test_missing_results_are_marked(tmp_path: Path) -> None:
+    page = tmp_path / "performance.md"
+    page.write_text("Words.\n" + "".join(f"<!-- figures: {name} -->\nold\n<!-- end -->\n" for name in TABLES), "utf-8")
+    draw(page, tmp_path)
     text = page.read_text("utf-8")
-    assert text.startswith("Words.\n\n")
-    assert "| G7 | CPU | 79.0 µs | ≤ 80 µs: met |" in text
-    assert "210" not in text
-    assert "1 of 14" in text
-    assert f"<!-- figures: scale -->\n{NO_RESULTS}<!-- end -->" in text
+    assert text.startswith("Words.\n")
+    assert text.count(NO_RESULTS) == len(TABLES)
 
 
-def test_curve_table_has_one_line_per_point(tmp_path: Path) -> None:
-    page, results = tmp_path / "performance.md", tmp_path / "results"
-    results.mkdir()
-    page.write_text("<!-- figures: curves -->\n<!-- end -->\n", "utf-8")
-    rate = Row(id="curve.body.1024", title="hop", unit="msg/s", measured=3_100.0, at={"body": 1024.0})
-    rate = msgspec.structs.replace(rate, implementation="compiled", peer=4_000.0, peer_name="pika")
-    median = msgspec.structs.replace(rate, id="curve.body.1024.p50", unit="ms", measured=40.0, peer=None)
-    append_csv(results / "curve.csv", [rate, median], {})
-    draw(page, results)
-    assert "| body bytes: 1 024 | 3 100 msg/s | – | pika 4 000 msg/s | 40.0 ms | – |" in page.read_text("utf-8")
+def test_ratios_and_goals_are_plain_quotients(tmp_path: Path) -> None:
+    record(
+        tmp_path,
+        "baseline",
+        row("hop.baseline", "title", "msg/s", Samples((4e3,)), Samples((5e3,)), goal=ratio_at_least(0.75)),
+        row(
+            "latency.baseline",
+            "title",
+            "ms",
+            Samples((12.0, 15.0, 18.0)),
+            Samples((5.0,) * 3),
+            goal=ratio_at_least(1 / 2.3),
+        ),
+        failed_row("hop.baseline.large", "title", "msg/s", "why", goal=ratio_at_least(0.6)),
+    )
+    table = TABLES["baseline"](recorded(tmp_path))
+    assert "| 4,000 msg/s | 5,000 msg/s | 0.80× | ≥0.75×: met |" in table
+    assert "| 15.0 ms | 5.00 ms | 3.00× ±10% | ≤2.3×: missed |" in table
+    assert "| – | – | – | ≥0.6×: no result |" in table
 
 
-@pytest.mark.parametrize(
-    ("load", "expected"), [("0.4 9.0 9.0", IDLE_NOTE), ("17.3 1.0 1.0", "17.3")], ids=["idle", "busy"]
-)
-def test_page_reports_machine_load(tmp_path: Path, load: str, expected: str) -> None:
-    row = Row(id="G7", title="CPU", unit="µs", measured=79.0)
-    append_csv(tmp_path / "hop.csv", [row], {"load": load, "machine": "2 × a processor"})
-    assert expected in TABLES["load"](recorded(tmp_path))
+def test_delivery_path_misses_its_goal_if_either_origin_does(tmp_path: Path) -> None:
+    times = {"here.tmux": 90.0, "tmux": 70.0, "here.pull": 2.0, "pull": 95.0, "here.mcp": 3.0, "mcp": 4.0}
+    record(
+        tmp_path,
+        "latency",
+        *(row(f"G14.{name}", "title", "ms", Samples((ms,)), goal=at_most(80)) for name, ms in times.items()),
+    )
+    assert re.findall(r"\| (\w+) \|.*: (\w+) \|", TABLES["paths"](recorded(tmp_path))) == [
+        ("tmux", "missed"),
+        ("pull", "missed"),
+        ("mcp", "met"),
+    ]
+
+
+def test_results_from_another_commit_or_a_busy_machine_are_named(tmp_path: Path) -> None:
+    one = Row(id="a", title="a", unit="ms", measured=1.0)
+    for name in ("hop", "local"):
+        record(tmp_path, name, one)
+    record(tmp_path, "relay", one, commit="def")
+    record(tmp_path, "wire", one, load="17.3 1.0 1.0")
+    lines = TABLES["environment"](recorded(tmp_path)).splitlines()
+    assert [re.findall(r"`(\w+)`", line) for line in lines] == [["relay", "def"], ["abc"], ["wire"]]
 
 
 def test_drawing_the_page_is_idempotent(tmp_path: Path) -> None:
@@ -77,15 +101,3 @@ def test_drawing_the_page_is_idempotent(tmp_path: Path) -> None:
     copy.write_bytes(PAGE.read_bytes())
     draw(copy)
     assert copy.read_bytes() == PAGE.read_bytes()
-
-
-def test_profile_table_omits_packages_of_earlier_profiles() -> None:
-    records = [
-        msgspec.structs.replace(
-            recorded()[0], when=when, row=Row(id=f"profile.sending.{package}", title="", unit="%", measured=50.0)
-        )
-        for when, package in (("2026-01-01T00:00Z", "removed"), ("2026-01-02T00:00Z", "store"))
-    ]
-    table = TABLES["profile"](records)
-    assert "`store`" in table
-    assert "`removed`" not in table

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from fleettrio.bench.plot import Line, PlotError, charts, plot
-from fleettrio.bench.recorded import append_csv, newest, read_csv
+from fleettrio.bench.recorded import newest, read_csv, write_csv
 from fleettrio.bench.results import ResultsUnreadable, Row, failed_row
 from fleettrio.cli.main import run
 
@@ -39,7 +39,7 @@ def curve_csv(tmp_path: pathlib.Path) -> pathlib.Path:
         make_row("G7", 99.0, unit="µs"),
         failed_row("curve.in-flight.8", "hop", "msg/s", "the counts do not match", at={"in flight": 8.0}),
     ]
-    append_csv(file, [*load_rows(0.5), *load_rows(), *latencies], METADATA)
+    write_csv(file, [*load_rows(0.5), *load_rows(), *latencies], METADATA)
     return file
 
 
@@ -49,7 +49,7 @@ def test_row_round_trips_through_csv(tmp_path: pathlib.Path) -> None:
         make_row("G1", 0.4, met=False, suspect=True, goal="≥ 10 ×", ratio=9.0, lane="fast", fsync="FULL", spread=0.05),
         failed_row("G2", "decode", "µs", "why"),
     ]
-    append_csv(tmp_path / "a.csv", rows, METADATA)
+    write_csv(tmp_path / "a.csv", rows, METADATA)
     found = read_csv(tmp_path / "a.csv")
     assert [one.row for one in found[:3]] == rows[:3]
     assert (found[3].row.id, found[3].row.measured, found[3].row.met) == ("G2", None, None)
@@ -94,7 +94,7 @@ def test_missing_matplotlib_error_gives_install_command(
 
 def test_results_at_one_size_cannot_be_plotted(tmp_path: pathlib.Path) -> None:
     file = tmp_path / "micro.csv"
-    append_csv(file, [make_row("G1", 1.0)], METADATA)
+    write_csv(file, [make_row("G1", 1.0)], METADATA)
     with pytest.raises(PlotError, match=r"micro\.csv"):
         plot([file], tmp_path)
 

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import csv
 import pathlib
 
 import msgspec
 import pytest
 
-from fleettrio.bench.recorded import append_csv
-from fleettrio.bench.report import format_value, print_goals, print_rows
+from fleettrio.bench.report import format_spread, format_value, print_goals, print_rows
 from fleettrio.bench.results import (
     ResultsUnreadable,
     Row,
@@ -56,13 +54,13 @@ def test_only_a_ratio_below_tolerance_is_a_regression() -> None:
     earlier = [make_row(10.0)]
     assert regressions([make_row(8.1)], earlier) == []
     (message,) = regressions([make_row(7.9)], earlier)
-    assert all(data in message for data in ("G1", "7.90", "cbor2", "8.00"))
+    assert all(data in message for data in ("encode", "7.90", "cbor2", "8.00"))
 
 
 def test_missing_ratio_is_a_regression_and_absent_rows_are_ignored() -> None:
     earlier = [make_row(10.0), make_row(3.0, id="G5")]
     (message,) = regressions([failed_row("G1", "encode", "µs", "the peer is missing")], earlier)
-    assert all(data in message for data in ("G1", "8.00", "the peer is missing"))
+    assert all(data in message for data in ("encode", "8.00", "the peer is missing"))
 
 
 def test_rows_are_compared_per_implementation() -> None:
@@ -89,33 +87,32 @@ def test_invalid_results_error_names_the_file(tmp_path: pathlib.Path, content: b
         read_results(tmp_path / "missing")
 
 
-def test_csv_lines_are_appended_with_commit_and_machine(tmp_path: pathlib.Path) -> None:
-    file = tmp_path / "hop.csv"
-    metadata = {"commit": "abc", "machine": "2 × a processor", "load": "9"}
-    append_csv(file, [make_row(10.0, at={"body": 1024.0})], metadata)
-    append_csv(file, [failed_row("G1", "encode", "µs", "why")], metadata)
-    first, second = csv.DictReader(file.read_text(encoding="utf-8").splitlines())
-    assert (first["commit"], first["machine"], first["ratio"], first["at"]) == (
-        "abc",
-        "2 × a processor",
-        "10",
-        "body=1024",
-    )
-    assert (second["id"], second["measured"]) == ("G1", "")
-
-
-def test_tables_fit_80_columns(capsys: pytest.CaptureFixture[str]) -> None:
+def test_tables_show_names_instead_of_ids_in_80_columns(capsys: pytest.CaptureFixture[str]) -> None:
+    fields = {"title": "cost of N things", "at": {"things": 1000.0}, "goal": "≥ 3.5 ×", "peer_name": "aio-pika/uvloop"}
     rows = [
-        make_row(10.0, title="a title that is much longer than a column", goal="≥ 3.5 ×", met=True, implementation=name)
-        for name in ("compiled", "pure")
+        make_row(10_000.0, implementation=name, met=met, notes=("a long note " * 12,), **fields)
+        for name, met in (("compiled", True), ("pure", False))
     ]
     print_rows(rows)
     print_goals(rows)
-    lines = capsys.readouterr().out.splitlines()
+    text = capsys.readouterr().out
+    lines = text.splitlines()
     assert max(map(len, lines)) <= 80
-    assert "Compiled" in lines
-    assert "Pure" in lines
-    assert any(line.startswith("1 of 14") for line in lines)
+    assert {"Cost of 1,000 things", "Cost of 1,000 things (pure Python)"} <= set(lines)
+    assert "G1" not in text
+    assert any(line.startswith("1 of 2") for line in lines)
+    assert any(line.startswith("missed: cost of 1,000 things (pure Python)") for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("values", "shown"), [((5.0,), "-"), ((100.0, 100.1, 100.2), "<1%"), ((9.0, 10.0, 11.0), "5%")]
+)
+def test_spread_is_never_shown_as_zero(values: tuple[float, ...], shown: str) -> None:
+    assert format_spread(row("a", "a", "ms", Samples(values)).spread) == shown
+
+
+def test_ratio_goal_without_a_peer_has_no_result() -> None:
+    assert row("a", "a", "ms", Samples((1.0,)), goal=ratio_at_least(1)).status == "no result"
 
 
 def test_values_have_three_digits_and_grouped_thousands() -> None:

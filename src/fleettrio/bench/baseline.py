@@ -53,7 +53,7 @@ def _large_bodies(context: Context, pair: HostPair, peers: Peers) -> Row:
     rounds.add(ours, functools.partial(pair.hop, body=LARGE_BODY, pattern=pattern, readers=AGENTS))
     rounds.add(BASELINE.name, functools.partial(peers.hop, BASELINE, window=_LARGE_WINDOW, body=LARGE_BODY))
     rounds.run()
-    title, goal = "throughput between two hosts, 256 KiB", ratio_at_least(0.6)
+    title, goal = "hop throughput between two hosts, 256 KiB", ratio_at_least(0.6)
     return rounds.row("hop.baseline.large", title, "msg/s", rate, ours, BASELINE.name, goal=goal, **pair.labels)
 
 
@@ -65,5 +65,5 @@ def _active_inboxes(context: Context, pair: HostPair) -> Row:
     for name, readers in ((many, INBOXES), (one, 1)):
         rounds.add(name, functools.partial(pair.hop, pattern=_SINGLE_SENDS, readers=readers))
     rounds.run(same_count=True)
-    title = f"throughput to {INBOXES} active inboxes, 1 KiB"
+    title = f"hop throughput to {INBOXES} active inboxes, 1 KiB"
     return rounds.row("hop.inboxes", title, "msg/s", rate, many, one, goal=ratio_at_least(0.75), **pair.labels)

@@ -50,8 +50,17 @@ def measure(context: Context) -> Iterator[Row]:
     peaks: list[float] = []
     cases = {str(count): functools.partial(_backlog_cost, context, count, peaks) for count in _BACKLOGS}
     (base, small), (size, large) = interleaved(cases, rounds).items()
-    title = f"time to push and poll an envelope, backlog of N = {size}"
-    yield row("bridge.backlog", title, "ms", large, small, peer_name=base, goal=ratio_at_least(1 / 1.5), fsync="FULL")
+    title = f"time to push and poll an envelope, backlog of {size}"
+    yield row(
+        "bridge.backlog",
+        title,
+        "ms",
+        large,
+        small,
+        peer_name=f"backlog of {base}:",
+        goal=ratio_at_least(1 / 1.5),
+        fsync="FULL",
+    )
 
     for name, load, peak in (
         ("bridge.memory", f"a backlog of {size}", max(peaks)),

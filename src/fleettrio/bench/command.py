@@ -6,20 +6,21 @@ import pathlib
 
 import click
 
-from fleettrio.bench import BENCHMARKS
+from fleettrio.bench import BENCHMARKS, HEADLINE
 
 __all__ = ("bench",)
 
 _PLOT = "plot"
+_ROUNDS, _HEADLINE_ROUNDS = 7, 3
 
 
 @click.command(
-    epilog="\b\nExamples:\n  fleettrio bench hop\n  fleettrio bench all --json out.json\n"
+    epilog="\b\nExamples:\n  fleettrio bench\n  fleettrio bench hop\n  fleettrio bench all --json out.json\n"
     "  fleettrio bench micro --compare out.json    # exit 3 on a regression\n"
     "  fleettrio bench hop --profile flames        # two flame graphs\n"
     "  fleettrio bench plot --out charts",
 )
-@click.argument("kind", metavar="[KIND]", type=click.Choice([*BENCHMARKS, "all", _PLOT]), default="all")
+@click.argument("kind", metavar="[KIND]", type=click.Choice([HEADLINE, *BENCHMARKS, "all", _PLOT]), required=False)
 @click.argument("files", metavar="[CSV]...", nargs=-1, type=click.Path(path_type=pathlib.Path))
 @click.option(
     "--json", "json_file", type=click.Path(path_type=pathlib.Path), help="Write the results to this file as JSON."
@@ -30,9 +31,13 @@ _PLOT = "plot"
     help="Compare with an earlier run's JSON file; exit with 3 if a ratio dropped by 20%.",
 )
 @click.option(
-    "--rounds", type=click.IntRange(1, 99), default=7, show_default=True, help="Number of rounds per measurement."
+    "--rounds",
+    type=click.IntRange(1, 99),
+    help=f"Number of rounds per measurement (default: {_ROUNDS}, or {_HEADLINE_ROUNDS} for headline).",
 )
-@click.option("--record", is_flag=True, help="Append the results to benchmarks/results/*.csv in this checkout.")
+@click.option(
+    "--record", is_flag=True, help="Replace the results in this checkout's benchmarks/results. Without KIND, runs all."
+)
 @click.option(
     "--out", type=click.Path(path_type=pathlib.Path), help="With plot, the output directory (default: the current one)."
 )
@@ -42,11 +47,11 @@ _PLOT = "plot"
     help="With hop, write SVG flame graphs of both daemons to this directory instead of measuring.",
 )
 def bench(
-    kind: str,
+    kind: str | None,
     files: tuple[pathlib.Path, ...],
     json_file: pathlib.Path | None,
     compare: pathlib.Path | None,
-    rounds: int,
+    rounds: int | None,
     record: bool,
     out: pathlib.Path | None,
     profile: pathlib.Path | None,
@@ -56,6 +61,7 @@ def bench(
     Compares fleettrio with other clients doing the same work in the same run. KIND is one of:
 
     \b
+    headline   the main figures, within a minute (the default)
     commands   start-up time of send, reply and inbox --take
     repository send from a large repository, against a small one
     baseline   hop and round trip against a peer with equal guarantees
@@ -71,13 +77,16 @@ def bench(
     curve      hop with varying concurrency, body size and inbox count
     relay      throughput and memory of the relays between two regions
     bridge     envelopes through an HTTPS rendezvous, without a broker
-    all        all of the above (the default; slow)
+    all        all of the above except headline (slow)
     plot       draw PNG charts from the given CSV files, or from
                benchmarks/results in this checkout
 
     Starts and stops its own broker and daemons, and reports progress on standard error. Absolute figures depend on
     machine load, so rely on the ratios within a run.
     """
+    kind = kind or ("all" if record else HEADLINE)
+    if kind == HEADLINE and record:
+        raise click.UsageError("--record does not apply to headline; name another benchmark, or all")
     if kind == _PLOT:
         if json_file or compare or record or profile:
             raise click.UsageError("plot accepts only CSV files and --out")
@@ -89,6 +98,7 @@ def bench(
     from fleettrio.bench.main import run_bench
 
     names = list(BENCHMARKS) if kind == "all" else [kind]
+    rounds = rounds or (_HEADLINE_ROUNDS if kind == HEADLINE else _ROUNDS)
     return run_bench(names, rounds=rounds, json=json_file, compare=compare, is_recorded=record, profile=profile)
 
 

@@ -14,7 +14,7 @@ from fleettrio.bench.context import checkout
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.broker_process import BrokerNodeError
 
-__all__ = ("commit", "cores", "environment", "load", "machine", "python")
+__all__ = ("commit", "cores", "environment", "history", "load", "machine", "python")
 
 _LIBRARIES = ("aio-pika", "aiormq", "pamqp", "trio", "pynacl", "cbor2", "pika", "uvloop", "faststream")
 
@@ -46,6 +46,13 @@ def commit() -> str:
         return short + ("+" if _git(root, "status", "--porcelain", "--untracked-files=no", "--", "src") else "")
     except (OSError, subprocess.CalledProcessError):
         return ""
+
+
+def history(root: pathlib.Path) -> list[str]:
+    """Return the hashes of HEAD and its ancestors, or none if `root` is an export or a shallow clone."""
+    if not (root / ".git").exists() or _git(root, "rev-parse", "--is-shallow-repository") == "true":
+        return []
+    return _git(root, "rev-list", "HEAD").split()
 
 
 def cores() -> int:

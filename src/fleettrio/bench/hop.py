@@ -23,12 +23,12 @@ from fleettrio.bench.profiling import profile_hop
 from fleettrio.bench.results import Row, ratio_at_least, row
 from fleettrio.bench.samples import ratios
 
-__all__ = ("baseline_rows", "implementations", "measure", "run_rounds")
+__all__ = ("TITLE", "baseline_rows", "implementations", "measure", "run_rounds")
 
 ROUND_S = 4.0
 """Target duration of a round, which determines its message count."""
 _RAW = "raw socket"
-_TITLE = "throughput between two hosts, 1 KiB"
+TITLE = "hop throughput between two hosts, 1 KiB"
 _COMPARISONS = {
     "pika": "G5",
     "aio-pika": "G5.aio-pika",
@@ -83,15 +83,15 @@ def baseline_rows(rounds: Rounds, ours: str) -> Iterator[Row]:
     labels, peer = _labels(rounds, ours), BASELINE.name
     goal = ratio_at_least(0.75) if ours == "compiled" else None
     notes = (f"sent over {rounds.patterns[ours]}",)
-    yield rounds.row("hop.baseline", _TITLE, "msg/s", rate, ours, peer, goal=goal, notes=notes, **labels)
-    yield rounds.row("hop.baseline.cpu", "CPU of both ends per message, 1 KiB", "µs", _both, ours, peer, **labels)
+    yield rounds.row("hop.baseline", TITLE, "msg/s", rate, ours, peer, goal=goal, notes=notes, **labels)
+    yield rounds.row("hop.baseline.cpu", "hop CPU per message, both ends, 1 KiB", "µs", _both, ours, peer, **labels)
 
 
 def _our_rows(rounds: Rounds, ours: str) -> Iterator[Row]:
     yield from baseline_rows(rounds, ours)
     labels = _labels(rounds, ours)
     for peer, case in _COMPARISONS.items():
-        yield rounds.row(case, _TITLE, "msg/s", rate, ours, peer, suspect=_is_suspect(rounds, peer), **labels)
+        yield rounds.row(case, TITLE, "msg/s", rate, ours, peer, suspect=_is_suspect(rounds, peer), **labels)
     yield rounds.row("G7", "sending daemon CPU per message", "µs", _sending, ours, "pika", **labels)
     yield rounds.row("G7.taking", "receiving daemon CPU per message", "µs", _receiving, ours, "pika", **labels)
 

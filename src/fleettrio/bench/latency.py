@@ -153,7 +153,7 @@ def _commits(file: pathlib.Path, count: int) -> list[float]:
 _CREATE_TABLE = "CREATE TABLE IF NOT EXISTS body(id INTEGER PRIMARY KEY, body BLOB NOT NULL)"
 
 
-# --- delivery paths (G14)
+# --- delivery paths
 
 
 def _measure_paths(context: Context, pair: HostPair, room: TmuxRoom) -> Iterator[Row]:
@@ -171,7 +171,7 @@ def _path_rows(
 ) -> Iterator[Row]:
     goal: Goal = at_most(_MAX_OVERHEAD_MS + path.fixed_ms)
     labels: dict[str, Any] = {"implementation": pair.implementation, "lane": pair.lane, "fsync": "FULL"}
-    title, prefix = (f"send to read, {origin}", "here." if origin == "local" else "")
+    title, prefix = (f"send to read by {path.name}, {origin}", "here." if origin == "local" else "")
     seconds = list[float]()
     try:
         for number in range(_READS):

@@ -9,12 +9,12 @@ from typing import cast
 
 import msgspec
 
-from fleettrio.bench import BENCHMARKS, report
+from fleettrio.bench import BENCHMARKS, HEADLINE, report
 from fleettrio.bench.context import ROUNDS, Context
-from fleettrio.bench.environment import environment, load
-from fleettrio.bench.recorded import append_csv, results_folder
+from fleettrio.bench.environment import commit, environment, load
+from fleettrio.bench.recorded import results_folder, write_csv
 from fleettrio.bench.results import ResultsUnreadable, Row, Run, read_results, regressions
-from fleettrio.cli.common.output import note, print_error
+from fleettrio.cli.common.output import echo, note, print_error, warn
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 
@@ -37,8 +37,8 @@ def run_bench(
     """Run the named benchmarks and return the exit code: 0, 3 for a regression against `compare`, 130 if interrupted.
 
     If `profile` is set, `hop` writes flame graphs to that folder instead of measuring. After an interruption or
-    failure, the results so far are still printed and recorded, and all started processes are stopped. Raises
-    FleetTrioError if a benchmark cannot run or a file is unusable.
+    failure, the results so far are still printed, and all started processes are stopped. Only a benchmark that finishes
+    replaces its recorded results. Raises FleetTrioError if a benchmark cannot run or a file is unusable.
     """
     earlier = read_results(compare) if compare else None
     if json is not None:
@@ -70,24 +70,31 @@ def run_bench(
 
 def _measure(name: str, context: Context, rows: list[Row], folder: pathlib.Path | None, load_before: str) -> None:
     context.progress.begin(name)
-    measure = cast(Measure, importlib.import_module(BENCHMARKS[name]).measure)
+    module = "fleettrio.bench.headline" if name == HEADLINE else BENCHMARKS[name]
+    measure = cast(Measure, importlib.import_module(module).measure)
     found: list[Row] = []
-    try:
-        for row in measure(context):
-            found.append(row)
+    earlier = {row.key for row in rows}  # `baseline` shares some rows with `hop` and `latency`
+    for row in measure(context):
+        found.append(row)
+        if row.key not in earlier:
             rows.append(row)
-    finally:
-        if folder is not None and found:
-            append_csv(folder / f"{name}.csv", found, environment(context.started_broker, load_before))
+    if folder is not None:
+        file = folder / f"{'profile' if context.profile else name}.csv"
+        write_csv(file, found, environment(context.started_broker, load_before))
 
 
 def _show(names: Sequence[str], rows: Sequence[Row], metadata: dict[str, str]) -> None:
     if not rows:
         return
     report.print_rows(rows)
-    report.print_environment(metadata)
     if len(names) > 1:
         report.print_goals(rows)
+    if HEADLINE in names:
+        echo("The baseline is pika with the same signatures, deduplication, fsync and receipts, but no daemon.")
+        echo(f"Measured on {metadata['machine']}.")
+        echo("To run every benchmark: fleettrio bench all")
+    else:
+        report.print_environment(metadata)
 
 
 def _report_regressions(rows: Sequence[Row], earlier: Sequence[Row]) -> int:
@@ -115,4 +122,6 @@ def _results_folder() -> pathlib.Path:
             "cannot record to benchmarks/results: fleettrio is not running from a source checkout",
             hint="omit --record, or run from a checkout",
         )
+    if commit().endswith("+"):
+        warn("src has uncommitted changes, so `make check` will reject the recorded results")
     return folder

@@ -1,4 +1,4 @@
-"""Attach time, memory and idle CPU of a host with a thousand agents (G9)."""
+"""Attach time, memory and idle CPU of a host with a thousand agents."""
 
 from __future__ import annotations
 

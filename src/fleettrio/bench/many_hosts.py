@@ -1,4 +1,4 @@
-"""Cost of tracking presence in a large fleet: 200 hosts with 20 agents each, every host with its own key (G10).
+"""Cost of tracking presence in a large fleet: 200 hosts with 20 agents each, every host with its own key.
 
 `fleettrio.bench.beats` simulates the remote hosts on the same broker. The measured daemon has default settings and
 starts with an empty roster once all of them are sending heartbeats.

@@ -1,4 +1,4 @@
-"""Microbenchmarks of the hot path against other libraries and the pure-Python implementation (G1 to G4)."""
+"""Microbenchmarks of the hot path against other libraries and the pure-Python implementation."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import psutil
 
@@ -19,7 +19,7 @@ from fleettrio.bench.environment import cores
 from fleettrio.bench.results import Goal, Row, at_least, at_most, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import Samples, interleaved, ratios, wall_per_item
 
-__all__ = ("measure",)
+__all__ = ("measure", "measure_pipelines")
 
 _COMPILED, _PURE = "compiled", "pure"
 _TITLES = {
@@ -61,14 +61,28 @@ def measure(context: Context) -> Iterator[Row]:
     for name in filter(_TITLES.__contains__, CASES):
         context.progress.step(_TITLES[name])
         yield from _case_rows(name, context.rounds, is_compiled=is_compiled)
-    for name in PIPELINES:
-        context.progress.step(_TITLES[name])
-        yield from _pipeline_rows(name, context.rounds, is_compiled=is_compiled)
+    yield from measure_pipelines(context, PIPELINES)
     if is_compiled:
         context.progress.step("multithreaded signature verification")
         yield from _threads(context.rounds)
         context.progress.step("deduplication memory and pauses")
         yield from _memory(context.rounds)
+
+
+def measure_pipelines(context: Context, names: Iterable[str] = ("send", "receive")) -> Iterator[Row]:
+    """Compare the compiled and pure-Python handling of whole messages."""
+    for name in names:
+        context.progress.step(_TITLES[name])
+        yield from _pipeline_rows(name, context.rounds, is_compiled=_accel.IMPLEMENTATION == _COMPILED)
+
+
+def _why_not_compiled() -> str:
+    if not _accel.PROBLEM:
+        return "the compiled extension is disabled; unset FLEETTRIO_NO_EXTENSIONS to compare with it"
+    return (
+        f"the compiled extension did not load ({_accel.PROBLEM}); "
+        "install a C compiler and Python's headers, then reinstall fleettrio"
+    )
 
 
 def _in_microseconds(case: Callable[[], float]) -> Callable[[], float]:
@@ -124,19 +138,20 @@ def _pipeline_rows(name: str, rounds: int, *, is_compiled: bool) -> Iterator[Row
     samples = interleaved(cases, rounds)
     yield row(
         name,
-        _TITLES[name],
+        f"compiled against pure: {_TITLES[name]}" if is_compiled else _TITLES[name],
         _UNIT,
         samples[_accel.IMPLEMENTATION],
         samples[_PURE] if is_compiled else None,
         peer_name="pure Python" if is_compiled else "",
         goal=_PIPELINE_GOALS.get(name) if is_compiled else None,
         implementation=_accel.IMPLEMENTATION,
+        notes=() if is_compiled else (_why_not_compiled(),),
     )
 
 
 def _pure_cost(name: str) -> float:
     environment = {**os.environ, "FLEETTRIO_NO_EXTENSIONS": "1"}
-    command = [sys.executable, "-m", "fleettrio.bench.cases", name]
+    command = [sys.executable, "-P", "-m", "fleettrio.bench.cases", name]
     return float(subprocess.run(command, env=environment, capture_output=True, text=True, check=True).stdout)
 
 

@@ -98,8 +98,7 @@ def _lines(axis: str, rows: Sequence[Row]) -> tuple[Line, ...]:
         assert row.measured is not None
         suffix = f" ({row.implementation})" if row.implementation else ""
         ours.setdefault(row.title + suffix, []).append((row.at[axis], row.measured))
-        # The `growth` rows use their own first point as the peer, which is not a separate series.
-        if row.peer is not None and not row.peer_name.replace(",", "").isdigit():
+        if row.peer is not None and not row.is_own_peer:
             peers.setdefault(row.peer_name, []).append((row.at[axis], row.peer))
     solid = [Line(label, tuple(sorted(points))) for label, points in ours.items() if len(points) > 1]
     # The peer's value appears in the rows of both implementations, so remove duplicates.

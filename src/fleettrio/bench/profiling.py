@@ -66,9 +66,9 @@ def _write_graph(side: str, file: pathlib.Path, folder: pathlib.Path, labels: di
         svg_file.write_text(flame_svg(stacks, f"the {side} daemon"), "utf-8")
     except OSError as error:
         raise ProfileError(f"cannot write {svg_file}: {error.strerror}", hint="choose another folder") from None
-    title = f"share of the {side} daemon's time, by package"
     for package, share in package_shares(stacks).items():
         if share >= _MIN_SHARE:
+            title = f"share of the {side} daemon's time in {package}"
             yield row(f"profile.{side}.{package}", title, "%", Samples((100 * share,)), **labels)
 
 

@@ -1,6 +1,6 @@
 """Read and write the CSV files of `fleettrio bench --record`. Each line includes the commit, machine and load.
 
-These files are the only source for the charts and tables in `docs/performance.md`.
+Each file holds the latest run of one benchmark. They are the only source for the tables in `docs/performance.md`.
 """
 
 from __future__ import annotations
@@ -8,14 +8,15 @@ from __future__ import annotations
 import csv
 import pathlib
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
 from fleettrio.bench.context import checkout
+from fleettrio.bench.environment import history
 from fleettrio.bench.results import ResultsUnreadable, Row
 
-__all__ = ("Recorded", "append_csv", "newest", "read_csv", "results_folder")
+__all__ = ("Recorded", "newest", "read_csv", "results_folder", "unknown_commits", "write_csv")
 
 _ENVIRONMENT_COLUMNS = ("commit", "machine", "load", "python", "compiled", "broker")
 _COLUMNS = (
@@ -43,21 +44,19 @@ def results_folder() -> pathlib.Path | None:
     return None if root is None else root / "benchmarks" / "results"
 
 
-def append_csv(file: pathlib.Path, rows: Iterable[Row], metadata: Mapping[str, str]) -> None:
-    """Append rows to `file`, creating it with a header line if needed."""
-    is_new = not file.exists()
+def write_csv(file: pathlib.Path, rows: Iterable[Row], metadata: Mapping[str, str]) -> None:
+    """Replace the results in `file`."""
     when = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime())
     shown = {name: metadata.get(name, "") for name in _ENVIRONMENT_COLUMNS}
-    with open(file, "a", encoding="utf-8", newline="") as stream:
+    with open(file, "w", encoding="utf-8", newline="") as stream:
         writer = csv.DictWriter(stream, _COLUMNS, lineterminator="\n")
-        if is_new:
-            writer.writeheader()
+        writer.writeheader()
         for row in rows:
             writer.writerow({"when": when, **shown, **_cells(row)})
 
 
 def read_csv(file: pathlib.Path) -> list[Recorded]:
-    """Read all results, oldest first. Raises `ResultsUnreadable` with the file name and any invalid line's number."""
+    """Read all results. Raises `ResultsUnreadable` with the file name and any invalid line's number."""
     try:
         lines = list(csv.DictReader(file.read_text("utf-8").splitlines()))
     except (OSError, UnicodeDecodeError, csv.Error) as error:
@@ -81,6 +80,18 @@ def newest(records: Iterable[Recorded]) -> dict[str, Recorded]:
         if before is None or record.when >= before.when:
             last[record.row.key] = record
     return last
+
+
+def unknown_commits(root: pathlib.Path) -> Iterator[tuple[pathlib.Path, str]]:
+    """Yield each results file of the checkout `root` with the commits that it cites but that are not in its history.
+
+    A commit with uncommitted changes is unknown too. Nothing is yielded if the history is not available.
+    """
+    if commits := history(root):
+        for file in sorted(root.glob("benchmarks/results/*.csv")):
+            for cited in dict.fromkeys(record.commit for record in read_csv(file)):
+                if not (cited and any(commit.startswith(cited) for commit in commits)):
+                    yield file, cited
 
 
 def _cells(row: Row) -> dict[str, str]:

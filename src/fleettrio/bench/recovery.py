@@ -1,4 +1,4 @@
-"""Recovery time after a broker restart, from the port opening until fifty inboxes are open (G12)."""
+"""Recovery time after a broker restart, from the port opening until fifty inboxes are open."""
 
 from __future__ import annotations
 

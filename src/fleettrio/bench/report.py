@@ -2,52 +2,52 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Iterable, Mapping, Sequence
 
 from fleettrio.bench.results import Row
 from fleettrio.cli.common.output import echo, print_table
 
-__all__ = ("GOALS", "format_value", "goal_rows", "goal_summary", "print_environment", "print_goals", "print_rows")
+__all__ = ("format_spread", "format_value", "goal_count", "print_environment", "print_goals", "print_rows")
 
-GOALS = tuple(f"G{number}" for number in range(1, 15))
-_HEADERS = ("row", "measured", "peer", "ratio", "±", "goal", "status")
-_PATH_NAMES = {"stock": "standard"}
+_HEADERS = ("fleettrio", "compared with", "ratio", "±", "goal", "status")
+_LEGEND = "A ratio above 1 favours fleettrio, whatever the unit. ± is half the interquartile range of the rounds."
 
 
 def print_rows(rows: Iterable[Row]) -> None:
-    """Print one table per configuration (implementation, broker path and fsync mode)."""
-    ordered = sorted(rows, key=lambda row: _configuration(row) or "~")  # Stable, so rows stay in measurement order.
-    for configuration, group in itertools.groupby(ordered, key=_configuration):
-        print(f"\n{configuration or 'Any configuration'}\n")
-        _print_table(list(group))
+    """Print one table, with each name on a line of its own above its figures and notes."""
+    groups: dict[str, list[Row]] = {}
+    for row in rows:
+        groups.setdefault(row.name, []).append(row)
+    lines = [_HEADERS, *(_cells(row) for group in groups.values() for row in group)]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+
+    def print_line(cells: Sequence[str]) -> None:
+        print("  " + "  ".join(map(str.ljust, cells, widths)).rstrip())
+
+    print()
+    print_line(_HEADERS)
+    for name, group in groups.items():
+        echo(name[:1].upper() + name[1:])
+        for row in group:
+            print_line(_cells(row))
+        for note in dict.fromkeys(note for row in group for note in row.notes):
+            echo(f"note: {note}", indent="      ")
+    print()
+    echo(_LEGEND)
 
 
 def print_goals(rows: Sequence[Row]) -> None:
-    """Print the rows that have goals, followed by a summary."""
-    print("\nGoals\n")
-    _print_table(goal_rows(rows))
-    print()
-    for line in goal_summary(rows):
-        echo(line)
+    """Print how many goals were met, and name the others."""
+    print(f"\n{goal_count(rows)} goals met")
+    for row in rows:
+        if row.goal and not row.met:
+            echo(f"{row.status}: {row.name} (goal: {row.goal})", indent="  ")
 
 
-def goal_rows(rows: Iterable[Row]) -> list[Row]:
-    """Return the rows that have goals, ordered by goal. Pure-Python rows are excluded."""
-    found = [row for row in rows if row.goal and row.implementation != "pure"]
-    return sorted(found, key=lambda row: GOALS.index(row.goal_id) if row.goal_id in GOALS else 99)
-
-
-def goal_summary(rows: Iterable[Row]) -> list[str]:
-    """Return lines that count the goals met and list the others by status."""
-    with_goals = goal_rows(rows)
-    by_goal = {goal: {row.status for row in with_goals if row.goal_id == goal} for goal in GOALS}
-    lines = [f"{sum(statuses == {'met'} for statuses in by_goal.values())} of {len(GOALS)} goals met"]
-    for status in ("missed", "suspect", "no result"):
-        found = [goal for goal, statuses in by_goal.items() if status in statuses]
-        lines += [f"{status}: {', '.join(found)}"] if found else []
-    unmeasured = [goal for goal, statuses in by_goal.items() if not statuses]
-    return lines + ([f"not measured: {', '.join(unmeasured)}"] if unmeasured else [])
+def goal_count(rows: Iterable[Row]) -> str:
+    """Return, for example, `3 of 4` if four rows have a goal and three meet it."""
+    met = [bool(row.met) for row in rows if row.goal]
+    return f"{sum(met)} of {len(met)}"
 
 
 def print_environment(metadata: Mapping[str, str]) -> None:
@@ -63,40 +63,17 @@ def format_value(value: float | None, unit: str = "") -> str:
     return f"{value:,.{digits}f} {unit}".replace(",", " ").strip()
 
 
-def _configuration(row: Row) -> str:
-    labels = (
-        row.implementation,
-        row.lane and f"{_PATH_NAMES.get(row.lane, row.lane)} path",
-        row.fsync and f"fsync {row.fsync}",
-    )
-    return ", ".join(filter(None, labels)).capitalize()
+def format_spread(spread: float) -> str:
+    """Format a spread as a percentage, or as `-` if there is none, as for a single sample."""
+    return "-" if not spread else "<1%" if spread < 0.01 else f"{spread:.0%}"
 
 
-def _print_table(rows: Sequence[Row]) -> None:
-    """Print rows grouped under their titles, with the same column widths in every group."""
-    lines = {id(row): _line(row) for row in rows}
-    columns = zip(_HEADERS, *lines.values(), strict=True)
-    headers = [column[0].ljust(max(map(len, column))) for column in columns]
-    for number, heading in enumerate(dict.fromkeys(map(_heading, rows))):
-        echo(heading)
-        group = [lines[id(row)] for row in rows if _heading(row) == heading]
-        print_table(headers, group, indent="  ", has_heading=not number)
-    for row in rows:
-        for note in row.notes:
-            echo(f"{row.key}: {note}", indent="    ")
-
-
-def _heading(row: Row) -> str:
-    return f"{row.title}, {row.unit}"
-
-
-def _line(row: Row) -> tuple[str, ...]:
+def _cells(row: Row) -> tuple[str, ...]:
     return (
-        row.id,
-        format_value(row.measured),
-        f"{row.peer_name} {format_value(row.peer)}" if row.peer_name else "-",
-        "-" if row.ratio is None else f"{format_value(row.ratio)} ×",
-        "-" if row.measured is None else f"{row.spread:.0%}",
-        row.goal.removesuffix(row.unit).rstrip() or "-",
+        format_value(row.measured, row.unit),
+        "-" if row.peer is None else f"{row.peer_label} {format_value(row.peer)}",
+        format_value(row.ratio, "×"),
+        format_spread(row.spread),
+        row.goal or "-",
         row.status or "-",
     )

@@ -7,6 +7,7 @@ It is the median of the per-round ratios. A goal bounds either the ratio or the 
 from __future__ import annotations
 
 import pathlib
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -81,8 +82,9 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """One benchmark result. If the measurement failed, `measured` is None and `notes` gives the reason."""
 
     id: str
-    """For example `G1`, or `G1.pure` for a second row of that goal. With `implementation`, a stable key across runs."""
+    """With `implementation`, a stable key across runs. It appears only in JSON and CSV; people see `name`."""
     title: str
+    """What is measured. In a series, `N` stands for the value in `at`."""
     unit: str
     measured: float | None
     peer: float | None = None
@@ -94,7 +96,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     suspect: bool = False
     """True if the comparison is unreliable (the peer ran far below expectation), so the goal is not evaluated."""
     spread: float = 0.0
-    """Relative spread of the ratio, or of the value if there is no ratio: 0.05 is ± 5 %."""
+    """Relative spread of the ratio, or of the value if there is no ratio: 0.05 is ± 5 %. 0 for a single sample."""
     implementation: str = ""
     """`compiled` or `pure`."""
     lane: str = ""
@@ -110,16 +112,29 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.id} {self.implementation}".rstrip()
 
     @property
-    def goal_id(self) -> str:
-        """The goal that this row belongs to, such as `G1` for `G1.pure`."""
-        return self.id.partition(".")[0]
+    def name(self) -> str:
+        """The title with the size filled in, and any departure from the default configuration."""
+        title = self.title
+        for size in self.at.values():
+            title = re.sub(r"\bN\b", f"{size:,.0f}", title)
+        departures = ["pure Python"] * (self.implementation == "pure") + ["standard path"] * (self.lane == "stock")
+        return f"{title} ({', '.join(departures)})" if departures else title
+
+    @property
+    def is_own_peer(self) -> bool:
+        """Whether the peer is the smallest size of this row's own series."""
+        return self.peer_name.isdigit()
+
+    @property
+    def peer_label(self) -> str:
+        return f"size {self.peer_name}:" if self.is_own_peer else self.peer_name
 
     @property
     def status(self) -> str:
-        if self.measured is None:
-            return "no result"
         if self.suspect:
             return "suspect"
+        if self.measured is None or (self.goal and self.met is None):
+            return "no result"
         return {True: "met", False: "missed", None: ""}[self.met]
 
 
@@ -221,9 +236,9 @@ def regressions(results: Iterable[Row], earlier: Iterable[Row], tolerance: float
         if floor is None or new.suspect:
             continue
         if new.ratio is None:
-            messages.append(f"{new.key}: no ratio, expected at least {floor:.2f} × ({'; '.join(new.notes)})")
+            messages.append(f"{new.name}: no ratio, expected at least {floor:.2f} × ({'; '.join(new.notes)})")
         elif new.ratio < floor:
             messages.append(
-                f"{new.key}: ratio to {new.peer_name} is {new.ratio:.2f} ×, expected at least {floor:.2f} ×"
+                f"{new.name}: ratio to {new.peer_label} is {new.ratio:.2f} ×, expected at least {floor:.2f} ×"
             )
     return messages

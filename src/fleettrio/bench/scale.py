@@ -1,4 +1,4 @@
-"""Scaling with agents, hosts and queued messages, and recovery from a broker restart (G9, G10, G12, G13)."""
+"""Scaling with agents, hosts and queued messages, and recovery from a broker restart."""
 
 from __future__ import annotations
 
