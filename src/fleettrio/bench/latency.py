@@ -28,8 +28,6 @@ __all__ = ("measure", "measure_round_trips", "time_delivery")
 CALLS = 100
 _WARMUP = 10
 _READS = 60
-_MAX_OVERHEAD_MS = 50
-"""The latency that a delivery path may add to its transport's fixed delay."""
 _ROWS = {
     BASELINE.name: "latency.baseline{}",
     "aio-pika": "G8{}",
@@ -169,7 +167,7 @@ def _measure_paths(context: Context, pair: HostPair, room: TmuxRoom) -> Iterator
 def _path_rows(
     context: Context, path: DeliveryPath, origin: str, client: Client, agent: Agent, pair: HostPair
 ) -> Iterator[Row]:
-    goal: Goal = at_most(_MAX_OVERHEAD_MS + path.fixed_ms)
+    goal: Goal = at_most(path.goal_ms)
     labels: dict[str, Any] = {"implementation": pair.implementation, "lane": pair.lane, "fsync": "FULL"}
     title, prefix = (f"send to read by {path.name}, {origin}", "here." if origin == "local" else "")
     seconds = list[float]()
@@ -181,9 +179,8 @@ def _path_rows(
         yield failed_row(f"G14.{prefix}{path.name}", title, "ms", str(error), goal=goal, **labels)
         return
     ms = [1e3 * one for one in seconds]
-    notes = [f"includes a fixed transport delay of {path.fixed_ms:g} ms"] if path.fixed_ms else []
     row_id, median, p99 = f"G14.{prefix}{path.name}", Samples((quantile(ms, 0.5),)), Samples((quantile(ms, 0.99),))
-    yield row(row_id, f"{title}: median", "ms", median, goal=goal, notes=notes, **labels)
+    yield row(row_id, f"{title}: median", "ms", median, goal=goal, **labels)
     yield row(f"{row_id}.p99", f"{title}: p99", "ms", p99, **labels)
 
 
