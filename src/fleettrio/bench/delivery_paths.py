@@ -38,7 +38,6 @@ class DeliveryPath:
     name: str
     start: Callable[[AgentSpec], contextlib.AbstractContextManager[None]]
     goal_ms: float = 50.0
-    fixed_ms: float = 0.0
     reports_idle: bool = False
 
 
