@@ -169,7 +169,7 @@ def command_of(peer: Peer) -> list[str]:
     if root and peer.venv and (python := root / peer.venv / "bin" / "python").exists():
         return [str(python), str(file)]
     if importlib.util.find_spec(peer.library) is None:
-        advice = "run `make peers` in a checkout" if peer.venv else f"python -m pip install {peer.library}"
+        advice = "run `make peers` in a checkout" if peer.venv else f"run `pip install {peer.library}`"
         raise PeerMissing(f"the {peer.name} peer needs {peer.library}, which is not installed; {advice}")
     if not file.exists():
         raise PeerMissing(f"the {peer.name} peer is missing from {folder}; reinstall fleettrio from a full checkout")

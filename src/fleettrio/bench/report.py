@@ -26,12 +26,15 @@ def print_rows(rows: Iterable[Row]) -> None:
 
     print()
     print_line(_HEADERS)
+    previous: list[str] = []
     for name, group in groups.items():
         echo(name[:1].upper() + name[1:])
         for row in group:
             print_line(_cells(row))
-        for note in dict.fromkeys(note for row in group for note in row.notes):
+        notes = list(dict.fromkeys(note for row in group for note in row.notes))
+        for note in ["as above"] if notes and notes == previous else notes:
             echo(f"note: {note}", indent="      ")
+        previous = notes
     print()
     echo(_LEGEND)
 
