@@ -13,7 +13,7 @@ PYTEST := $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) 
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev test-tools demo test test-all test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate peers bench lock clean
+.PHONY: help dev test-tools demo test test-all test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 14
@@ -87,9 +87,11 @@ FUZZ_SECONDS := 600
 fuzz: dev ## fuzz the compiled decoders under AddressSanitizer, FUZZ_SECONDS each; needs clang
 	bash scripts/fuzz.sh $(FUZZ_SECONDS)
 
-gate: test-tools ## check performance against benchmarks/gates.toml; PLANT=fast or PLANT=hop must fail
-	$(BIN)/python -m fleettrio.bench.gate $(if $(PLANT),--plant $(PLANT))
-	$(if $(PLANT),,$(BIN)/python -m pytest -q -m timing tests)
+gate: test-tools ## check counts against benchmarks/gates.toml; UPDATE=1 rewrites it; PLANT=fast, hop, round-trip, start-up or store must fail
+	$(BIN)/python -m fleettrio.bench.gate $(if $(PLANT),--plant $(PLANT)) $(if $(UPDATE),--update)
+
+timing: test-tools ## run the tests that measure time, one by one; needs an idle machine
+	$(BIN)/python -m pytest -q -m timing tests
 
 peers: dev ## install the AMQP clients that the benchmarks compare with
 	$(BIN)/python -m pip install --quiet 'matplotlib>=3.9' 'pika>=1.3,<2' 'py-spy>=0.4' 'uvloop>=0.21'

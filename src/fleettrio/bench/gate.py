@@ -1,144 +1,74 @@
-"""`make gate`: fail if the hot path or a hop costs more than `benchmarks/gates.toml` allows.
+"""`make gate`: fail if a message or a command takes more work than `benchmarks/gates.toml` allows.
 
-Rules:
-
-1. Check only measurements that tolerate a busy machine: instruction counts, and CPU time relative to a peer in the same
-   run.
-2. When the code improves, tighten its bound manually, with the margin stated in the file. Never loosen a bound.
-3. The gate must be able to fail: `--plant fast` and `--plant hop` inject known regressions that it has to detect.
+The gate checks only counts, which do not depend on the machine's load. `--plant` injects a regression that it must
+detect, and `--update` derives the bounds from the current code.
 """
 
 from __future__ import annotations
 
 import argparse
-import math
-import os
+import concurrent.futures
 import pathlib
 import sys
-from collections.abc import Callable, Iterator, Mapping
-
-import msgspec
+from collections.abc import Iterable, Mapping
 
 from fleettrio import _accel
 from fleettrio.bench.context import Context, checkout
-from fleettrio.bench.hop import run_rounds
-from fleettrio.bench.hop_result import HopResult
-from fleettrio.bench.host_pair import HostPair
+from fleettrio.bench.counts.bounds import REGRESSION, Bound, Counts, GatesUnreadable, compare, read_gates, update
+from fleettrio.bench.counts.plants import PLANTS, Plant
+from fleettrio.bench.counts.reference import count_references
+from fleettrio.bench.counts.start_up import COMMANDS, count_commands
+from fleettrio.bench.counts.workloads import WORKLOADS, count_messages
 from fleettrio.bench.instructions import count_all
-from fleettrio.bench.patches import UNBATCHED, patched
-from fleettrio.bench.peers import PEERS
-from fleettrio.bench.report import format_value
-from fleettrio.bench.samples import ratios
-from fleettrio.bench.traffic import SendPattern
+from fleettrio.bench.patches import patched
 from fleettrio.cli.common.output import note, print_error, print_table
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 
-__all__ = ("Bound", "Gates", "GatesUnreadable", "main", "read_gates", "violations")
+__all__ = ("main", "report")
 
-ENCODED_TWICE = """\
-from fleettrio import _accel
-once = _accel.encode_header
-if _accel.IMPLEMENTATION == "compiled":
-    _accel.encode_header = lambda fields: once(fields) and once(fields)
-"""
-"""The regression for `--plant fast`: the compiled implementation encodes every header twice."""
-_PLANTED = ("encode",)
-"""The cases that `ENCODED_TWICE` affects. Only these are counted with `--plant fast`."""
-ROUNDS = 3
-_PEER = "aio-pika"
-_PATTERN = SendPattern(1, 4, 64)
-_SIDES: Mapping[str, Callable[[HopResult], float]] = {
-    "sending": lambda hop: hop.sending_us,
-    "receiving": lambda hop: hop.receiving_us,
-}
 _EXIT_REGRESSION, _EXIT_ERROR = 3, 1
 
 
-class GatesUnreadable(FleetTrioError):
-    """`benchmarks/gates.toml` is missing or invalid."""
-
-    exit_code = 2
-
-
-class Gates(msgspec.Struct, forbid_unknown_fields=True):
-    """The contents of `benchmarks/gates.toml`."""
-
-    python: str
-    """The Python version that the counts apply to. On other versions they are shown but not enforced."""
-    instructions: dict[str, float]
-    """Case → maximum instructions per item for the compiled implementation."""
-    compiled: dict[str, float]
-    """Case → minimum ratio of pure-Python instructions to compiled instructions."""
-    hop: dict[str, float]
-    """`sending` or `receiving` → minimum ratio of the peer's CPU time per message to fleettrio's."""
-
-
-class Bound(msgspec.Struct, frozen=True):
-    """A measured value and the limit that it must meet."""
-
-    name: str
-    measured: float
-    bound: float
-    is_upper_bound: bool = False
-
-    @property
-    def is_met(self) -> bool:
-        return self.measured <= self.bound if self.is_upper_bound else self.measured >= self.bound
-
-
-def read_gates(file: pathlib.Path) -> Gates:
-    """Load the bounds. Raises `GatesUnreadable` with the file name and the cause."""
+def _count_everything(context: Context) -> Counts:
+    pool = concurrent.futures.ThreadPoolExecutor(1)
     try:
-        return msgspec.toml.decode(file.read_bytes(), type=Gates)
-    except OSError as error:
-        raise GatesUnreadable(f"{file}: {error.strerror}", hint="run the gate from a source checkout") from None
-    except msgspec.DecodeError as error:
-        raise GatesUnreadable(f"{file}: {error}") from None
+        context.progress.step("counting SQL statements, rows and bytes")
+        messages = count_messages(context.folder, WORKLOADS, {}, under_valgrind=False)
+        context.progress.step("counting the instructions of messages")
+        jobs = (
+            pool.submit(count_all),
+            pool.submit(count_all, is_pure=True),
+            pool.submit(count_references, context.folder),
+        )
+        for name, counts in count_messages(context.folder, WORKLOADS, {}, under_valgrind=True).items():
+            messages[name] = counts | messages[name]
+        context.progress.step("counting the instructions of commands")
+        start_up = count_commands(context.folder, COMMANDS, {})
+        compiled, pure, reference = (job.result() for job in jobs)
+    finally:
+        pool.shutdown(cancel_futures=True)
+    gain = {case: pure[case] / compiled[case] for case in compiled}
+    return {"reference": reference, "micro": compiled, "compiled": gain, **messages, "start-up": start_up}
 
 
-def violations(bounds: list[Bound]) -> list[str]:
-    """Return an error message for each violated bound."""
-    messages = []
-    for bound in bounds:
-        if not bound.is_met:
-            allowed = f"must be at {'most' if bound.is_upper_bound else 'least'} {format_value(bound.bound)}"
-            messages.append(f"{bound.name}: {format_value(bound.measured)}, {allowed}")
-    return messages
+def _count_affected(folder: pathlib.Path, plant: Plant, env: Mapping[str, str]) -> dict[str, float]:
+    if plant.table == "micro":
+        return count_all([plant.name], env)
+    if plant.table == "start-up":
+        return count_commands(folder, [plant.name], env)
+    return count_messages(folder, [plant.table], env, under_valgrind=plant.name == "instructions")[plant.table]
 
 
-def instruction_bounds(gates: Gates, context: Context, *, is_planted: bool) -> Iterator[Bound]:
-    """Count instructions for each configured case. Raises FleetTrioError if counting is not possible."""
-    if _accel.IMPLEMENTATION != "compiled":
-        reason = _accel.PROBLEM or "FLEETTRIO_NO_EXTENSIONS is set"
-        raise FleetTrioError(f"the compiled extension is unavailable: {reason}", hint="build it: make dev")
-    if is_planted:  # The subprocess under valgrind inherits the patch.
-        os.environ.update(patched(context.folder, ENCODED_TWICE))
-    cases = _PLANTED if is_planted else tuple(gates.instructions)
-    context.progress.step("counting instructions (compiled)")
-    compiled = count_all(cases)
-    is_enforced = gates.python == ".".join(map(str, sys.version_info[:2]))
-    for case in cases:
-        maximum = gates.instructions[case] if is_enforced else math.inf
-        yield Bound(f"{case}, instructions", compiled[case], maximum, is_upper_bound=True)
-    context.progress.step("counting instructions (pure Python)")
-    pure = count_all(cases, is_pure=True)
-    for case in cases:
-        yield Bound(f"{case}, pure ÷ compiled", pure[case] / compiled[case], gates.compiled[case])
-
-
-def hop_bounds(gates: Gates, context: Context, *, is_planted: bool) -> Iterator[Bound]:
-    """Compare the peer's CPU time per message with the daemons'. Raises FleetTrioError if either run fails."""
-    pair = HostPair(context, patch=UNBATCHED if is_planted else "", pattern=_PATTERN)
-    rounds = run_rounds(context, {"ours": pair}, [PEERS[_PEER]])
-    if failure := rounds.failure_of("ours", _PEER):
-        raise FleetTrioError(f"the hop measurement failed: {failure}")
-    for side, minimum in gates.hop.items():
-        theirs, ours = (rounds.samples(case, _SIDES[side]) for case in (_PEER, "ours"))
-        yield Bound(f"{side}, CPU of {_PEER} ÷ fleettrio", ratios(theirs, ours).median, minimum)
-
-
-_CHECKS = {"fast": instruction_bounds, "hop": hop_bounds}
+def _count_planted(context: Context, plant: Plant) -> Counts:
+    context.progress.step("counting without the regression")
+    usual = _count_affected(context.folder, plant, {})
+    context.progress.step("counting with the regression")
+    planted = _count_affected(context.folder, plant, patched(context.folder, plant.code(context.folder, usual)))
+    reference = count_references(context.folder)
+    context.progress.end()
+    print(f"planted in {plant.table}: {plant.name} {planted[plant.name] / usual[plant.name] - 1:+.0%}\n")
+    return {"reference": reference, plant.table: planted}
 
 
 def main(arguments: list[str]) -> int:
@@ -150,40 +80,55 @@ def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m fleettrio.bench.gate", description="Check for performance regressions."
     )
-    parser.add_argument(
-        "--plant", choices=_CHECKS, help="inject a known regression and run only the check that must detect it"
-    )
-    plant: str | None = parser.parse_args(arguments).plant
-    bounds = list[Bound]()
+    modes = parser.add_mutually_exclusive_group()
+    modes.add_argument("--plant", choices=PLANTS, help="inject a regression and run only the check that must detect it")
+    modes.add_argument("--update", action="store_true", help="derive all bounds from the current counts")
+    options = parser.parse_args(arguments)
+    file = (checkout() or pathlib.Path()) / "benchmarks" / "gates.toml"
     try:
-        gates = read_gates((checkout() or pathlib.Path()) / "benchmarks" / "gates.toml")
-        with stopped_by_signals(), Context(rounds=ROUNDS) as context:
-            for name in [plant] if plant else _CHECKS:
-                context.progress.begin(f"gate {name}")
-                bounds += _CHECKS[name](gates, context, is_planted=bool(plant))
+        gates = read_gates(file)
+        if _accel.IMPLEMENTATION != "compiled":
+            reason = _accel.PROBLEM or "FLEETTRIO_NO_EXTENSIONS is set"
+            raise FleetTrioError(f"the compiled extension is unavailable: {reason}", hint="build it: make dev")
+        with stopped_by_signals(), Context() as context:
+            context.progress.begin("gate")
+            counts = _count_planted(context, PLANTS[options.plant]) if options.plant else _count_everything(context)
             context.progress.end()
+        if options.update:
+            update(file, counts)
+            note(f"updated {file}; check its diff for bounds that became looser")
+            gates = read_gates(file)
+        return report(compare(gates, counts))
     except KeyboardInterrupt:
         note("interrupted; all benchmark processes have been stopped")
         return STOPPED
     except FleetTrioError as error:
         print_error(str(error), error.hint)
         return error.exit_code if isinstance(error, GatesUnreadable) else _EXIT_ERROR
-    return _report(bounds)
 
 
-def _report(bounds: list[Bound]) -> int:
-    rows = []
-    for bound in bounds:
-        allowed = (
-            f"{'≤' if bound.is_upper_bound else '≥'} {format_value(bound.bound)}" if math.isfinite(bound.bound) else "-"
-        )
-        rows.append((bound.name, format_value(bound.measured), allowed, "" if bound.is_met else "FAIL"))
-    print_table(("check", "measured", "bound", ""), rows)
-    messages = violations(bounds)
-    for message in messages:
-        print_error(message)
-    print(f"\ngate {'failed' if messages else 'passed'}")
-    return _EXIT_REGRESSION if messages else 0
+def report(compared: Iterable[Bound]) -> int:
+    """Print the counts with their bounds, and return the exit code."""
+    bounds = list(compared)
+    print_table(("check", "measured", "bound", ""), [_row(bound) for bound in bounds])
+    if any(bound.limit is None for bound in bounds):
+        note("instruction counts are enforced only for the Python version and processor in benchmarks/gates.toml")
+    if loose := [bound.name for bound in bounds if bound.is_loose]:
+        note(f"a {REGRESSION:.0%} regression would pass in {', '.join(loose)}; tighten the bounds: make gate UPDATE=1")
+    failed = [bound for bound in bounds if not bound.is_met]
+    for name, measured, limit, _ in map(_row, failed):
+        print_error(f"{name} is {measured}, and must be {limit}")
+    print(f"\ngate {'failed' if failed else 'passed'}")
+    return _EXIT_REGRESSION if failed else 0
+
+
+def _row(bound: Bound) -> tuple[str, str, str, str]:
+    limit = "-" if bound.limit is None else f"{'≥' if bound.is_minimum else '≤'} {_number(bound.limit)}"
+    return bound.name, _number(bound.measured), limit, "loose" if bound.is_loose else "" if bound.is_met else "FAIL"
+
+
+def _number(value: float) -> str:
+    return f"{value:,.0f}" if value >= 1000 else f"{value:.4g}"
 
 
 if __name__ == "__main__":

@@ -12,10 +12,7 @@ import secrets
 
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("SWITCHED_METRICS", "UNBATCHED", "WITHOUT_QOS", "patched")
-
-UNBATCHED = "from fleettrio.runtime.tasks import publish\nassert publish.MAX_BATCH == 256\npublish.MAX_BATCH = 1\n"
-"""Disable batching, so that each message is signed, committed and published individually."""
+__all__ = ("SWITCHED_METRICS", "WITHOUT_QOS", "patched")
 
 WITHOUT_QOS = """\
 import contextlib

@@ -2,35 +2,61 @@
 
 from __future__ import annotations
 
+import os
 import pathlib
 import re
+import shlex
 import shutil
+import subprocess
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("REPEATABLE", "Cachegrind", "CountingFailed", "valgrind")
+__all__ = ("REPEATABLE", "Cachegrind", "CountingFailed", "run_to_end", "snapshot")
 
-REPEATABLE = {"PYTHONHASHSEED": "0"}
-"""The environment that makes hash collisions the same in every run."""
+REPEATABLE = {"PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "", "PYTHONUNBUFFERED": ""}
+"""The environment that fixes hash collisions, and lets an earlier run cache the bytecode for a counted one."""
+_TIMEOUT_S = 600.0
 
 
 class CountingFailed(FleetTrioError):
     """Valgrind is missing, or a counted process failed."""
 
 
-def valgrind(*options: str) -> list[str]:
-    """Return the start of a command line that runs a program under Valgrind. Raises `CountingFailed`."""
-    if shutil.which("valgrind") is None:
-        raise CountingFailed("valgrind is not on PATH", hint="install it: apt-get install valgrind")
-    return ["valgrind", *options]
+def snapshot() -> int:
+    """Make Valgrind log this process's instructions so far, and return the id to pass to `Cachegrind.instructions`."""
+    if (pid := os.fork()) == 0:
+        os._exit(0)
+    os.waitpid(pid, 0)
+    return pid
+
+
+def run_to_end(command: Sequence[str], env: Mapping[str, str], cwd: pathlib.Path, stdin: bytes = b"") -> int:
+    """Run a program and return its process id. Raises `CountingFailed` unless it succeeds."""
+    pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
+    with subprocess.Popen(command, env=env, cwd=cwd, **pipes) as process:
+        try:
+            _, errors = process.communicate(stdin, _TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            raise CountingFailed(f"{shlex.join(command)} did not finish within {_TIMEOUT_S:g} s") from None
+        finally:
+            process.kill()
+    if process.returncode != 0:
+        last_error = errors.decode(errors="replace").strip().rpartition("\n")[2]
+        raise CountingFailed(f"{shlex.join(command)} exited with {process.returncode}: {last_error}")
+    return process.pid
 
 
 class Cachegrind:
     """The counts of processes that were started with `command`, which logs to one file per process in `folder`."""
 
     def __init__(self, folder: pathlib.Path) -> None:
+        if shutil.which("valgrind") is None:
+            raise CountingFailed("valgrind is not on PATH", hint="install it: apt-get install valgrind")
         self._log = folder / "valgrind"
-        self.command = valgrind(
+        self.command = (
+            "valgrind",
             "--tool=cachegrind",
             "--cache-sim=no",
             "--cachegrind-out-file=/dev/null",

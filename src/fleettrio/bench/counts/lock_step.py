@@ -23,7 +23,7 @@ import msgspec
 from fleettrio.bench.counts import stepped_daemon
 from fleettrio.bench.counts.amqp_server import AmqpServer
 from fleettrio.bench.counts.cachegrind import REPEATABLE, Cachegrind, CountingFailed
-from fleettrio.bench.counts.stepped_daemon import FORK, PROBE
+from fleettrio.bench.counts.stepped_daemon import PROBE, SNAPSHOT
 from fleettrio.bench.counts.streams import Stream
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.schema import Hello
@@ -49,13 +49,13 @@ class _Hosts(Fleet):
 class _Daemon:
     """A `stepped_daemon` process, under Valgrind if `counter` is given."""
 
-    def __init__(self, host: Host, broker: pathlib.Path, now_ms: int, counter: Cachegrind | None) -> None:
+    def __init__(self, host: Host, broker: pathlib.Path, began: int, counter: Cachegrind | None) -> None:
         self._host, self._counter = host, counter
         self._control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._control.settimeout(_STEP_LIMIT_S)
         make_private_folder(host.paths.state_dir)
         command = [*(counter.command if counter else ()), sys.executable, "-P", "-m", stepped_daemon.__name__]
-        command += [str(theirs.fileno()), str(broker), str(now_ms), "plain" if counter else "trace"]
+        command += [str(theirs.fileno()), str(broker), str(began), "plain" if counter else "trace"]
         with theirs, open(host.paths.log_file, "ab") as log:
             self._process = subprocess.Popen(
                 command, env=host.env, stdout=log, stderr=log, pass_fds=[theirs.fileno()], start_new_session=True
@@ -76,10 +76,10 @@ class _Daemon:
         store: dict[str, int] = json.loads(self.answer())
         if self._counter is None:
             return store
-        self.tell(FORK)
+        self.tell(SNAPSHOT)
         instructions = self._counter.instructions(int(self.answer()))
         fsyncs = self._counter.fsyncs(self._process.pid)
-        return {"instructions": instructions, self._host.name: instructions, "fsyncs": fsyncs}
+        return {"instructions": instructions, "fsyncs": fsyncs}
 
     def close(self) -> None:
         self._process.kill()
@@ -126,9 +126,9 @@ class Caller:
 class LockStep:
     """The running hosts `alpha` and `beta`. Create one with `open_lock_step`."""
 
-    def __init__(self, fleet: Fleet, broker: AmqpServer, daemons: list[_Daemon], now_ms: int) -> None:
+    def __init__(self, fleet: Fleet, broker: AmqpServer, daemons: list[_Daemon]) -> None:
         self._fleet, self._broker, self._daemons = fleet, broker, daemons
-        self.now_ms = now_ms
+        self._now_ms = 0
         self._callers: list[Caller] = []
 
     def connect(self, host: str, token: str = "") -> Caller:
@@ -145,18 +145,18 @@ class LockStep:
     def sleep(self, milliseconds: int) -> None:
         """Move the clock in one jump, and handle the timers that are then due."""
         self.settle()
-        self.now_ms += milliseconds
+        self._now_ms += milliseconds
         self._run_daemons()
         self.settle()
 
     def wait(self, what: str, is_done: Callable[[], bool]) -> None:
         """Take turns until `is_done`, moving the clock only if necessary. Raises `CountingFailed`."""
-        began = self.now_ms
+        began = self._now_ms
         self.settle()
         while not is_done():
-            if self.now_ms - began > _WAIT_LIMIT_MS:
+            if self._now_ms - began > _WAIT_LIMIT_MS:
                 raise CountingFailed(f"timed out waiting for {what}:\n{self._fleet['alpha'].last_words()}")
-            self.sleep(1 + (self.now_ms - began) // 4)
+            self.sleep(1 + (self._now_ms - began) // 4)
 
     def totals(self) -> collections.Counter[str]:
         """Return the counts of both hosts since they started."""
@@ -167,7 +167,7 @@ class LockStep:
 
     def _run_daemons(self) -> None:
         for daemon in self._daemons:
-            daemon.tell(b"%d" % self.now_ms)
+            daemon.tell(b"%d" % self._now_ms)
         for daemon in self._daemons:
             daemon.answer()
 
@@ -178,17 +178,17 @@ class LockStep:
 
 @contextlib.contextmanager
 def open_lock_step(folder: pathlib.Path, env: Mapping[str, str], *, under_valgrind: bool) -> Iterator[LockStep]:
-    """Start the hosts with `env` added. They count instructions and fsyncs under Valgrind, and SQL and writes without."""
+    """Start the hosts with `env` added. Valgrind counts instructions and fsyncs in place of SQL and writes."""
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="", dir=folder)))
         counter = Cachegrind(folder) if under_valgrind else None
         broker = stack.enter_context(contextlib.closing(AmqpServer(folder / "amqp")))
         fleet = _Hosts(folder, env)
-        now_ms = (int(time.time()) + 1) * 1000
+        began = int(time.time()) + 1
         daemons = [
-            stack.enter_context(contextlib.closing(_Daemon(host, folder / "amqp", now_ms, counter)))
+            stack.enter_context(contextlib.closing(_Daemon(host, folder / "amqp", began, counter)))
             for host in fleet.hosts.values()
         ]
         for daemon in daemons:
             daemon.answer()
-        yield stack.enter_context(contextlib.closing(LockStep(fleet, broker, daemons, now_ms)))
+        yield stack.enter_context(contextlib.closing(LockStep(fleet, broker, daemons)))

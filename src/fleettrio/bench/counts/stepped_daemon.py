@@ -4,8 +4,8 @@ A step lasts until no task or thread can proceed. The daemon then reports on a c
 command from `lock_step`. Every source of variation is replaced below the daemon, which is not modified:
 
 - The clocks move only on command, and random numbers are seeded.
-- A thread that waits on a `queue.SimpleQueue`, as the store's writer does, runs only while Trio is idle. Work for Trio's
-  thread pool runs in the calling thread.
+- A thread that waits on a `queue.SimpleQueue`, as the store's writer does, runs only while Trio is idle. Work for
+  Trio's thread pool runs in the calling thread.
 - The broker is reached through a Unix socket, where a write is readable as soon as it returns.
 """
 
@@ -34,19 +34,23 @@ import outcome
 import psutil
 import trio  # noqa: F401 - its modules are patched by name
 
-__all__ = ("FORK", "IDLE", "PROBE")
+from fleettrio.bench.counts.cachegrind import snapshot
 
-IDLE, FORK, PROBE = b"idle", b"fork", b"probe"
+__all__ = ("IDLE", "PROBE", "SNAPSHOT")
+
+IDLE, SNAPSHOT, PROBE = b"idle", b"snapshot", b"probe"
 """The report that ends a step, and the commands that read the counts. Any other command is the time in milliseconds."""
 _THREAD_LIMIT_S = 60.0
 _SHORTEST_WAIT_S = 1e-6
 """Rounding can leave a deadline just out of reach, and the clock does not move by itself."""
 
-_now = types.SimpleNamespace(seconds=0.0, nanoseconds=0)
+_now = types.SimpleNamespace(seconds=0.0, began=0)
+"""The monotonic clock starts at zero, so that deadlines are rounded in the same way in every run."""
 
 
 def _set_time(milliseconds: int) -> None:
-    _now.seconds, _now.nanoseconds = milliseconds / 1e3, milliseconds * 1_000_000
+    _now.seconds = milliseconds / 1e3
+    _now.wall, _now.wall_ns = _now.began + _now.seconds, (_now.began * 1000 + milliseconds) * 1_000_000
 
 
 class _Queue:
@@ -141,19 +145,11 @@ class _Poller:
 
     def _wait_for_step(self) -> None:
         self._control.send(IDLE)
-        while (command := self._control.recv(64)) in (FORK, PROBE):
-            self._control.send(json.dumps(_fork() if command == FORK else self._store.read()).encode())
+        while (command := self._control.recv(64)) in (SNAPSHOT, PROBE):
+            self._control.send(json.dumps(snapshot() if command == SNAPSHOT else self._store.read()).encode())
         if not command:
             os._exit(0)
         _set_time(int(command))
-
-
-def _fork() -> int:
-    """Return the id of a child that has exited at once, which makes Valgrind log the instructions so far."""
-    if (pid := os.fork()) == 0:
-        os._exit(0)
-    os.waitpid(pid, 0)
-    return pid
 
 
 def _replace(owner: object, name: str, value: object) -> None:
@@ -161,14 +157,13 @@ def _replace(owner: object, name: str, value: object) -> None:
     setattr(owner, name, value)
 
 
-def main(control: str, broker: str, milliseconds: str, mode: str) -> int:
-    """Run the daemon. `control` is a descriptor, `broker` a socket's path, and `mode` is `trace` or `plain`."""
-    _set_time(int(milliseconds))
+def main(control: str, broker: str, began: str, mode: str) -> int:
+    """Run the daemon from the Unix time `began`. `control` is a descriptor, and `mode` is `trace` or `plain`."""
+    _now.began = int(began)
+    _set_time(0)
     seconds, store = functools.partial(getattr, _now, "seconds"), _StoreProbe(is_tracing=mode == "trace")
-    for name in ("time", "monotonic"):
-        _replace(time, name, seconds)
-    for name in ("time_ns", "monotonic_ns"):
-        _replace(time, name, functools.partial(getattr, _now, "nanoseconds"))
+    for name, field in (("monotonic", "seconds"), ("time", "wall"), ("time_ns", "wall_ns")):
+        _replace(time, name, functools.partial(getattr, _now, field))
     _replace(time, "clock_gettime", lambda _: _now.seconds)
     scheduler = sys.modules["trio._core._run"]
     _replace(scheduler, "perf_counter", seconds)

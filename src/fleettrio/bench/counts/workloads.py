@@ -19,6 +19,8 @@ __all__ = ("WORKLOADS", "count_messages")
 _BODY = random.Random(0).randbytes(1024)  # noqa: S311 - sample data
 _BATCH = 64
 _PULL = Pull(limit=200, wait_s=50)
+_BEAT_MS = 5_000
+"""A jump of this size restarts the interval between presence heartbeats, so that none falls within a workload."""
 _DRAIN_MS = (10, 20, 40, 80, 150, 300, 300)
 """The clock's steps after a workload, during which deferred work must finish."""
 
@@ -102,6 +104,7 @@ def count_messages(
 
 
 def _count(agents: _Agents, workload: _Workload) -> dict[str, float]:
+    agents.hosts.sleep(_BEAT_MS)
     _repeat(agents, workload, workload.warm_up)
     before = agents.hosts.totals()
     sent = _repeat(agents, workload, workload.rounds)
