@@ -63,6 +63,13 @@ def test_each_step_is_committed_before_the_next(endpoint: Open, tmp_path: pathli
     assert a.receipted == 2
 
 
+def test_commits_do_not_have_to_grow_the_log(endpoint: Open, tmp_path: pathlib.Path) -> None:
+    a, log = endpoint("a", "b"), tmp_path / "a.db-wal"
+    size = log.stat().st_size
+    sent(a, *[b"one"] * 100)
+    assert log.stat().st_size == size > 16 * 2**20
+
+
 @pytest.mark.parametrize("field", ["header", "signature", "body"])
 def test_altered_message_or_receipt_is_rejected(endpoint: Open, tmp_path: pathlib.Path, field: str) -> None:
     def altered(envelope: baseline_endpoint.Envelope) -> baseline_endpoint.Envelope:
