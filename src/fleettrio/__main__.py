@@ -1,6 +1,7 @@
 """The entry point of `fleettrio` and `python -m fleettrio`.
 
-`mcp` and `hook` must start quickly, so they are dispatched before the rest of the CLI is imported.
+`mcp`, `hook` and the common forms of `send`, `reply` and `inbox --take` must start quickly, so they are dispatched
+before the rest of the CLI is imported.
 """
 
 from __future__ import annotations
@@ -34,6 +35,10 @@ def _run() -> None:
 
         del sys.argv[1]
         hook()
+    if sys.argv[1:2] in (["send"], ["reply"], ["inbox"]):
+        from fleettrio.cli.quick import exit_if_handled
+
+        exit_if_handled(sys.argv[1], sys.argv[2:])
     from fleettrio.cli.main import main as run
 
     run()

@@ -23,7 +23,9 @@ FleetTrioError
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+TYPE_CHECKING = False  # `cli.quick` imports this module, and `typing` is slow to import
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 __all__ = (
     "EXPIRED",

@@ -1,5 +1,5 @@
 """The `fleettrio` command line.
 
 `main` holds the command table and error handling. The commands are in `messages`, `agents` and `admin`, and their
-shared code is in `common`.
+shared code is in `common`. `quick` runs the most frequent commands without loading click.
 """

@@ -1,6 +1,6 @@
 """The `fleettrio` entry point: the command table, top-level help and error handling.
 
-Command modules are imported on demand, so that `fleettrio send` loads only what it needs.
+Command modules are imported on demand, so that each command loads only what it needs.
 
 Exit codes: 0 success, 2 usage error, 3 failed, 4 expired, 5 unknown outcome, 6 still waiting, 7 no daemon, 8 no broker,
 130 interrupted. A broken output pipe exits silently with 3.
@@ -24,7 +24,7 @@ from fleettrio.cli.common.paths import DirectoryDeleted, working_directory
 from fleettrio.cli.common.streams import flush_or_drop, prepare_streams
 from fleettrio.errors import FAILED, STOPPED, USAGE, FleetTrioError, first_of
 
-__all__ = ("COMMANDS", "cli", "main", "report_os_error", "run")
+__all__ = ("COMMANDS", "cli", "main", "report_error", "report_os_error", "run")
 
 _PACKAGE = "fleettrio"
 COMMANDS = {
@@ -136,7 +136,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     sys.exit(run(sys.argv[1:] if arguments is None else list(arguments)))
 
 
-def run(arguments: list[str], group: click.Group = cli, program: str = "fleettrio") -> int:
+def run(arguments: list[str], group: click.Command = cli, program: str = "fleettrio") -> int:
     """Run one command and return its exit code. Print expected errors as `error:` and `hint:` lines."""
     prepare_streams()
     try:
@@ -167,6 +167,16 @@ def run(arguments: list[str], group: click.Group = cli, program: str = "fleettri
             raise
         return report_os_error(cause)
     return code if isinstance(code, int) else 0
+
+
+def report_error(command: str, problem: BaseException) -> int:
+    """Handle an exception from `cli.quick` exactly as if click had run `command`, and return the exit code."""
+
+    @click.command()
+    def fail() -> None:
+        raise problem
+
+    return run([], fail, f"fleettrio {command}")
 
 
 def _usage_hint(problem: click.UsageError, program: str) -> str:

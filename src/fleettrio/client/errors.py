@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from fleettrio.errors import EXPIRED, FAILED, NO_DAEMON, UNKNOWN, USAGE, WAITING, FleetTrioError
 
+TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
 

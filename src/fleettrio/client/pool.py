@@ -36,7 +36,8 @@ from fleettrio.client.errors import (
     DaemonMissing,
     NoIdentity,
 )
-from fleettrio.client.protocol import CALL_TIMEOUT_S, CHUNK, Codec, open_socket, timeout_error
+from fleettrio.client.link import CALL_TIMEOUT_S, CHUNK, open_socket, timeout_error
+from fleettrio.client.protocol import Codec
 from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Hello, Welcome
 from fleettrio.schema.messages import Ack
@@ -72,7 +73,7 @@ class Channel:
     """One non-blocking connection."""
 
     def __init__(self, path: pathlib.Path) -> None:
-        self._socket = open_socket(path)
+        self._socket = open_socket(path, socket.socket)
         self._socket.setblocking(False)
         self._codec = Codec()
         self.leases: dict[str, float] = {}

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import codecs
 import sys
-from collections.abc import Iterable
-from typing import BinaryIO
 
-import click
-import msgspec
-
+from fleettrio.cli.common.display import BODY_MARK, clean, clean_unframed, clean_with_changes
 from fleettrio.cli.common.output import warn
-from fleettrio.schema import InboxMessage
-from fleettrio.transports.text.sanitise import BODY_MARK, changes, clean, clean_unframed
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import BinaryIO
+
+    from fleettrio.schema import InboxMessage
 
 __all__ = ("BODY_LIMIT", "flush", "quote_body", "read_body", "warn_unless_utf8", "with_text", "write_body")
 
@@ -48,14 +48,14 @@ def warn_unless_utf8(body: bytes, subject: str) -> None:
 
 def _read(argument: str | None, file: str | None) -> bytes:
     if file is not None and argument is not None:
-        raise click.UsageError("--file cannot be combined with a body argument")
+        raise _usage_error("--file cannot be combined with a body argument")
     if file is not None and file != "-":
         with open(file, "rb") as stream:
             return _read_limited(stream)
     if argument is not None and argument != "-":
         return _check_size(argument.encode("utf-8", "surrogateescape"))
     if argument is None and file is None and sys.stdin.isatty():
-        raise click.UsageError("missing body; pass it as the last argument, with --file or on standard input")
+        raise _usage_error("missing body; pass it as the last argument, with --file or on standard input")
     return _read_limited(sys.stdin.buffer)
 
 
@@ -65,8 +65,14 @@ def _read_limited(stream: BinaryIO) -> bytes:
 
 def _check_size(body: bytes) -> bytes:
     if len(body) > BODY_LIMIT:
-        raise click.UsageError("the body exceeds 1 MiB; send a file path instead")
+        raise _usage_error("the body exceeds 1 MiB; send a file path instead")
     return body
+
+
+def _usage_error(message: str) -> Exception:
+    import click
+
+    return click.UsageError(message)
 
 
 def write_body(body: bytes) -> None:
@@ -81,16 +87,19 @@ def write_body(body: bytes) -> None:
 
 def quote_body(body: bytes | str, short_id: str = "") -> str:
     """Return the sanitised body with each line marked. Given the message id, add a note if it was altered."""
-    lines = [f"{BODY_MARK}{line}" for line in clean(body).split("\n")]
-    if short_id and (changed := changes(body)):
+    text, changed = clean_with_changes(body)
+    lines = [f"{BODY_MARK}{line}" for line in text.split("\n")]
+    if short_id and changed:
         lines.append(f"altered for display: {', '.join(changed)}")
         lines.append(f"exact bytes: fleettrio show {short_id} --body > FILE")
     return "\n".join(lines)
 
 
-def with_text(messages: Iterable[InboxMessage]) -> list[InboxMessage]:
-    """Return copies of the messages with the sanitised `text` filled in, for JSON output."""
-    return [msgspec.structs.replace(message, text=clean(message.body)) for message in messages]
+def with_text(messages: list[InboxMessage]) -> list[InboxMessage]:
+    """Fill in the sanitised `text` of the messages, for JSON output, and return them."""
+    for message in messages:
+        message.text = clean(message.body)
+    return messages
 
 
 def flush() -> None:

@@ -4,24 +4,37 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping
-
-import msgspec
 
 from fleettrio import __version__
-from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonMissing
-from fleettrio.config.paths import resolve_paths
-from fleettrio.environment import encode_environment, inheritable
-from fleettrio.schema import Attach, Attached, Empty, Reloaded
+from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
 
-__all__ = ("attach_with_env", "connect", "reload_daemon", "try_connect")
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import TypeVar
+
+    from fleettrio.client.connection import Client
+    from fleettrio.client.link import Link
+    from fleettrio.schema import Attach, Attached, Reloaded
+
+    _L = TypeVar("_L", bound=Link)
+
+__all__ = ("attach_with_env", "connect", "connect_as", "reload_daemon", "try_connect")
 
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 
 
 def connect() -> Client:
     """Connect to the daemon. Raise `DaemonMissing` (exit code 7) if it is not running."""
-    client = Client.connect(resolve_paths(os.environ).socket, os.environ.get(TOKEN_VARIABLE, ""))
+    from fleettrio.client.connection import Client
+    from fleettrio.config.paths import resolve_paths
+
+    return connect_as(Client, resolve_paths(os.environ).socket)
+
+
+def connect_as(kind: type[_L], path: str | os.PathLike[str]) -> _L:
+    """Connect to the socket at `path` with the given kind of client."""
+    client = kind.connect(path, os.environ.get(TOKEN_VARIABLE, ""))
     if client.welcome.version != __version__:
         print(
             f"note: the daemon is version {client.welcome.version} but this command is {__version__}; "
@@ -41,6 +54,10 @@ def try_connect() -> Client | None:
 
 def attach_with_env(client: Client, request: Attach, env: Mapping[str, str]) -> Attached:
     """Attach an agent whose command or transport is to use `env`."""
+    import msgspec
+
+    from fleettrio.environment import encode_environment, inheritable
+
     encoded = encode_environment(inheritable(env))
     try:
         attached: Attached = client.call("attach", msgspec.structs.replace(request, env=encoded or msgspec.UNSET))
@@ -62,7 +79,7 @@ def reload_daemon() -> None:
         if client is None:
             return
         with client:
-            reloaded: Reloaded = client.call("reload", Empty())
+            reloaded: Reloaded = client.call("reload", {})
     except (CallFailed, ConnectionLost) as problem:
         print(f"note: the daemon failed to reload: {problem}", file=sys.stderr)
         if problem.hint:

@@ -1,4 +1,4 @@
-"""Format messages for display: a received message, delivery details, message tables and journal entries."""
+"""Format messages for display: delivery details, message tables and journal entries."""
 
 from __future__ import annotations
 
@@ -6,33 +6,11 @@ import time
 from collections.abc import Sequence
 
 from fleettrio.api.views.times import via_label
-from fleettrio.cli.common.body import quote_body
 from fleettrio.cli.common.output import echo, format_time, print_json, print_table
-from fleettrio.schema import InboxMessage, JournalLine, MessageView, Shown
+from fleettrio.schema import JournalLine, MessageView, Shown
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("print_details", "print_journal", "print_message", "print_messages")
-
-
-def print_message(message: InboxMessage) -> None:
-    """Print a received message. Every body line is prefixed, so that it cannot imitate a header."""
-    kind = {"SEND": message.intent, "ASK": "question"}.get(message.kind, message.kind.lower())
-    labels = [kind, message.short]
-    if message.re is not None:
-        labels.append(f"re {message.re[-8:]}")
-    if message.auto:
-        labels.append("automatic reply")
-    if message.repeat:
-        labels.append("possible redelivery")
-    echo(one_line(f"{message.sender} · {format_time(message.ts)} · {' · '.join(labels)}", 200), indent="  ")
-    if message.stale:
-        echo(f"stale: {one_line(message.stale, 400)}", indent="  ")
-    print(quote_body(message.body, message.short))
-    if message.wants_reply:
-        print(f"to reply: fleettrio reply {message.short} 'TEXT'")
-    if message.kind == "ASK":
-        print(f"to answer: fleettrio answer {message.short} 'TEXT' (open until {format_time(message.expires_at)})")
-    print()
+__all__ = ("print_details", "print_journal", "print_messages")
 
 
 def print_details(shown: Shown, *, as_json: bool) -> int:

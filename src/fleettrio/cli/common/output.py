@@ -7,19 +7,20 @@ terminal. Results go to standard output; notes, errors and progress go to standa
 from __future__ import annotations
 
 import codecs
-import json
 import os
-import re
 import sys
 import time
-from collections.abc import Collection, Iterable, Sequence
-from types import TracebackType
-from typing import Self
-from unicodedata import combining, east_asian_width
 
-import msgspec
+from fleettrio.cli.common.display import clean_unframed, one_line
+from fleettrio.client.light import Record, encode
 
-from fleettrio.transports.text.sanitise import clean_unframed, one_line
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Sequence
+    from types import TracebackType
+    from typing import Any, Self
+
+    import msgspec
 
 __all__ = (
     "WIDTH",
@@ -82,15 +83,23 @@ def print_error(message: str, hint: str = "") -> None:
         print(_wrap(f"hint: {hint}", "      "), file=sys.stderr)
 
 
-def print_json(result: msgspec.Struct) -> None:
+def print_json(result: msgspec.Struct | Record | dict[str, Any]) -> None:
     """Print JSON, indented on a terminal and on a single line otherwise."""
-    data = msgspec.json.encode(result)
+    if isinstance(result, Record | dict) and not sys.stdout.isatty():
+        write_json(encode(result))
+        return
+    import msgspec
+
+    data = msgspec.json.encode(result, enc_hook=vars)
     write_json(msgspec.json.format(data, indent=2) if sys.stdout.isatty() else data)
 
 
 def write_json(data: bytes) -> None:
     """Write encoded JSON and a newline. Outside a UTF-8 locale, escape it to ASCII, which all readers agree on."""
     if not data.isascii() and codecs.lookup(sys.stdout.encoding).name != "utf-8":
+        import json
+        import re
+
         data = re.sub(r"[^\x00-\x7f]+", lambda found: json.dumps(found[0])[1:-1], data.decode()).encode()
     sys.stdout.buffer.write(data + b"\n")
     sys.stdout.buffer.flush()
@@ -214,6 +223,10 @@ def format_duration(seconds: float) -> str:
 
 def _display_width(text: str) -> int:
     """Return the number of terminal columns that `text` occupies."""
+    if text.isascii():
+        return len(text)
+    from unicodedata import combining, east_asian_width
+
     return sum(0 if combining(char) else 2 if east_asian_width(char) in "WF" else 1 for char in text)
 
 
@@ -224,9 +237,11 @@ def _wrap(text: str, indent: str) -> str:
     """
     text = clean_unframed(text).replace("\n", " ")
     available = width()
+    if _display_width(text) <= available:
+        return text.rstrip(" ")
     lines: list[str] = []
     line = ""
-    for word in re.findall(r" *[^ ]+", text):
+    for word in _words(text):
         piece = word if line.strip() or not lines else word.lstrip()
         must_split = _display_width(word) > available - len(indent)
         if _display_width(line + piece) > available and line.strip() and not must_split:
@@ -238,6 +253,15 @@ def _wrap(text: str, indent: str) -> str:
                 line = indent
             line += char
     return "\n".join([*lines, line])
+
+
+def _words(text: str) -> Iterator[str]:
+    """Yield each word of `text` with the spaces before it."""
+    gap = ""
+    for word in text.split(" "):
+        if word:
+            yield gap + word
+        gap = " " if word else f"{gap} "
 
 
 class ProgressLine:

@@ -6,7 +6,10 @@ import codecs
 import io
 import os
 import sys
-from typing import TextIO
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import TextIO
 
 __all__ = ("flush_or_drop", "prepare_streams")
 

@@ -9,18 +9,21 @@
 
 from __future__ import annotations
 
-import contextlib
 import sys
 import time
-from collections.abc import Collection, Iterable, Sequence
 
 from fleettrio.cli.common.body import flush, quote_body, with_text, write_body
+from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_duration, format_time, note, print_error, print_json
-from fleettrio.client.connection import Client, ConnectionLost, DaemonEnded
+from fleettrio.client.errors import ConnectionLost, DaemonEnded
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
-from fleettrio.ids import short_id
-from fleettrio.schema import Confirm, InboxMessage, MessageView, Wait, Waited
-from fleettrio.transports.text.sanitise import one_line
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Sequence
+
+    from fleettrio.client.link import Link
+    from fleettrio.schema import InboxMessage, MessageView, Waited
 
 __all__ = ("Waiter", "describe", "print_retry_hints", "reconnect", "wait_for", "worst_code", "worst_exit")
 
@@ -66,7 +69,7 @@ def print_retry_hints(messages: Iterable[MessageView]) -> None:
         note(f"hint: fleettrio send --retry {short}, with the same body, once the inbox has room")
 
 
-def wait_for(client: Client, sent: Sequence[MessageView], until: str, timeout_s: float, *, as_json: bool) -> int:
+def wait_for(client: Link, sent: Sequence[MessageView], until: str, timeout_s: float, *, as_json: bool) -> int:
     """Wait for the `sent` messages, print the results and return the exit code (6 if any is still pending)."""
     wait = Waiter(client, sent, until, as_json=as_json)
     try:
@@ -84,7 +87,7 @@ def wait_for(client: Client, sent: Sequence[MessageView], until: str, timeout_s:
     return wait.finish()
 
 
-def reconnect(client: Client, line: ProgressLine, deadline: float) -> None:
+def reconnect(client: Link, line: ProgressLine, deadline: float) -> None:
     """Report that the daemon stopped and wait for it to restart. Raise `DaemonEnded` if it does not."""
     line.clear()
     note("the daemon stopped; waiting for it to restart")
@@ -103,7 +106,7 @@ def _key(view: MessageView) -> _Key:
 class Waiter:
     """Tracks the messages that a command is waiting for. Call `run`, then `finish` to report the outcome."""
 
-    def __init__(self, client: Client, sent: Sequence[MessageView], until: str, *, as_json: bool) -> None:
+    def __init__(self, client: Link, sent: Sequence[MessageView], until: str, *, as_json: bool) -> None:
         self.line = ProgressLine()
         self._client = client
         self._until = until
@@ -126,7 +129,7 @@ class Waiter:
             self._show_state()
             limit = min(_REFRESH_S if self.line.is_enabled or self._queued() else _MAX_CALL_S, remaining)
             ids = sorted({msg_id for msg_id, _ in self._pending})
-            request = Wait(ids, self._until, limit, framed=not self._as_json)
+            request = {"ids": ids, "until": self._until, "limit_s": limit, "framed": not self._as_json}
             try:
                 waited: Waited = self._client.call("wait", request, limit + 25.0)
             except DaemonEnded:
@@ -206,8 +209,10 @@ class Waiter:
     def _confirm(self, cursor: int) -> None:
         """Flush the output, then acknowledge the printed messages."""
         flush()
-        with contextlib.suppress(DaemonEnded):  # already printed; they also stay in the inbox, marked `repeat`
-            self._client.call("confirm", Confirm(cursor))
+        try:
+            self._client.call("confirm", {"cursor": cursor})
+        except DaemonEnded:
+            pass  # already printed; they also stay in the inbox, marked `repeat`
 
     def _show_state(self) -> None:
         view = self._views[min(self._pending)]
@@ -218,7 +223,8 @@ class Waiter:
         """Print the final status of the messages and return the exit code."""
         views = list(self._views.values())
         if self._as_json:
-            print_json(Waited(not self._pending, views, with_text(self._answers), self._cursor))
+            progress = {"done": not self._pending, "messages": views, "answers": with_text(self._answers)}
+            print_json({**progress, "cursor": self._cursor, "questions": []})
             if self._answers:
                 self._confirm(self._cursor)
         failed = [view for view in views if _key(view) not in self._answered and worst_exit([view])]
@@ -230,6 +236,8 @@ class Waiter:
             elif _key(view) in self._pending:
                 note(f"still waiting: {view.short} to {view.recipient}: {view.sentence}")
             elif view.answered_by and self._until == "answer" and _key(view) not in self._received:
+                from fleettrio.ids import short_id
+
                 note(f"{view.recipient} replied, but not to this command: fleettrio show {short_id(view.answered_by)}")
             elif self._until == "delivered" and not self._as_json:
                 echo(f"{view.short}  {describe(view)}", indent=" " * 10)

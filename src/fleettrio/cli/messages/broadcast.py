@@ -9,7 +9,7 @@ from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import DURATION, BodyArgument, delivery_options, file_option, json_option, key_option
 from fleettrio.cli.common.output import note
 from fleettrio.cli.common.wait import describe, wait_for
-from fleettrio.cli.messages.send import report, submit
+from fleettrio.cli.messages.sending import report, submit
 from fleettrio.schema import Broadcast
 
 __all__ = ("broadcast",)

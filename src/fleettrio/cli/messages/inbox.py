@@ -3,30 +3,25 @@
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Sequence
 
 import click
 
-from fleettrio.cli.common.body import flush, with_text, write_body
+from fleettrio.cli.common.body import flush, write_body
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.message_view import print_details, print_message, print_messages
+from fleettrio.cli.common.message_view import print_details, print_messages
 from fleettrio.cli.common.options import DURATION, json_option
-from fleettrio.cli.common.output import ProgressLine, echo, note, print_json
-from fleettrio.cli.common.wait import reconnect
-from fleettrio.client.connection import Client, DaemonEnded
+from fleettrio.cli.common.output import echo, note, print_json
+from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.schema import (
     Body,
     BodyOf,
     Cancel,
-    Confirm,
     Framed,
     Inbox,
     InboxRows,
     MessageView,
-    Pull,
-    Pulled,
     Show,
     Shown,
 )
@@ -34,8 +29,6 @@ from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("cancel", "inbox", "show")
 
-_MAX_CALL_S = 50.0
-_MAX_PULL = 200
 _OPEN_QUESTION = frozenset({"waiting", "offered"})
 _CANCELLED = frozenset({"recalled", "superseded", "expired"})
 _TOO_LATE = frozenset({"injecting", "injected", "drained", "unconfirmed", "failed", "answered", "ended"})
@@ -55,7 +48,7 @@ _TOO_LATE = frozenset({"injecting", "injected", "drained", "unconfirmed", "faile
 @click.option(
     "--limit",
     type=click.IntRange(1, 1000),
-    help=f"Maximum number of messages (default: 50). With --take: at most {_MAX_PULL} (default: 20).",
+    help=f"Maximum number of messages (default: 50). With --take: at most {MAX_TAKE} (default: 20).",
 )
 @click.option("--sent", is_flag=True, help="List sent messages instead of received ones.")
 @click.option(
@@ -70,13 +63,13 @@ def inbox(take: bool, wait: float, sender: str, limit: int | None, sent: bool, w
     """
     if take and (sent or with_final):
         raise click.UsageError("--take cannot be combined with --sent or --all")
-    if take and limit is not None and limit > _MAX_PULL:
-        raise click.UsageError(f"--limit cannot exceed {_MAX_PULL} with --take")
+    if take and limit is not None and limit > MAX_TAKE:
+        raise click.UsageError(f"--limit cannot exceed {MAX_TAKE} with --take")
     if not take and (sender or wait):
         raise click.UsageError("--from and --wait require --take")
     with connect() as client:
         if take:
-            return _pull(client, sender, limit or 20, wait, as_json=as_json)
+            return take_messages(client, sender=sender, limit=limit, wait=wait, as_json=as_json)
         rows: InboxRows = client.call("inbox", Inbox(sent, with_final, limit or 50))
     if as_json:
         print_json(rows)
@@ -98,39 +91,6 @@ def _print_questions(messages: Sequence[MessageView]) -> None:
         if message.direction == "in" and message.kind == "ASK" and message.state in _OPEN_QUESTION:
             echo(f"{message.sender} asks: {one_line(message.preview, 200)}")
             print(f"  fleettrio answer {message.short} 'TEXT'")
-
-
-def _pull(client: Client, sender: str, limit: int, wait_s: float, *, as_json: bool) -> int:
-    """Fetch and print messages, acknowledging them only after the output is flushed."""
-    deadline = time.monotonic() + wait_s
-    with ProgressLine() as line:
-        while True:
-            remaining = max(0.0, deadline - time.monotonic())
-            call_s = min(_MAX_CALL_S, remaining)
-            if remaining:
-                line.show("waiting for a message (Ctrl-C to stop)")
-            try:
-                pulled: Pulled = client.call("pull", Pull(sender=sender, limit=limit, wait_s=call_s), call_s + 25.0)
-            except DaemonEnded:
-                if not remaining:
-                    raise
-                reconnect(client, line, deadline)
-                continue
-            if pulled.messages or pulled.failed or remaining <= _MAX_CALL_S:
-                break
-    if as_json:
-        print_json(Pulled(with_text(pulled.messages), pulled.cursor, pulled.failed))
-    for failed in pulled.failed if not as_json else ():
-        echo(f"not delivered: {one_line(failed, 300)}", indent="  ")
-    for message in pulled.messages if not as_json else ():
-        print_message(message)
-    flush()
-    if pulled.messages:
-        client.call("confirm", Confirm(pulled.cursor))
-        return 0
-    if not as_json:
-        note("no other messages" if pulled.failed else "no message arrived in time" if wait_s else "no messages")
-    return WAITING if wait_s else 0
 
 
 @click.command(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Sequence
 from typing import Any
 
 import click
@@ -22,15 +21,11 @@ from fleettrio.cli.common.options import (
     key_option,
     not_blank,
 )
-from fleettrio.cli.common.output import echo, note, print_error, print_json
-from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.common.times import Reading
-from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, worst_exit
-from fleettrio.client.connection import CallFailed, Client, ConnectionLost
-from fleettrio.errors import UNKNOWN
-from fleettrio.schema import Broadcast, Coord, MessageView, Reply, Retry, Send, SendResult
+from fleettrio.cli.messages.sending import conclude, report, send_message, split_recipients, submit
+from fleettrio.schema import Coord, Reply, Retry
 
-__all__ = ("reply", "report", "send", "submit")
+__all__ = ("reply", "send")
 
 
 @click.command(
@@ -91,12 +86,7 @@ def send(
     coord: str,
     lines: bool,
     as_json: bool,
-    no_reply: bool,
-    expires: float | None,
-    no_causal: bool,
     after: Reading,
-    remind: float,
-    paths: tuple[str, ...],
     **options: Any,
 ) -> int:
     """Send a message to one or more agents.
@@ -133,7 +123,7 @@ def send(
             return send_lines(client, sys.stdin.buffer)
     if after.seconds and (wait or options["key"] or retry):
         raise click.UsageError("--after cannot be combined with --wait, --key or --retry")
-    if no_causal and (paths or options["on_stale"] == "drop"):
+    if options["no_causal"] and (options["paths"] or options["on_stale"] == "drop"):
         raise click.UsageError("--no-causal cannot be combined with --path or --on-stale drop")
     if coord:
         _check_coord_usage(arguments)
@@ -144,42 +134,12 @@ def send(
         if retry:
             result = submit(client, "retry", Retry(retry, body))
         elif coord:
-            coord_request = Coord(coord_id=coord, body=body, expires_s=expires, key=options["key"])
+            coord_request = Coord(coord_id=coord, body=body, expires_s=options["expires"], key=options["key"])
             result = submit(client, "coord", coord_request)
         else:
-            request = Send(
-                to=to,
-                body=body,
-                expires_s=expires,
-                wants_reply=False if no_reply else None,
-                cwd="" if no_causal else reportable_directory(required=bool(paths) or options["on_stale"] == "drop"),
-                paths=list(paths),
-                after_s=max(0.001, after.seconds - time.time()) if after.is_absolute else after.seconds,
-                remind_s=remind,
-                **options,
-            )
-            result = _send_with_usage_hint(client, request, has_file=file is not None)
-        if wait is None:
-            return report(result, as_json=as_json)
-        for message in result.messages:
-            if not message.to or message.is_head:
-                note(f"{message.short} to {message.recipient}")
-        return wait_for(client, result.messages, wait, timeout, as_json=as_json)
-
-
-QUOTING_HINT = "all arguments but the last are recipients, so quote a body that contains spaces"
-FILE_HINT = "with --file, all arguments are recipients"
-
-
-def _send_with_usage_hint(client: Client, request: Send, *, has_file: bool) -> SendResult:
-    """Send the request. If one of several recipients is unknown, add a hint that it may be part of the body."""
-    try:
-        return submit(client, "send", request)
-    except CallFailed as problem:
-        if problem.reason == "no-such-recipient" and len(request.to) > 1:
-            usage = FILE_HINT if has_file else QUOTING_HINT
-            problem.hint = f"{problem.hint} ({usage})" if problem.hint else usage
-        raise
+            after_s = max(0.001, after.seconds - time.time()) if after.is_absolute else after.seconds
+            result = send_message(client, to, body, has_file=file is not None, after_s=after_s, **options)
+        return conclude(client, result, wait=wait, timeout=timeout, as_json=as_json)
 
 
 _COORD_PARAMS = frozenset({"arguments", "file", "wait", "timeout", "expires", "coord", "key", "as_json"})
@@ -202,21 +162,14 @@ def _explicit_params() -> set[str]:
 
 
 def _split(arguments: tuple[str, ...], *, has_file: bool, is_retry: bool) -> tuple[list[str], str | None]:
-    """Split the positional arguments into recipients and body."""
+    """Check the positional arguments, and split them into recipients and body."""
     if is_retry:
         if len(arguments) > 1:
             raise click.UsageError("--retry uses the original recipient; pass only the body")
         return [], arguments[0] if arguments else None
     if not arguments:
         raise click.UsageError("missing recipient; name at least one agent, such as worker@beta")
-    if has_file or len(arguments) == 1:
-        return _recipients(arguments), None
-    return _recipients(arguments[:-1]), arguments[-1]
-
-
-def _recipients(arguments: Sequence[str]) -> list[str]:
-    """Return the recipient names, splitting each argument at commas."""
-    return [name for arg in arguments for part in arg.split(",") if (name := part.strip())]
+    return split_recipients(arguments, has_file=has_file)
 
 
 @click.command(
@@ -237,41 +190,3 @@ def reply(message_id: str, body: str | None, file: str | None, key: str, as_json
     data = read_body(body, file)
     with connect() as client:
         return report(submit(client, "reply", Reply(re=message_id, body=data, key=key)), as_json=as_json)
-
-
-def submit(client: Client, method: str, request: Send | Broadcast | Coord | Reply | Retry) -> SendResult:
-    """Submit a message to the daemon. If the call is interrupted, raise `ConnectionLost` with exit code 5 (unknown)."""
-    try:
-        result: SendResult = client.call(method, request)
-    except (ConnectionLost, KeyboardInterrupt) as problem:
-        unknown = ConnectionLost(
-            f"the message may or may not have been sent: {str(problem) or 'interrupted before the daemon responded'}",
-            hint="check with `fleettrio inbox --sent`",
-        )
-        unknown.exit_code = UNKNOWN
-        raise unknown from None
-    return result
-
-
-def report(result: SendResult, *, as_json: bool) -> int:
-    """Print the status of a send and return the exit code. A queued message counts as success."""
-    if as_json:
-        print_json(result)
-    else:
-        for message in result.messages:
-            if message.to and not message.is_head:
-                echo(f"  {describe(message)}", indent=" " * 10)
-            elif not worst_exit([message]):  # failures are printed as errors below
-                echo(f"{message.short}  {describe(message)}", indent=" " * 10)
-    return _print_failures(result.messages)
-
-
-def _print_failures(messages: Sequence[MessageView]) -> int:
-    """Print an error for each failed message, except broadcast recipients, which have their own lines."""
-    for message in messages:
-        if worst_exit([message]) and (message.is_head or not message.to):
-            print_error(
-                f"{message.short} to {message.recipient}: {message.sentence}", f"fleettrio show {message.short}"
-            )
-    print_retry_hints(messages)
-    return worst_exit(messages)

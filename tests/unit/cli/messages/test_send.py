@@ -13,7 +13,7 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.api.server.listener import CallError
-from fleettrio.cli.messages.send import FILE_HINT, QUOTING_HINT
+from fleettrio.cli.messages.sending import FILE_HINT, QUOTING_HINT
 from tests.support.cli.canned import MSG, answered, message, not_yet, sent, view
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
 

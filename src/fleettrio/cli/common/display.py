@@ -1,0 +1,63 @@
+"""The sanitiser's functions for the CLI, which load the sanitiser only for text that it might change.
+
+Compiling its patterns takes longer than a whole `send`. No rule of the sanitiser is repeated here: these functions only
+recognise text in which nothing could start a match, and a property test compares them with the originals.
+"""
+
+from __future__ import annotations
+
+__all__ = ("BODY_MARK", "clean", "clean_unframed", "clean_with_changes", "one_line")
+
+BODY_MARK = "│ "
+_TRIGGERS = ("<", "＜", "﹤", "‹", "\u2329", "\u3008", "&a", "&l", "&L", "&#", "INST")
+"""Text without which there is no control tag."""
+_UNFRAMED_TRIGGERS = ("[", "［", ": message")
+"""Text, in any case, without which nothing imitates a frame line or a notice."""
+
+
+def clean(data: bytes | str) -> str:
+    return clean_with_changes(data)[0]
+
+
+def clean_with_changes(data: bytes | str) -> tuple[str, list[str]]:
+    if (text := _harmless(data)) is not None:
+        return text, []
+    from fleettrio.transports.text import sanitise
+
+    return sanitise.clean_with_changes(data)
+
+
+def clean_unframed(data: bytes | str) -> str:
+    if (text := _harmless(data)) is not None and not any(map(text.casefold().__contains__, _UNFRAMED_TRIGGERS)):
+        return text
+    from fleettrio.transports.text import sanitise
+
+    return sanitise.clean_unframed(data)
+
+
+def one_line(data: bytes | str, limit: int) -> str:
+    if len(data) <= limit and len(line := " ".join(clean_unframed(data).split())) <= limit:
+        return line
+    from fleettrio.transports.text import sanitise
+
+    return sanitise.one_line(data, limit)
+
+
+def _harmless(data: bytes | str) -> str | None:
+    """Return `data` as text without its final newline, or None if the sanitiser might change anything else."""
+    text = data.decode("utf-8", "surrogateescape") if isinstance(data, bytes) else data
+    if text.endswith("\n\n") or any(map(text.__contains__, _TRIGGERS)):
+        return None
+    if not text.replace("\n", "").replace("\t", "").isprintable():
+        return None
+    if not text.isascii() and _has_run_of_marks(text):
+        return None
+    return text.removesuffix("\n")
+
+
+def _has_run_of_marks(text: str) -> bool:
+    """Return whether three non-spacing marks, a category that includes the variation selectors, are adjacent."""
+    from unicodedata import category
+
+    marks = [char for char in set(text) if category(char) == "Mn"]
+    return bool(marks) and "\0\0\0" in text.translate(dict.fromkeys(map(ord, marks), 0))

@@ -1,0 +1,111 @@
+"""The work of `send` and `reply` once their arguments are parsed, by either click or `cli.quick`."""
+
+from __future__ import annotations
+
+from fleettrio.cli.common.output import echo, note, print_error, print_json
+from fleettrio.cli.common.paths import reportable_directory
+from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, worst_exit
+from fleettrio.client.errors import CallFailed, ConnectionLost
+from fleettrio.errors import UNKNOWN
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from typing import Any
+
+    from fleettrio.client.link import Link, Params
+    from fleettrio.schema import MessageView, SendResult
+
+__all__ = ("FILE_HINT", "QUOTING_HINT", "conclude", "report", "send_message", "split_recipients", "submit")
+
+QUOTING_HINT = "all arguments but the last are recipients, so quote a body that contains spaces"
+FILE_HINT = "with --file, all arguments are recipients"
+
+
+def split_recipients(arguments: Sequence[str], *, has_file: bool) -> tuple[list[str], str | None]:
+    """Split positional arguments into recipients, which commas also separate, and the body, if it is among them."""
+    names, body = (arguments, None) if has_file or len(arguments) == 1 else (arguments[:-1], arguments[-1])
+    return [name for argument in names for part in argument.split(",") if (name := part.strip())], body
+
+
+def send_message(
+    client: Link,
+    to: list[str],
+    body: bytes,
+    *,
+    has_file: bool,
+    no_reply: bool = False,
+    no_causal: bool = False,
+    expires: float | None = None,
+    remind: float = 0.0,
+    **fields: Any,
+) -> SendResult:
+    """Send a message with the options of `send`. `fields` are the options that `schema.Send` has under the same name.
+
+    If one of several recipients is unknown, add a hint that it may be part of the body.
+    """
+    needs_directory = bool(fields.get("paths")) or fields.get("on_stale") == "drop"
+    request = {
+        "to": to,
+        "body": body,
+        "expires_s": expires,
+        "wants_reply": False if no_reply else None,
+        "cwd": "" if no_causal else reportable_directory(required=needs_directory),
+        "remind_s": remind,
+        **fields,
+    }
+    try:
+        return submit(client, "send", request)
+    except CallFailed as problem:
+        if problem.reason == "no-such-recipient" and len(to) > 1:
+            usage = FILE_HINT if has_file else QUOTING_HINT
+            problem.hint = f"{problem.hint} ({usage})" if problem.hint else usage
+        raise
+
+
+def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: float, as_json: bool) -> int:
+    """Report a sent message, or wait for it, and return the exit code."""
+    if wait is None:
+        return report(result, as_json=as_json)
+    for message in result.messages:
+        if not message.to or message.is_head:
+            note(f"{message.short} to {message.recipient}")
+    return wait_for(client, result.messages, wait, timeout, as_json=as_json)
+
+
+def submit(client: Link, method: str, request: Params) -> SendResult:
+    """Submit a message to the daemon. If the call is interrupted, raise `ConnectionLost` with exit code 5 (unknown)."""
+    try:
+        result: SendResult = client.call(method, request)
+    except (ConnectionLost, KeyboardInterrupt) as problem:
+        unknown = ConnectionLost(
+            f"the message may or may not have been sent: {str(problem) or 'interrupted before the daemon responded'}",
+            hint="check with `fleettrio inbox --sent`",
+        )
+        unknown.exit_code = UNKNOWN
+        raise unknown from None
+    return result
+
+
+def report(result: SendResult, *, as_json: bool) -> int:
+    """Print the status of a send and return the exit code. A queued message counts as success."""
+    if as_json:
+        print_json(result)
+    else:
+        for message in result.messages:
+            if message.to and not message.is_head:
+                echo(f"  {describe(message)}", indent=" " * 10)
+            elif not worst_exit([message]):  # failures are printed as errors below
+                echo(f"{message.short}  {describe(message)}", indent=" " * 10)
+    return _print_failures(result.messages)
+
+
+def _print_failures(messages: Sequence[MessageView]) -> int:
+    """Print an error for each failed message, except broadcast recipients, which have their own lines."""
+    for message in messages:
+        if worst_exit([message]) and (message.is_head or not message.to):
+            print_error(
+                f"{message.short} to {message.recipient}: {message.sentence}", f"fleettrio show {message.short}"
+            )
+    print_retry_hints(messages)
+    return worst_exit(messages)

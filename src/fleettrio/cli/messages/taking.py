@@ -1,0 +1,79 @@
+"""The work of `inbox --take` once its arguments are parsed, by either click or `cli.quick`."""
+
+from __future__ import annotations
+
+import time
+
+from fleettrio.cli.common.body import flush, quote_body, with_text
+from fleettrio.cli.common.display import one_line
+from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_json
+from fleettrio.cli.common.wait import reconnect
+from fleettrio.client.errors import DaemonEnded
+from fleettrio.errors import WAITING
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from fleettrio.client.link import Link
+    from fleettrio.schema import InboxMessage, Pulled
+
+__all__ = ("MAX_TAKE", "take_messages")
+
+MAX_TAKE = 200
+_MAX_CALL_S = 50.0
+
+
+def take_messages(
+    client: Link, *, sender: str = "", limit: int | None = None, wait: float = 0.0, as_json: bool = False
+) -> int:
+    """Fetch and print messages, acknowledging them only after the output is flushed."""
+    deadline = time.monotonic() + wait
+    with ProgressLine() as line:
+        while True:
+            remaining = max(0.0, deadline - time.monotonic())
+            call_s = min(_MAX_CALL_S, remaining)
+            if remaining:
+                line.show("waiting for a message (Ctrl-C to stop)")
+            request = {"sender": sender, "limit": limit or 20, "wait_s": call_s}
+            try:
+                pulled: Pulled = client.call("pull", request, call_s + 25.0)
+            except DaemonEnded:
+                if not remaining:
+                    raise
+                reconnect(client, line, deadline)
+                continue
+            if pulled.messages or pulled.failed or remaining <= _MAX_CALL_S:
+                break
+    if as_json:
+        print_json({"messages": with_text(pulled.messages), "cursor": pulled.cursor, "failed": pulled.failed})
+    for failed in pulled.failed if not as_json else ():
+        echo(f"not delivered: {one_line(failed, 300)}", indent="  ")
+    for message in pulled.messages if not as_json else ():
+        _print_message(message)
+    flush()
+    if pulled.messages:
+        client.call("confirm", {"cursor": pulled.cursor})
+        return 0
+    if not as_json:
+        note("no other messages" if pulled.failed else "no message arrived in time" if wait else "no messages")
+    return WAITING if wait else 0
+
+
+def _print_message(message: InboxMessage) -> None:
+    """Print a received message. Every body line is prefixed, so that it cannot imitate a header."""
+    kind = {"SEND": message.intent, "ASK": "question"}.get(message.kind, message.kind.lower())
+    labels = [kind, message.short]
+    if message.re is not None:
+        labels.append(f"re {message.re[-8:]}")
+    if message.auto:
+        labels.append("automatic reply")
+    if message.repeat:
+        labels.append("possible redelivery")
+    echo(one_line(f"{message.sender} · {format_time(message.ts)} · {' · '.join(labels)}", 200), indent="  ")
+    if message.stale:
+        echo(f"stale: {one_line(message.stale, 400)}", indent="  ")
+    print(quote_body(message.body, message.short))
+    if message.wants_reply:
+        print(f"to reply: fleettrio reply {message.short} 'TEXT'")
+    if message.kind == "ASK":
+        print(f"to answer: fleettrio answer {message.short} 'TEXT' (open until {format_time(message.expires_at)})")
+    print()

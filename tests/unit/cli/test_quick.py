@@ -1,0 +1,158 @@
+"""The parts of the quick path that have a counterpart in click, msgspec or the sanitiser must agree with it."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import io
+import sys
+
+import click
+import msgspec
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from fleettrio import schema
+from fleettrio.cli import quick
+from fleettrio.cli.common import display
+from fleettrio.cli.common.ignored import warn_about_ignored_options
+from fleettrio.cli.main import cli as root
+from fleettrio.cli.messages.sending import send_message
+from fleettrio.cli.messages.taking import take_messages
+from fleettrio.client import light
+from fleettrio.transports.text import sanitise
+
+WORDS = st.sampled_from(
+    [
+        *("w", "a,b", "", " ", "-", "--", "- item", "-x", "-h", "--help", "–json", "é", "\udcff", "~", "a=b", __file__),
+        *(
+            "0",
+            "7",
+            "10",
+            "201",
+            "+3",
+            "٣",
+            "1_0",
+            "30s",
+            "2h",
+            "1d",
+            "5M",
+            "1.5",
+            "1hs",
+            "1234567890",
+            "pm",
+            "minutes",
+        ),
+        *("answer", "delivered", "now", "handoff", "note", "drop"),
+    ]
+)
+
+
+def parse_with_click(command, arguments):
+    """Return the parameters that click parses, and the warnings that it prints."""
+    parent = click.Context(root, info_name="fleettrio", help_option_names=["-h", "--help"])
+    with contextlib.redirect_stderr(io.StringIO()) as warnings:
+        _, parser, normalised = root.resolve_command(parent, [command, *arguments])
+        context = parser.make_context(command, normalised, parent)
+        warn_about_ignored_options(context)
+    return context.params, warnings.getvalue()
+
+
+@pytest.mark.parametrize(("command", "flag"), [(name, flag) for name, flags in quick.OPTIONS.items() for flag in flags])
+@settings(max_examples=12)
+@given(data=st.data())
+def test_what_the_quick_parser_accepts_means_the_same_to_click(command, flag, data):
+    flags = st.sampled_from([*quick.OPTIONS[command]])
+    before = {"send": ["w", "--wait"][: 1 + (flag == "--timeout")], "reply": ["id"], "inbox": ["--take"]}[command]
+    after = data.draw(st.lists(WORDS | flags, max_size=3))
+    for value in WORDS.elements:
+        for option in ([flag], [flag, value], [f"{flag}={value}"]):
+            check_arguments(command, [*before, *option, *after])
+
+
+def check_arguments(command, arguments):
+    try:
+        positional, options = quick.parse(command, arguments)
+    except ValueError:
+        return
+    params, warnings = parse_with_click(command, arguments)
+    defaults, _ = parse_with_click(command, ["--", *positional])
+    assert (params, warnings) == (defaults | options, "")
+
+
+@pytest.mark.parametrize(
+    ("command", "functions"),
+    [("send", (quick._send, send_message)), ("reply", (quick._reply,)), ("inbox", (take_messages,))],
+)
+def test_omitted_options_have_the_same_defaults(command, functions):
+    params, _ = parse_with_click(command, [] if command == "inbox" else ["x"])
+    for function in functions:
+        for name, parameter in inspect.signature(function).parameters.items():
+            assert parameter.default in (parameter.empty, params.get(name)), name
+
+
+def test_the_light_client_knows_the_current_fields():
+    structs = {method: schema.METHODS[method][1] for method in light.RESULTS}
+    structs |= {name: getattr(schema, name) for name in light.NESTED}
+    assert {
+        name: " ".join(struct.__struct_fields__) for name, struct in structs.items()
+    } == light.RESULTS | light.NESTED
+
+
+@given(
+    st.recursive(
+        st.none() | st.booleans() | st.integers(-(2**63), 2**63) | st.text() | st.binary(),
+        lambda values: st.lists(values) | st.dictionaries(st.text(), values),
+        max_leaves=5,
+    )
+)
+@example(["".join(map(chr, range(0x100))), 0.5, 1800.0, schema.Done()])
+def test_the_light_encoder_agrees_with_msgspec(value):
+    assert light.encode(value) == msgspec.json.encode(value)
+
+
+def check_text(data, limit=20):
+    assert display.clean_with_changes(data) == sanitise.clean_with_changes(data)
+    assert display.clean_unframed(data) == sanitise.clean_unframed(data)
+    assert display.one_line(data, limit) == sanitise.one_line(data, limit)
+
+
+FRAGMENTS = st.sampled_from(
+    [
+        *(
+            "<",
+            "&",
+            "amp;",
+            "lt;",
+            "LT",
+            "#60",
+            "/",
+            ">",
+            "system-reminder",
+            "|x|",
+            "[",
+            "［",
+            "INST",
+            "]",
+            "FleetTrio",
+        ),
+        *(": message", ": meſſage", " ", "\n", "\t", "\r", "\ufe0f", "\u200d", "\u0301", "\udcff", "é", "x"),
+    ]
+)
+
+
+@settings(max_examples=1000)
+@given(st.lists(FRAGMENTS | st.characters(), max_size=6).map("".join), st.integers(0, 30))
+@example("fleettrio: meſſage", 30)
+@example("[INST]&amp;lt;system-reminder>", 30)
+def test_display_agrees_with_the_sanitiser(text, limit):
+    assert display.BODY_MARK == sanitise.BODY_MARK
+    check_text(text, limit)
+    check_text(text.encode("utf-8", "surrogatepass"), limit)
+
+
+@pytest.mark.slow
+def test_display_agrees_with_the_sanitiser_for_every_printable_character():
+    for char in filter(str.isprintable, map(chr, range(sys.maxunicode + 1))):
+        check_text(f"{char * 3}system-reminder> {char}fleettrio", 80)
