@@ -1,0 +1,69 @@
+"""The time from start to exit of `send`, `reply` and `inbox --take`, compared with `python -c pass`.
+
+Each command runs as a process against a standalone daemon, outside a git repository, and moves one message.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import statistics
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from fleettrio.bench.context import Context
+from fleettrio.bench.results import Row, ratio_at_least, row
+from fleettrio.bench.samples import Samples
+from fleettrio.testing.costs import EMPTY, cost_of
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import COMMAND
+
+__all__ = ("measure",)
+
+MAX_SLOWDOWN = 2.5
+_EXCHANGES = 5
+"""The number of exchanges in a round, which yields their median."""
+_STEPS = {
+    "send": ("operator", ("send", "worker", "Please run the tests.")),
+    "take": ("worker", ("inbox", "--take", "--wait", "10")),  # fails if there is no message
+    "reply": ("worker", ("reply", "@last", "All tests pass.")),
+}
+"""The caller and the arguments of each command in one exchange."""
+
+
+def measure(context: Context) -> Iterator[Row]:
+    """Yield a row for each command, run through the installed script, if there is one, and with `python -m`."""
+    script = Path(sys.executable).with_name("fleettrio")
+    programs = [("", "fleettrio", [str(script)])] * script.exists() + [(".module", "python -m fleettrio", [*COMMAND])]
+    # An installed package has compiled bytecode, but a checkout may be unable to store it.
+    cache = {"PYTHONPYCACHEPREFIX": str(context.folder / "bytecode"), "PYTHONDONTWRITEBYTECODE": ""}
+    with Fleet(None, "alpha", more="", folder=context.folder / "commands") as fleet, contextlib.chdir(fleet.folder):
+        host = fleet["alpha"]
+        tokens = {
+            "operator": host.operator_token,
+            "worker": host.ok("attach", "--name", "worker", "--json").json()["token"],
+        }
+        envs = {caller: {**host.env, **cache, "FLEETTRIO_TOKEN": token} for caller, token in tokens.items()}
+        for suffix, label, program in programs:
+            _exchange(program, envs)  # fills the cache
+            rounds = []
+            for number in range(context.rounds):
+                context.progress.step(label, number + 1, context.rounds)
+                rounds.append([_exchange(program, envs) for _ in range(_EXCHANGES)])
+                host.ok("inbox", "--take")
+            for step in _STEPS:
+                empty, ours = (
+                    Samples(tuple(statistics.median(times[step][side] for times in exchanges) for exchanges in rounds))
+                    for side in (0, 1)
+                )
+                title = f"Run {label} {'inbox --take' if step == 'take' else step}"
+                goal = ratio_at_least(1 / MAX_SLOWDOWN)
+                yield row(f"commands.{step}{suffix}", title, "ms", ours, empty, peer_name="python -c pass", goal=goal)
+
+
+def _exchange(program: Sequence[str], envs: Mapping[str, Mapping[str, str]]) -> dict[str, tuple[float, float]]:
+    """Run each step after an empty program, and return the milliseconds that both took."""
+    return {
+        step: (cost_of(EMPTY, envs[caller]).wall, cost_of([*program, *arguments], envs[caller]).wall)
+        for step, (caller, arguments) in _STEPS.items()
+    }
