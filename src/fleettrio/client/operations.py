@@ -114,14 +114,15 @@ class Operations(Generic[M, K]):
     def send(self, to: str, body: str | bytes, *, key: str = "", **options: Unpack[SendOptions]) -> Operation[Sent]:
         """Send a message to `name`, `name@host` or `role:NAME`, and return once it is queued for the recipient."""
         params = schema.Send(to=[to], body=_encode(body), key=key or _new_key(), **options)
-        return Sent.of((yield from self._submit("send", params)))
+        result = yield from self._submit("send", params)
+        return Sent.of(result.messages, result.warnings)
 
     def broadcast(
         self, body: str | bytes, *, group: str = "all", key: str = "", **options: Unpack[BroadcastOptions]
     ) -> Operation[Sent]:
         """Send a message to every member of a group. Raise `MessageFailed` if it fails for any of them."""
         params = schema.Broadcast(group=group, body=_encode(body), key=key or _new_key(), **options)
-        return Sent.of((yield from self._submit("broadcast", params)))
+        return Sent.of((yield from self._submit("broadcast", params)).messages)
 
     def reply(self, message: M | str, body: str | bytes, *, key: str = "") -> Operation[Sent]:
         """Reply to a message or message id, which also acknowledges it. A `Message` that is a question is answered."""
@@ -142,7 +143,7 @@ class Operations(Generic[M, K]):
 
     def _respond(self, method: str, params: schema.Reply | Answer, msg_id: str) -> Operation[Sent]:
         try:
-            views = yield from self._submit(method, params)
+            views = (yield from self._submit(method, params)).messages
         except (MessageFailed, MessageExpired) as problem:
             if problem.reason in _UNDELIVERABLE:  # nobody is left to respond to, so a redelivery would fail again
                 yield from self.ack(msg_id)
@@ -152,23 +153,23 @@ class Operations(Generic[M, K]):
 
     def _submit(
         self, method: str, params: schema.Send | schema.Broadcast | schema.Reply | Answer, deadline: float = math.inf
-    ) -> Operation[list[MessageView]]:
+    ) -> Operation[schema.SendResult]:
         """Create a message and return its statuses, or raise the error for its outcome."""
 
-        def submit(channel: Channel) -> Operation[list[MessageView]]:
-            views: list[MessageView] = (yield from channel.call(method, params)).messages
-            if method != "answer" and any(view.state == "outcome-unknown" for view in views):
+        def submit(channel: Channel) -> Operation[schema.SendResult]:
+            result: schema.SendResult = yield from channel.call(method, params)
+            if method != "answer" and any(view.state == "outcome-unknown" for view in result.messages):
                 # The daemon may have crashed before publishing, and does not store the body. Recipients drop a copy.
                 with contextlib.suppress(CallFailed):
-                    yield from channel.call("retry", schema.Retry(views[0].msg_id, params.body))
-                views = (yield from channel.call(method, params)).messages
-            return views
+                    yield from channel.call("retry", schema.Retry(result.messages[0].msg_id, params.body))
+                result = yield from channel.call(method, params)
+            return result
 
         with _message_errors(params.key):
-            views = yield from self._pool.run(Use.CALL, submit, deadline)
-        if error := outcome_error(views, params.key):
+            result = yield from self._pool.run(Use.CALL, submit, deadline)
+        if error := outcome_error(result.messages, params.key):
             raise error
-        return views
+        return result
 
     # --- waiting for replies
 
@@ -189,7 +190,7 @@ class Operations(Generic[M, K]):
         awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question)
         options.setdefault("wants_reply", True)
         params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **options)
-        awaited.views = yield from self._submit("send", params, awaited.deadline)
+        awaited.views = (yield from self._submit("send", params, awaited.deadline)).messages
         return (yield from self._await_reply(awaited))
 
     def wait(

@@ -23,11 +23,14 @@ class Sent:
     trace_id: str
     state: str
     deliveries: tuple[MessageView, ...] = dataclasses.field(repr=False)
+    warnings: tuple[str, ...] = dataclasses.field(default=(), repr=False)
+    """Problems that did not prevent the send."""
 
     @classmethod
-    def of(cls, views: Sequence[MessageView]) -> Sent:
+    def of(cls, views: Sequence[MessageView], warnings: Sequence[str] = ()) -> Sent:
         first = views[0]
-        return cls(first.msg_id, first.trace_id, first.state, tuple(view for view in views if not view.is_head))
+        deliveries = tuple(view for view in views if not view.is_head)
+        return cls(first.msg_id, first.trace_id, first.state, deliveries, tuple(warnings))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

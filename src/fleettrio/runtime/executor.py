@@ -50,6 +50,7 @@ from fleettrio.core.model.events import (
 )
 from fleettrio.core.model.rows import InboxState
 from fleettrio.core.model.tiers import Lane, Tier, lane_of
+from fleettrio.core.model.unchecked import unchecked
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import ProtocolMisuse, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId, Now, Seconds, TraceId, WallMs
@@ -149,7 +150,7 @@ class SessionPorts(msgspec.Struct, frozen=True):
 class Executor:
     """The I/O layer around the gateway: passes events in and executes the resulting actions. One per daemon.
 
-    Each sink feeds the task that executes its type of action. Without `drift_checks`, messages get no drift note;
+    Each sink feeds the task that executes its type of action. Without `drift_checks`, drift is not checked;
     without `launches`, spawn requests fail; without `notifications`, the operator is not notified. Broker sessions and
     delivery workers come and go, so they register themselves through methods.
     """
@@ -438,7 +439,7 @@ class Executor:
         return not_delivered(action, _NO_TASK)
 
     def _check_drift(self, action: do.CheckDrift) -> Event | None:
-        """Queue a drift check. If that is not possible, the messages are delivered without a drift note."""
+        """Queue a drift check. If that is not possible, the messages get a note that says so."""
         try:
             if self._drift_checks is not None:
                 self._drift_checks.send_nowait(action)
@@ -552,7 +553,8 @@ def _skipped(action: do.Action, reason: str) -> Event | None:
         case do.LoadTrace(ask):
             return TraceRead(ask)
         case do.CheckDrift(gid, rows):
-            return DriftChecked(gid, tuple((row.key, None) for row in rows))
+            note = unchecked("the daemon could not start the check")
+            return DriftChecked(gid, tuple((row.key, note if row.has_causal else None) for row in rows))
     return None
 
 

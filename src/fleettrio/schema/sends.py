@@ -114,11 +114,13 @@ class Retry(msgspec.Struct, forbid_unknown_fields=True):
     """The original body, which the sending host does not store."""
 
 
-class SendResult(msgspec.Struct):
+class SendResult(msgspec.Struct, omit_defaults=True):
     """The initial status of a sent message for each recipient."""
 
     trace_id: str
     messages: list[MessageView]
+    warnings: list[str] = []
+    """Problems that did not prevent the send, such as a missing worktree snapshot; omitted if there are none."""
 
 
 class SendMany(msgspec.Struct, forbid_unknown_fields=True):
@@ -155,6 +157,8 @@ class Sent(msgspec.Struct, omit_defaults=True):
 
     messages: list[SentStatus] = []
     error: NotSent | None = None
+    warnings: list[str] = []
+    """As in `SendResult`."""
 
 
 class SentMany(msgspec.Struct):

@@ -95,8 +95,8 @@ def test_omitted_options_have_the_same_defaults(command, functions):
 def test_the_light_client_knows_the_current_fields():
     structs = {method: schema.METHODS[method][1] for method in light.RESULTS}
     structs |= {name: getattr(schema, name) for name in light.NESTED}
-    assert {
-        name: " ".join(struct.__struct_fields__) for name, struct in structs.items()
+    assert {  # `warnings` is omitted when empty, and a result that has any takes the full decoder
+        name: " ".join(struct.__struct_fields__).removesuffix(" warnings") for name, struct in structs.items()
     } == light.RESULTS | light.NESTED
 
 

@@ -144,11 +144,12 @@ class SendMethods:
         known = await self._rows_by_key([item.params.key for item in items], sender)
         group, answers = self._executor.calls.group(), dict[int, Callable[[Any], None]]()
         events: dict[int, _Event] = {}
+        warnings: dict[int, list[str]] = {}
         for item in items:
             call = self._executor.calls.new(group)
             try:
                 rows = known.get(item.params.key, _NO_ROWS)
-                events[call] = await self._build_request(item.params, caller, sender, call, rows, wall)
+                events[call] = await self._build_request(item.params, caller, sender, call, rows, wall, warnings)
             except FleetTrioError as problem:
                 group.drop(call)
                 item.answer(problem)
@@ -160,7 +161,10 @@ class SendMethods:
             while results := await group.next_results():
                 now = self._now()
                 for call, result in results:
-                    answers[call](CallFailed(result) if type(result) is Fail else to_result(events[call], result, now))
+                    answer = CallFailed(result) if type(result) is Fail else to_result(events[call], result, now)
+                    if call in warnings and not isinstance(answer, CallFailed):
+                        answer.warnings = warnings[call]
+                    answers[call](answer)
 
     def _local_push_recipients(self, events: Iterable[_Event]) -> Iterator[Gid]:
         """Yield the local recipients that use push delivery."""
@@ -173,9 +177,16 @@ class SendMethods:
                     yield target.gid
 
     async def _build_request(
-        self, params: schema.Send, caller: Caller, sender: Gid, call: int, known: tuple[SentRow, ...], wall: WallMs
+        self,
+        params: schema.Send,
+        caller: Caller,
+        sender: Gid,
+        call: int,
+        known: tuple[SentRow, ...],
+        wall: WallMs,
+        warnings: dict[int, list[str]],
     ) -> _Event:
-        """Validate a send and build its core request. Raises `CallError` for invalid parameters."""
+        """Validate a send and build its core request, adding to `warnings[call]`. Raises `CallError` if invalid."""
         if not params.to:
             hint, tool_hint = "fleettrio send NAME 'text'", "call fleet_send with `to`"
             raise CallError(USAGE, "usage", "no recipient was given", hint, tool_hint)
@@ -188,7 +199,11 @@ class SendMethods:
             check_key(params.claim)
         to = self._unique_recipients(self._expand_roles(params) if params.claim else params.to)
         supersedes = await self._lookup.replaced(params.supersedes, sender, to) if params.supersedes else None
-        snapshot, shared = (None, _NO_GIDS) if _is_plain(params) else await self._snapshots.for_send(params, caller)
+        snapshot, shared = (
+            (None, _NO_GIDS)
+            if _is_plain(params)
+            else await self._snapshots.for_send(params, caller, warnings.setdefault(call, []))
+        )
         request = ask.SendRequested(
             call=call,
             sender=sender,

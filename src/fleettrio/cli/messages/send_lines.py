@@ -36,6 +36,7 @@ class _LineResult(msgspec.Struct, omit_defaults=True):
     line: int
     messages: list[SentStatus] = []
     error: NotSent | None = None
+    warnings: list[str] = []
 
 
 class _Outcomes:
@@ -47,7 +48,7 @@ class _Outcomes:
         """Whether any message was created but then failed."""
 
     def report(self, number: int, sent: Sent) -> None:
-        write_json(msgspec.json.encode(_LineResult(number, sent.messages, sent.error)))
+        write_json(msgspec.json.encode(_LineResult(number, sent.messages, sent.error, sent.warnings)))
         if sent.error:
             self.codes.add(sent.error.exit_code)
         codes = {message.exit_code for message in sent.messages}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fleettrio.cli.common.output import echo, note, print_error, print_json
+from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, worst_exit
 from fleettrio.client.errors import CallFailed, ConnectionLost
@@ -65,6 +65,8 @@ def send_message(
 
 def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: float, as_json: bool) -> int:
     """Report a sent message, or wait for it, and return the exit code."""
+    for warning in getattr(result, "warnings", ()):  # a light client's record has only the keys that were sent
+        warn(warning)
     if wait is None:
         return report(result, as_json=as_json)
     for message in result.messages:

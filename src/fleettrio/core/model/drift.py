@@ -1,7 +1,7 @@
 """Describe drift: the changes to a recipient's worktree since a message was written.
 
 Rules:
-1. There is no note if the recipient works in another repository or its worktree could not be inspected.
+1. There is no note if the recipient was in another repository all along. A failed check gets an `unchecked` note.
 2. The base is the commit that the message was written against. If the sender is on the recipient's branch but behind
    its HEAD, the base is the sender's commit, because the sender has not seen the later ones. Otherwise it is the
    recipient's HEAD as last known to the sender.
