@@ -102,7 +102,6 @@ ROUNDS := 5
 bench: peers ## run and record all benchmarks; follow with make docs
 	$(BIN)/fleettrio bench all --record --rounds $(ROUNDS) --json benchmarks/results/latest.json
 	$(BIN)/fleettrio bench hop --record --profile docs/performance/flamegraphs
-	$(BIN)/fleettrio bench plot --out docs/performance
 
 lock: dev ## regenerate requirements.lock from pyproject.toml
 	@bash scripts/relock.sh

@@ -7,6 +7,7 @@ import json
 import os
 import pathlib
 import signal
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -15,7 +16,7 @@ import pytest
 
 from fleettrio.bench.context import Context
 from fleettrio.bench.host_pair import HostPair, compare_counts
-from fleettrio.bench.peers import PEERS, Peer, PeerMissing, Peers, command_of, suspect
+from fleettrio.bench.peers import BASELINE, PEERS, Peer, PeerMissing, Peers, command_of, suspect
 from fleettrio.bench.processes import MeasurementFailed, last_line, run_process, wait_ready
 from fleettrio.bench.traffic import Report, SendPattern, Task, _Requests
 from fleettrio.testing.broker_node import BrokerNode
@@ -125,3 +126,15 @@ def test_process_is_killed_when_block_raises() -> None:
     assert found[0].returncode == -signal.SIGKILL
     with pytest.raises(ProcessLookupError):
         os.kill(found[0].pid, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("peers_here")
+def test_baseline_stores_and_receipts_every_message(context: Context) -> None:
+    peers = Peers(context)
+    for _ in range(2):  # A receipt left over from the first round would be rejected or miscounted in the second.
+        assert len(peers.trips(BASELINE, 5)) == 5
+        assert peers.hop(BASELINE, 300, 64).count == 300
+    for side, table in (("publish", "outbox"), ("consume", "inbox")):
+        with contextlib.closing(sqlite3.connect(peers.folder / f"{side}.db")) as store:
+            assert store.execute(f"SELECT count(*), sum(done) FROM {table}").fetchone() == (600, 600)  # noqa: S608
