@@ -74,7 +74,7 @@ def format_spread(spread: float) -> str:
 def _cells(row: Row) -> tuple[str, ...]:
     return (
         format_value(row.measured, row.unit),
-        "-" if row.peer is None else f"{row.peer_label} {format_value(row.peer)}",
+        f"{row.peer_label} {format_value(row.peer)}".lstrip(),
         format_value(row.ratio, "×"),
         format_spread(row.spread),
         row.goal or "-",
