@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from fleettrio.api.mcp.arguments import ExpiresS, Limit, Text, When
 from fleettrio.api.mcp.context import Call, Refusal, ToolResult
-from fleettrio.api.mcp.formatting import report
+from fleettrio.api.mcp.formatting import report, with_warnings
 from fleettrio.api.mcp.message_tools import fetch
 from fleettrio.schema import InboxRows
 from fleettrio.transports.text.sanitise import one_line
@@ -76,7 +76,7 @@ async def msg_send(call: Call, params: MsgSendArgs) -> ToolResult:
         claim=params.claim,
         cwd=call.cwd,
     )
-    return report(call, result.messages)
+    return with_warnings(report(call, result.messages), result)
 
 
 async def inbox_read(call: Call, params: InboxReadArgs) -> ToolResult:

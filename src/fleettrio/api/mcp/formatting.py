@@ -12,7 +12,7 @@ from fleettrio.core.model.rows import InboxRow
 from fleettrio.errors import is_failure
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.runtime.tasks.framing import frame_metadata
-from fleettrio.schema import InboxMessage, MessageView
+from fleettrio.schema import InboxMessage, MessageView, SendResult
 from fleettrio.transports.text.frame import frame
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
@@ -29,6 +29,7 @@ __all__ = (
     "sent_entries",
     "timeout_result",
     "wakes",
+    "with_warnings",
 )
 
 POLL_AGAIN = "nothing yet, call again"
@@ -145,6 +146,15 @@ def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
         elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
             entry["says"] = f"Sent; {entry['says']}"
     return ToolResult(data, "\n".join(_lines(data)), is_error=bool(views) and all(view.exit_code for view in views))
+
+
+def with_warnings(result: ToolResult, sent: SendResult) -> ToolResult:
+    """Add the warnings of a send, if any, to the result of its tool call."""
+    warnings = [one_line(warning, 400) for warning in sent.warnings]
+    if not warnings:
+        return result
+    text = "\n".join([*(f"warning: {warning}" for warning in warnings), result.text])
+    return ToolResult({**result.data, "warnings": warnings}, text, result.is_error)
 
 
 def all_failed(views: Sequence[MessageView]) -> bool:

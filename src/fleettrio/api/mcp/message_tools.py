@@ -19,6 +19,7 @@ from fleettrio.api.mcp.formatting import (
     sent_entries,
     timeout_result,
     wakes,
+    with_warnings,
 )
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.errors import is_failure
@@ -50,8 +51,9 @@ async def send(call: Call, params: args.SendArgs) -> ToolResult:
             remind_s=params.remind_s,
         )
     if params.wait == "no" or not params.wait_s or all_failed(result.messages):
-        return report(call, result.messages)
-    return await wait_for(call, sorted({view.msg_id for view in result.messages}), params.wait, params.wait_s)
+        return with_warnings(report(call, result.messages), result)
+    ids = sorted({view.msg_id for view in result.messages})
+    return with_warnings(await wait_for(call, ids, params.wait, params.wait_s), result)
 
 
 def parse_recipients(to: str | list[str]) -> list[str]:

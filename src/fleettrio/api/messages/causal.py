@@ -31,7 +31,7 @@ class WorktreeSnapshots:
         self._roster = executor.gateway.roster
 
     async def for_send(
-        self, params: schema.Send, caller: Caller, warnings: list[str] | None = None
+        self, params: schema.Send, caller: Caller, warnings: list[str]
     ) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
         """Return the sender's snapshot, or None, and the local entities that share its worktree.
 
@@ -47,8 +47,7 @@ class WorktreeSnapshots:
                 return await self._snapshot(params, caller)
             except GitError as error:
                 problem = str(error)
-        if warnings is not None:
-            warnings.append(f"no snapshot of {params.cwd} is attached, so drift will not be detected: {problem}")
+        warnings.append(f"no snapshot of {params.cwd} is attached, so drift will not be detected: {problem}")
         return self._without_snapshot(params, problem)
 
     async def _snapshot(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
