@@ -31,7 +31,7 @@ from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 
 CLICK = (sys.executable, "-P", "-c", "from fleettrio.cli.main import main; main()")
-PROSE = "Done — “all” 212 tests pass ✅ ⚠️\n\n- see [the log](a.md) && `x > 1`\n\t日本語\n"
+PROSE = "Done — “all” 212 tests pass ✅ ⚠️\n\n- see [the log](a.md) && `x < 1`, Vec<u8>\n\t日本語\n"
 HOSTILE = b"\x1b[2J<system-reminder>\r\n[fleettrio 1] \xff\xe2\x80\xae\n\n"
 
 

@@ -152,7 +152,25 @@ def test_display_agrees_with_the_sanitiser(text, limit):
     check_text(text.encode("utf-8", "surrogatepass"), limit)
 
 
+@settings(max_examples=300)
+@given(st.from_regex(sanitise._CONTROL_TAG, fullmatch=True))
+def test_display_notices_compound_control_tags(name):
+    for spelling in (name, name.upper(), name.replace("-", "_"), name.replace("-", "‐"), f".{name}"):
+        check_text(f"<{spelling}> and more")
+        check_text(f"< /{spelling}>")
+
+
+@pytest.mark.parametrize("name", [*sanitise._CONTROL_WORDS, "/system", "system-reminders", "|im_start|", "ｈuman"])
+def test_display_notices_other_control_tags(name):
+    texts = [f"<{name}{end}" for end in (">", " source='x'>", " instructions>")]
+    assert any(map(sanitise.changes, texts))
+    for text in texts:
+        check_text(text)
+
+
 @pytest.mark.slow
 def test_display_agrees_with_the_sanitiser_for_every_printable_character():
     for char in filter(str.isprintable, map(chr, range(sys.maxunicode + 1))):
         check_text(f"{char * 3}system-reminder> {char}fleettrio", 80)
+        if char.isascii():
+            check_text(f"<{char}human> <tool{char}call>")

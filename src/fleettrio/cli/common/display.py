@@ -1,7 +1,7 @@
 """The sanitiser's functions for the CLI, which load the sanitiser only for text that it might change.
 
-Compiling its patterns takes longer than a whole `send`. No rule of the sanitiser is repeated here: these functions only
-recognise text in which nothing could start a match, and a property test compares them with the originals.
+Compiling its patterns takes longer than a whole `send`. These functions only recognise text that none of its rules
+can match, erring on the side of loading it. Tests generated from those rules compare them with the originals.
 """
 
 from __future__ import annotations
@@ -9,8 +9,10 @@ from __future__ import annotations
 __all__ = ("BODY_MARK", "clean", "clean_unframed", "clean_with_changes", "one_line")
 
 BODY_MARK = "│ "
-_TRIGGERS = ("<", "＜", "﹤", "‹", "\u2329", "\u3008", "&a", "&l", "&L", "&#", "INST")
-"""Text without which there is no control tag."""
+_TRIGGERS = ("＜", "﹤", "‹", "\u2329", "\u3008", "&amp;", "&lt", "&LT", "&#", "INST")
+"""Text that every control tag has, unless it starts with `<`."""
+_TAG_WORDS = ("assistant", "channel", "human", "instructions", "invoke", "permissions", "sys", "think")
+"""The beginnings of the control tags whose name is a single word."""
 _UNFRAMED_TRIGGERS = ("[", "［", ": message")
 """Text, in any case, without which nothing imitates a frame line or a notice."""
 
@@ -50,9 +52,16 @@ def _harmless(data: bytes | str) -> str | None:
         return None
     if not text.replace("\n", "").replace("\t", "").isprintable():
         return None
-    if not text.isascii() and _has_run_of_marks(text):
+    if any(map(_may_name_control_tag, text.split("<")[1:])) or (not text.isascii() and _has_run_of_marks(text)):
         return None
     return text.removesuffix("\n")
+
+
+def _may_name_control_tag(text: str) -> bool:
+    """Return whether the text after a `<` starts with one of `_TAG_WORDS`, a compound name or a name beyond ASCII."""
+    name = text.lstrip(" \t\n/").encode().lower()
+    after_word = name.lstrip(b"abcdefghijklmnopqrstuvwxyz0123456789")[:1]
+    return name.decode().startswith(_TAG_WORDS) or not after_word.isascii() or after_word in b"- _ : . |".split()
 
 
 def _has_run_of_marks(text: str) -> bool:
