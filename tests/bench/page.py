@@ -100,15 +100,14 @@ def _was_busy(record: Recorded) -> bool:
     return float(record.load.split()[0]) > _MAX_IDLE_LOAD_PER_CORE * int(record.machine.split()[0])
 
 
-def _comparison(benchmark: str, peer: str, names: Mapping[str, str] | None = None) -> Callable[[Results], str]:
-    """Return a renderer for the rows in `names`, or for all of a benchmark's rows under their own names."""
+def _comparison(benchmark: str, peer: str, names: Mapping[str, str]) -> Callable[[Results], str]:
+    """Return a renderer for the rows whose ids `names` maps to short names."""
 
     def table(results: Results) -> str:
         rows = _rows(results, benchmark)
-        shown = names or {row.id: row.name[0].upper() + row.name[1:] for row in rows.values()}
         lines = [
             (name, _value(row.measured, row.unit), _value(row.peer, row.unit), _ratio(row), _goal(row))
-            for row_id, name in shown.items()
+            for row_id, name in names.items()
             if (row := rows.get(row_id))
         ]
         return _table(("Measure", "fleettrio", peer, "Ratio", "Goal"), lines)
@@ -154,7 +153,11 @@ def _others(results: Results) -> str:
 
 
 TABLES: dict[str, Callable[[Results], str]] = {
-    "commands": _comparison("commands", "Empty Python"),
+    "commands": _comparison(
+        "commands",
+        "Empty Python",
+        {"commands.send": "`send`", "commands.reply": "`reply`", "commands.take": "`inbox --take`"},
+    ),
     "repository": _comparison(
         "repository",
         "100 commits",
