@@ -1,7 +1,8 @@
 """Repeatable counts of the work behind a message or a command, for `make gate`.
 
-`python -m fleettrio.bench.counts` prints them. `workloads` sends messages through two real daemons, which `lock_step`
-drives, `stepped_daemon` runs and `amqp_server` connects. `start_up` counts commands, and `cachegrind` runs Valgrind.
+`workloads` sends messages through two real daemons, which `lock_step` drives, `stepped_daemon` runs and `amqp_server`
+connects. `start_up` counts commands, `reference` calibrates the build of Python, and `cachegrind` runs Valgrind.
+`bounds` reads and derives the limits, and `plants` has the regressions that must exceed them.
 
 The counts do not cover time in the kernel or on the disk, RabbitMQ, TCP and TLS, the hand-over to worker threads, push
 transports, git, or batching that depends on timing. The benchmarks measure those.

@@ -1,14 +1,39 @@
-"""Print the counts without checking them: `python -m fleettrio.bench.counts [--no-valgrind] [WORKLOAD…]`."""
+"""Print the counts of messages without checking them: `python -m fleettrio.bench.counts [WORKLOAD…]`."""
 
 from __future__ import annotations
 
+import argparse
 import sys
 
 from fleettrio.bench.context import Context
 from fleettrio.bench.counts.workloads import WORKLOADS, count_messages
+from fleettrio.cli.common.output import print_error
+from fleettrio.errors import STOPPED, FleetTrioError
 
-names = [each for each in sys.argv[1:] if each in WORKLOADS] or list(WORKLOADS)
-with Context() as context:
-    for under_valgrind in (False,) if "--no-valgrind" in sys.argv else (False, True):
-        for name, counts in count_messages(context.folder, names, {}, under_valgrind=under_valgrind).items():
-            print(f"{name:<11}", "  ".join(f"{what} {value:,.{3 * (value < 100)}f}" for what, value in counts.items()))
+__all__ = ("main",)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m fleettrio.bench.counts", description="Count the work per message.")
+    parser.add_argument("workloads", nargs="*", help=f"any of {', '.join(WORKLOADS)}; all by default")
+    parser.add_argument("--no-valgrind", action="store_true", help="leave out instructions and fsyncs, which are slow")
+    options = parser.parse_args()
+    names = options.workloads or list(WORKLOADS)
+    if unknown := set(names) - set(WORKLOADS):
+        parser.error(f"unknown workload {min(unknown)!r}; choose from {', '.join(WORKLOADS)}")
+    try:
+        with Context() as context:
+            for under_valgrind in (False,) if options.no_valgrind else (False, True):
+                for name, counts in count_messages(context.folder, names, {}, under_valgrind=under_valgrind).items():
+                    cells = (f"{what} {value:,.{3 if value < 100 else 0}f}" for what, value in counts.items())
+                    print(f"{name:<11}", "  ".join(cells))
+    except KeyboardInterrupt:
+        return STOPPED
+    except FleetTrioError as error:
+        print_error(str(error), error.hint)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
