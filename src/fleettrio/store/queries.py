@@ -19,7 +19,7 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.ids import Gid, MsgId, WallMs
 from fleettrio.store.errors import is_corrupt
-from fleettrio.store.schema import DELIVERED, OF_AGENT, OPEN
+from fleettrio.store.schema import DELIVERED, OF_AGENT, OF_SENDER, OPEN
 from fleettrio.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_msg_id
@@ -62,7 +62,7 @@ _LOOPS = "SELECT count(*) FROM journal WHERE id > ? AND what = 'loop'"
 _UNANSWERED = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE {OF_AGENT} AND state IN ('injected','unconfirmed','drained')"
     " AND wants_reply = 1 AND answer IN ('','ended') AND expires_at > ?2 AND msg_id NOT IN"
-    " (SELECT re FROM outbox WHERE sender = ?1 AND re IS NOT NULL) ORDER BY seq DESC LIMIT 32"
+    f" (SELECT re FROM outbox WHERE {OF_SENDER} AND re IS NOT NULL) ORDER BY seq DESC LIMIT 32"
 )
 _HOSTS = "SELECT peer, reason FROM journal WHERE id > ? AND what = 'host' ORDER BY id"
 
@@ -149,7 +149,10 @@ def inbox_rows(connection: sqlite3.Connection, gid: Gid | None, open_only: bool,
     return [*map(LEDGER.row, connection.execute(_INBOX[gid is not None, open_only], (gid, limit)))]
 
 
-_SENT_BY = f"SELECT {OUTBOX.columns} FROM outbox WHERE sender = ? ORDER BY ts DESC, msg_id DESC LIMIT ?"
+_SENT_BY = (
+    f"SELECT {OUTBOX.columns} FROM outbox WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM outbox WHERE sender = ?"
+    " ORDER BY ts DESC, msg_id DESC LIMIT ?) ORDER BY ts DESC, msg_id DESC"
+)
 _SENT_ALL = f"SELECT {OUTBOX.columns} FROM outbox ORDER BY ts DESC, msg_id DESC LIMIT ?"
 
 

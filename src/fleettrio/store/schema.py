@@ -22,6 +22,7 @@ __all__ = (
     "KEEP_UNTIL",
     "MIGRATIONS",
     "OF_AGENT",
+    "OF_SENDER",
     "OPEN",
     "UNANSWERED",
     "UNFINISHED",
@@ -42,7 +43,7 @@ DELIVERED = "(state = 'injected' OR state = 'drained')"
 UNANSWERED = "wants_reply = 1 AND answer = '' AND state = 'injected'"
 """Messages that want a reply and were injected into an agent whose turn may still be running."""
 UNFINISHED = " AND ".join(f"state <> '{state}'" for state in ("drained", "expired", "recalled", "superseded", "failed"))
-"""Outbox states that may still change. The rare `ready` and `done` rows are included to match the index."""
+"""Outbox states that may still change, and the rare `ready` and `done`."""
 KEEP_UNTIL = "max(expires_at + 60000, arrived_at + 172800000)"
 """How long a ledger row prevents duplicate delivery: until `expiresAt` + 60 s, and for at least 48 h."""
 
@@ -190,10 +191,19 @@ _V6: Migration = (
     f"CREATE INDEX ledger_put_in ON ledger(at, seq, state) WHERE {DELIVERED}",
 )
 
-MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6)
+# Every change of state rewrote the two partial indexes, which only start-up used; it scans the tables instead. A
+# sender's rows are found in the time-ordered index, like a recipient's.
+_V7: Migration = (
+    *(f"DROP INDEX {index}" for index in ("ledger_owed", "outbox_unfinished", "outbox_sender", "outbox_ts")),
+    "CREATE INDEX outbox_ts ON outbox(ts, trace_id, sender)",
+)
+
+MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7)
 
 OF_AGENT = "(msg_id, gid) IN (SELECT msg_id, gid FROM ledger WHERE gid = ?1)"
 """Selects one agent's rows through a covering index, without reading any other row."""
+OF_SENDER = "(msg_id, gid) IN (SELECT msg_id, gid FROM outbox WHERE sender = ?1)"
+"""Selects one sender's rows in the same way."""
 
 
 def backup_path(path: Path, version: int) -> Path:

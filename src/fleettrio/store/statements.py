@@ -41,6 +41,7 @@ from fleettrio.core.model.actions import (
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.notify.nudges import NUDGE
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.store.inserts import insert_many
 from fleettrio.store.journal import encode_step
 from fleettrio.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable
 
@@ -60,6 +61,9 @@ _RowAction = (
 _Values = tuple[object, ...]
 _Key = tuple[MsgId, Gid]
 M = TypeVar("M", bound=InboxRow | SentRow)
+
+_MIN_SET = 6
+"""Number of rows from which one UPDATE with a list of ids is cheaper than one for each."""
 
 _BUS = "INSERT OR REPLACE INTO bus(msg_id, gid, header, sig, proof, body) VALUES (?, ?, ?, ?, ?, ?)"
 _DROP_BODY = "DELETE FROM bus WHERE msg_id = ? AND gid = ?"
@@ -209,25 +213,29 @@ class _MessageRows(Generic[M]):
             self._upserts[key] = row, steps
 
     def write(self, connection: sqlite3.Connection) -> None:
-        table = self._table
         if self._upserts:
-            connection.executemany(
-                table.upsert_sql, [(*table.values(row), steps) for row, steps in self._upserts.values()]
-            )
+            rows = [(*self._table.values(row), steps) for row, steps in self._upserts.values()]
+            insert_many(connection, self._table.upsert, rows)
         if self._updates:
             self._write_changes(connection)
 
     def _write_changes(self, connection: sqlite3.Connection) -> None:
-        table = self._table
-        by_fields: dict[tuple[bool, ...], list[_Values]] = defaultdict(list)
-        for key, (row, before, steps) in self._updates.items():
-            values = table.mutable_values(row)
-            is_changed = tuple(map(ne, values, table.mutable_values(before)))
-            by_fields[is_changed].append((*compress(values, is_changed), steps, *key))
-        written = [connection.executemany(table.update_sql(mask), rows).rowcount for mask, rows in by_fields.items()]
-        if sum(written) < len(self._updates):  # a row was pruned in the meantime
+        """Update the changed columns. Rows of one recipient that change in the same way share a statement."""
+        table, mutable = self._table, self._table.mutable_values
+        alike: dict[tuple[_Values, _Values, str, Gid], list[MsgId]] = defaultdict(list)
+        for (msg_id, gid), (row, before, steps) in self._updates.items():
+            alike[mutable(row), mutable(before), steps, gid].append(msg_id)
+        statements: dict[tuple[tuple[bool, ...], bool], list[_Values]] = defaultdict(list)
+        for (values, old_values, steps, gid), msg_ids in alike.items():
+            mask, is_set = tuple(map(ne, values, old_values)), len(msg_ids) >= _MIN_SET
+            changes = (*compress(values, mask), steps, gid)
+            statements[mask, is_set] += [(*changes, each) for each in ([json.dumps(msg_ids)] if is_set else msg_ids)]
+        written = sum(
+            connection.executemany(table.update_sql(*kind), rows).rowcount for kind, rows in statements.items()
+        )
+        if written < len(self._updates):  # a row was pruned in the meantime
             missing = [(*table.values(row), steps) for row, _, steps in self._updates.values()]
-            connection.executemany(table.insert_if_missing_sql, missing)
+            insert_many(connection, table.insert_if_missing, missing)
 
 
 def _append_steps(steps: str, more: str) -> str:

@@ -125,8 +125,7 @@ class MessageTable(Table[R]):
         super().__init__(name, row)
         hints = typing.get_type_hints(row)
         self.mutable_values = attrgetter(*(_bindable_path(field, hints[field]) for field in mutable))
-        marks = ", ".join("?" * len(self.fields))
-        insert = f"INSERT INTO {name}({self.columns}, steps) VALUES ({marks}, ?) ON CONFLICT(msg_id, gid) DO "
+        insert = f"INSERT INTO {name}({self.columns}, steps) {{}} ON CONFLICT(msg_id, gid) DO "
         replaced = ", ".join(
             f'"{field}" = iif(length(excluded."{field}"), excluded."{field}", "{field}")'
             if field in kept_if_empty
@@ -135,12 +134,12 @@ class MessageTable(Table[R]):
             if field not in ("msg_id", "gid")
         )
         is_repeat = "substr(steps, -length(excluded.steps)) = excluded.steps"
-        self.upsert_sql = f"{insert} UPDATE SET {replaced}, steps = iif({is_repeat}, steps, steps || excluded.steps)"
-        """SQL that inserts or overwrites a full row, and appends its history lines unless they repeat the last ones."""
-        self.insert_if_missing_sql = f"{insert} NOTHING"
+        self.upsert = f"{insert} UPDATE SET {replaced}, steps = iif({is_repeat}, steps, steps || excluded.steps)"
+        """Inserts or overwrites full rows (`store.inserts`), and appends history lines unless they repeat the last."""
+        self.insert_if_missing = f"{insert} NOTHING"
         self._mutable = tuple(mutable)
         self._kept_if_empty = tuple(kept_if_empty)
-        self._update_cache: dict[tuple[bool, ...], str] = {}
+        self._update_cache: dict[tuple[tuple[bool, ...], bool], str] = {}
 
     def merge(self, row: R, newer: R) -> R:
         """Return the row that results from writing `newer` over `row`."""
@@ -149,12 +148,16 @@ class MessageTable(Table[R]):
         kept = {field: getattr(row, field) for field in self._kept_if_empty if not getattr(newer, field)}
         return msgspec.structs.replace(newer, **kept) if kept else newer
 
-    def update_sql(self, mask: tuple[bool, ...]) -> str:
-        """Return the SQL that updates the mutable fields selected by `mask`, leaving unrelated indexes untouched."""
-        if not (sql := self._update_cache.get(mask)):
+    def update_sql(self, mask: tuple[bool, ...], is_set: bool = False) -> str:
+        """Return the SQL that updates the mutable fields selected by `mask`, leaving unrelated indexes untouched.
+
+        Further parameters are the history lines, the gid, and the message id or, with `is_set`, a JSON list of ids.
+        """
+        if not (sql := self._update_cache.get((mask, is_set))):
             changes = "".join(f'"{field}" = ?, ' for field in compress(self._mutable, mask))
-            sql = f"UPDATE {self.name} SET {changes}steps = steps || ? WHERE msg_id = ? AND gid = ?"
-            self._update_cache[mask] = sql
+            ids = "IN (SELECT value FROM json_each(?))" if is_set else "= ?"
+            sql = f"UPDATE {self.name} SET {changes}steps = steps || ? WHERE gid = ? AND msg_id {ids}"
+            self._update_cache[mask, is_set] = sql
         return sql
 
 

@@ -422,12 +422,12 @@ async def test_each_table_has_a_column_per_field(store: Store) -> None:
     ("sql", "index"),
     [
         (snapshot._INBOX_AT_START, "ledger_open"),
-        (snapshot._INBOX_AT_START, "ledger_owed"),
-        (snapshot._SENT_AT_START, "outbox_unfinished"),
         (q._INBOX[False, False], "ledger_came"),
         (q._INBOX[True, False], "ledger_came"),
         (q._INBOX[True, True], "ledger_open"),
-        (q._SENT_BY, "outbox_sender"),
+        (q._SENT_BY, "COVERING INDEX outbox_ts"),
+        (q._SENT_COUNT, "COVERING INDEX outbox_ts"),
+        (q._UNANSWERED, "COVERING INDEX outbox_ts"),
         (q._SENT_ALL, "outbox_ts"),
         (q._LAST_DELIVERED, "ledger_put_in"),
         (q._LAST_DELIVERED, "ledger_open"),
@@ -445,7 +445,7 @@ async def test_each_table_has_a_column_per_field(store: Store) -> None:
     ],
 )
 async def test_queries_use_their_index(store: Store, sql: str, index: str) -> None:
-    assert re.search(rf"INDEX {index}\b", plan(store.path, sql))
+    assert re.search(rf" {index}\b", plan(store.path, sql))
 
 
 async def test_writing_and_pruning_use_their_index(store: Store) -> None:
@@ -457,6 +457,8 @@ async def test_writing_and_pruning_use_their_index(store: Store) -> None:
         *q._OF_MESSAGE[1],
         *journal._JOURNAL_OF_MESSAGES[:2],
         LEDGER.update_sql((True,)),
+        LEDGER.update_sql((True,), is_set=True),
+        OUTBOX.update_sql((True,), is_set=True),
     ):
         assert "PRIMARY KEY" in plan(store.path, sql)
 
