@@ -5,6 +5,7 @@ The disk is an in-memory SQLite connection that outlives the processes, so a cra
 
 from __future__ import annotations
 
+import math
 import sqlite3
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -58,11 +59,14 @@ class _SyncWriter(Writer):
         super().__init__(disk, DUMMY_PATH, trio.lowlevel.current_trio_token())
         self._step = step
         self._waiting: list[Ticket] = []
+        self._submitted = 0
 
     def submit(self, work: Transaction | Job, *, may_wait: bool = False) -> Ticket:
         self._step()
         ticket = _SyncTicket(work, self._step)
-        self._waiting.append(ticket)
+        ticket.may_wait = may_wait
+        self._submitted += 1
+        self._waiting += self._admit(ticket, due=self._submitted)
         if not may_wait:  # deferred work is lost if the process crashes before the next commit
             self._commit(self._waiting)
             self._waiting = []
@@ -70,7 +74,7 @@ class _SyncWriter(Writer):
 
     @property
     def has_deferred(self) -> bool:
-        return bool(self._waiting)
+        return bool(self._waiting) or self._delayed.next_due < math.inf
 
 
 class _SyncReader(Reader):

@@ -2,7 +2,8 @@
 
 Invariants:
 - Only this connection writes and checkpoints. Two such connections can corrupt the WAL in SQLite before 3.51.3.
-- Transactions run in the order submitted, whether or not a task is still waiting for them.
+- Transactions run in the order submitted, whether or not a task is still waiting for them. Only a deferred outbox
+  update can be overtaken, by transactions that write other rows (`store.delayed`).
 - All queued transactions, up to `GROUP_LIMIT`, share one commit and one fsync. The writer never waits for a group to
   fill, but a deferred transaction (`may_wait`) waits up to `WAIT_S` for the next commit.
 - An invalid transaction fails alone. A commit or disk error fails the whole group.
@@ -18,12 +19,14 @@ import queue
 import sqlite3
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
 import trio
 
 from fleettrio.errors import StoreError
+from fleettrio.store.delayed import DelayedUpdates
 from fleettrio.store.errors import STATEMENT_ERRORS, is_fatal, store_error
 from fleettrio.store.health import StoreHealth
 from fleettrio.store.rollback import CommitCounter
@@ -32,14 +35,16 @@ from fleettrio.store.statements import Statements, Transaction
 __all__ = ("GROUP_LIMIT", "Ticket", "Writer")
 
 GROUP_LIMIT = 256
-"""Maximum number of transactions in one commit."""
+"""Number of transactions at which a commit starts, even if more are queued."""
 BACKLOG_LIMIT = 16_384
 """Maximum number of queued transactions. Only a stalled disk lets the queue grow this long."""
-IDLE_S = 1.0
+IDLE_S = 60.0
 """Idle time after which the writer truncates the WAL.
 
-Under load, SQLite instead reuses a long WAL from its start, because overwriting is cheaper than growing the file.
+Until then, SQLite reuses a long WAL from its start, because overwriting is cheaper than growing the file.
 """
+IDLE_AFTER_JOB_S = 1.0
+"""Replaces `IDLE_S` after a job, so that the space freed by pruning is returned promptly."""
 WAIT_S = 0.25
 """The longest that a deferred transaction waits for another commit."""
 CLOSE_S = 30.0
@@ -103,8 +108,11 @@ class Writer:
         self._queue: queue.SimpleQueue[Ticket | None] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="fleettrio-store")
         self._closed = False
-        self._last_deferred: Ticket | None = None
-        self._needs_checkpoint = True
+        self._deferred: deque[Ticket] = deque()
+        """Deferred transactions, some of which may have been committed. Only the Trio thread uses this."""
+        self._delayed = DelayedUpdates[Ticket]()
+        self._idle_s = IDLE_AFTER_JOB_S
+        """Idle time before the next checkpoint, or infinity if the WAL is empty."""
         self.commits = 0
         """Number of successful commits."""
         self.transactions = 0
@@ -116,7 +124,12 @@ class Writer:
     @property
     def has_deferred(self) -> bool:
         """Whether a deferred transaction has yet to be committed."""
-        return self._last_deferred is not None and not self._last_deferred.is_done
+        self._forget_done()
+        return bool(self._deferred)
+
+    def _forget_done(self) -> None:
+        while self._deferred and self._deferred[0].is_done:
+            self._deferred.popleft()
 
     def submit(self, work: Transaction | Job, *, may_wait: bool = False) -> Ticket:
         """Queue a transaction without blocking, or raise `StoreError` (`closed` or `backlog`)."""
@@ -128,7 +141,8 @@ class Writer:
             )
         ticket = Ticket(work, may_wait=may_wait)
         if may_wait:
-            self._last_deferred = ticket
+            self._forget_done()
+            self._deferred.append(ticket)
         self._queue.put(ticket)
         return ticket
 
@@ -157,26 +171,32 @@ class Writer:
         finally:
             self._closed = True
             self._connection.close()
-            self._fail_remaining(group)
+            self._fail_remaining([*group, *self._delayed.take(math.inf)])
 
     def _next_group(self) -> tuple[list[Ticket], bool]:
         """Return the next group to commit and whether the writer is closing.
 
-        After `IDLE_S` without work, return an empty group once to trigger a checkpoint.
+        After `_idle_s` without work, return an empty group to trigger a checkpoint.
         """
         group: list[Ticket] = []
-        until, timeout_s = math.inf, IDLE_S if self._needs_checkpoint else None
-        try:
-            while (ticket := self._queue.get(timeout=timeout_s)) is not None:
-                group.append(ticket)
-                if len(group) == GROUP_LIMIT:
-                    return group, False
-                now = time.monotonic()
-                until = min(until, now + WAIT_S if ticket.may_wait else now)
-                timeout_s = max(0.0, until - now)
-        except queue.Empty:
-            return group, False
-        return group, True
+        commit_at, idle_at = self._delayed.next_due, time.monotonic() + self._idle_s
+        while len(group) < GROUP_LIMIT:
+            until = commit_at if commit_at < math.inf else idle_at
+            try:
+                ticket = self._queue.get(timeout=None if until == math.inf else max(0.0, until - time.monotonic()))
+            except queue.Empty:
+                break
+            if ticket is None:
+                return [*group, *self._delayed.take(math.inf)], True
+            due = time.monotonic() + (WAIT_S if ticket.may_wait else 0.0)
+            commit_at = min(commit_at, due)
+            group += self._admit(ticket, due)
+        return [*group, *self._delayed.take(time.monotonic() if group else math.inf)], False
+
+    def _admit(self, ticket: Ticket, due: float) -> list[Ticket]:
+        """Return the tickets that join the next commit when `ticket` arrives."""
+        actions = ticket.work.actions if isinstance(ticket.work, Transaction) else ()
+        return self._delayed.add(ticket, actions, due if ticket.may_wait else None)
 
     def _commit(self, group: list[Ticket]) -> None:
         self.transactions += len(group)
@@ -185,7 +205,8 @@ class Writer:
                 self._connection.execute("ROLLBACK")
             self._connection.execute("BEGIN IMMEDIATE")
             changes = self._connection.total_changes
-            if not self._write_batched(group):
+            is_batched = self._write_batched(group)
+            if not is_batched:
                 for ticket in group:
                     self._write_isolated(ticket)
             counter = self._counter if self._connection.total_changes != changes else None  # or an empty commit syncs
@@ -195,7 +216,7 @@ class Writer:
             if counter:
                 counter.committed()
             self.commits += 1
-            self._needs_checkpoint = True
+            self._idle_s = min(self._idle_s, IDLE_S if is_batched else IDLE_AFTER_JOB_S)
         except sqlite3.Error as error:
             for ticket in group:
                 ticket.fail(store_error(error, "writing the store"))
@@ -262,7 +283,8 @@ class Writer:
                 (is_busy, *_), *_ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
             finally:
                 self._connection.execute(f"PRAGMA busy_timeout = {timeout_ms}")
-            self._needs_checkpoint = bool(is_busy)
+            if not is_busy:
+                self._idle_s = math.inf
 
     def wal_bytes(self) -> int:
         """Return the current size of the WAL file."""
