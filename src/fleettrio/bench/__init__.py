@@ -10,7 +10,7 @@ is one message sent between two hosts through the broker. `benchmarks/README.md`
   `scraper` and `tap`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.
 - Results: `samples`, `hop_result`, `hop_rounds`, `results`, `environment`, `recorded`, `report` and `plot`.
-- Profiler: `profiling` and `flamegraph`. Regression gate: `gate` and `instructions`.
+- Profiler: `profiling` and `flamegraph`. Regression gate: `gate`, `instructions` and `counts`.
 """
 
 from __future__ import annotations
