@@ -49,6 +49,7 @@ from fleettrio.core.model.rows import Entity, Spawnable
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.notify import operator
 from fleettrio.core.state import clock_guard
+from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token
@@ -92,6 +93,7 @@ READ_CAPACITY = 4_096
 LAUNCH_CAPACITY = 4_096
 LOG_LIMIT = 2_000
 """The maximum length of one logged value, in characters."""
+REUSED_BUFFER_BYTES = 8 * 1024 * 1024
 GC_THRESHOLD = 20_000
 """The net allocations between collections of the youngest generation. They amount to a few megabytes at most."""
 
@@ -155,7 +157,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         await executor.start()
         environments = Environments(config.paths, env)
         await _clean_up(gateway.roster.entities, environments, env)
-        _tune_garbage_collector()
+        _tune_memory()
         async with trio.open_nursery() as local:
             local.start_soon(_run_signals, stopping, local.cancel_scope, trust, relay_admin)
             await local.start(watch_stalls, stall_detector, executor)
@@ -235,14 +237,16 @@ def _relay(
     return RelayService(config.regions, home, open_session, executor, signer, verifier, stored)
 
 
-def _tune_garbage_collector() -> None:
-    """Stop scanning the objects that live as long as the daemon, which costs a tenth of its time under load.
-
-    Reference counting frees nearly all later objects, except for a few cycles left by finished tasks.
-    """
+def _tune_memory() -> None:
+    """Tune the garbage collector and the allocator for a long-running process."""
+    # Scanning the objects that live as long as the daemon would cost a tenth of its time under load. Reference counting
+    # frees nearly all later objects, except for a few cycles left by finished tasks.
     gc.collect()
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
+    # glibc returns large buffers to the kernel, only to fault their pages in again for the next message. Freeing one
+    # block raises the size up to which it reuses them, and lets its heap keep twice that much.
+    bytes(REUSED_BUFFER_BYTES)
 
 
 def _gateway_identity(identity: Identity, fleet_id: FleetId) -> GatewayIdentity:
@@ -286,6 +290,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             paused=contents.settings.get(pause.SETTING, ""),
             operator_seen_at=WallMs(int(contents.settings.get(operator.SETTING, "0"))),
             notify_on=config.notify.on,
+            receipt_delay_s=RECEIPT_DELAY_S,
             limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes),
             body_limit=config.limits.body_bytes,
             bridged=frozenset(HostId(host) for host in config.bridge.hosts if host != me.host),

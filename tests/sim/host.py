@@ -8,6 +8,7 @@ from fleettrio.core.gateway import RestoredState, Settings
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, SentRow
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
+from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
 from fleettrio.ids import HostId, TraceId, WallMs
 from fleettrio.store.snapshot import load_contents
 from fleettrio.wire.fleet import Fleet
@@ -143,6 +144,7 @@ class Host:
             limits=self.limits,
             highest_wall=WallMs(int(contents.settings.get("highest-wall", "0"))),
             coordinator=self.coordinator,
+            receipt_delay_s=RECEIPT_DELAY_S,
         )
         restored = RestoredState(
             entities=tuple(known.values()),

@@ -222,6 +222,7 @@ class Gateway:
                 ev.MessagesUnreadable: self.components.inbox.on_unreadable,
                 ev.Injected: self._injected,
                 ev.SessionOpened: self._session_opened,
+                ev.Leaving: self._leaving,
                 ev.SessionClosed: self._session_closed,
                 ev.LinkUnblocked: self._unblocked,
                 ev.InboxBound: self._inbox_bound,
@@ -321,6 +322,10 @@ class Gateway:
             *self.scheduler.session_opened(now),
         ]
         return [*inboxes, *presence, *self.components.receipts.session_opened(now), *resends]
+
+    def _leaving(self, _: ev.Leaving, now: Now) -> list[Action]:
+        self.components.receipts.send_all()
+        return [*self.components.receipts.flush(now), *self.components.presence.leave(now)]
 
     def _session_closed(self, event: ev.SessionClosed, now: Now) -> list[Action]:
         self.components.pending_asks.session_closed()

@@ -124,7 +124,13 @@ class Components:
             self.leads.me, Links(self.coordinator_link), self.timers, self.roster, by_kind={}, callbacks=self
         )
         self.receipts = ReceiptQueue(
-            me, self.links, self.timers, self.roster, by_kind={Kind.COORD: self.coordinator_receipts}, callbacks=self
+            me,
+            self.links,
+            self.timers,
+            self.roster,
+            by_kind={Kind.COORD: self.coordinator_receipts},
+            callbacks=self,
+            delay_s=settings.receipt_delay_s,
         )
         self.ledger = Ledger(self.roster, self.receipts, self.timers, settings.limits)
         self.loader = RowLoader(self.ledger, self.outbox)

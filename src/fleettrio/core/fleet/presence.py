@@ -14,7 +14,7 @@ from fleettrio.core.fleet.link import BrokerLink, ForControl, ForHeartbeat, Link
 from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S, Roster
 from fleettrio.core.model.actions import Action, AppendJournal, EndSession, Resolve
 from fleettrio.core.model.envelopes import GatewayIdentity, control, presence
-from fleettrio.core.model.events import ControlLocked, HeartbeatDue, Leaving, ProcessStalled
+from fleettrio.core.model.events import ControlLocked, HeartbeatDue, ProcessStalled
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import CloneCleared
 from fleettrio.core.model.rows import Entity
@@ -66,7 +66,6 @@ class HeartbeatSender:
         self.handlers: Handlers = {
             HeartbeatDue: lambda _, now: self.send_heartbeat(now),
             ControlLocked: lambda _, now: self._probe_for_clone(now),
-            Leaving: lambda _, now: self._leave(now),
             ProcessStalled: self._stalled,
             CloneCleared: self._clone_cleared,
         }
@@ -139,7 +138,7 @@ class HeartbeatSender:
         self._link.locked()
         return self._publish_heartbeat(now)
 
-    def _leave(self, now: Now) -> list[Action]:
+    def leave(self, now: Now) -> list[Action]:
         """Send this process's final heartbeat."""
         if not self._link.is_open:
             return []

@@ -10,6 +10,8 @@ Rules:
 4. NO_WAITER and TOO_LATE are sent individually, ahead of other receipts.
 5. A receipt for a local sender bypasses the broker, because the outbox row is on this host.
 6. Receipts for other leads go through the coordinator's vhost, which has its own queue (`by_kind`).
+7. The receipt for a delivered request or reply waits `delay_s`, unless another receipt is sent first. A prompt reply
+   then does not compete with it for the two hosts' disks, and the receipts of a rapid exchange are sent together.
 """
 
 from __future__ import annotations
@@ -35,6 +37,7 @@ __all__ = (
     "BACKLOG",
     "MAX_RECEIPTS_PER_BATCH",
     "NO_WAITER",
+    "RECEIPT_DELAY_S",
     "TOO_LATE",
     "ReceiptQueue",
     "is_ended",
@@ -48,6 +51,7 @@ BACKLOG = "backlog"
 """The detail of a `no-waiter` failure caused by a full inbox."""
 MAX_RECEIPTS_PER_BATCH = 256
 RETRY_S = 30.0
+RECEIPT_DELAY_S = 0.025
 MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL = 120, 1_024
 """Character limits for `detail` in a batched and a single receipt. A full batch must fit in one message body."""
 
@@ -85,6 +89,15 @@ def _receipt_content(row: InboxRow) -> OutcomeEntry:
     return outcome_of(row, mode="pull")
 
 
+def _may_be_delayed(row: InboxRow) -> bool:
+    """Return whether the row is a request that has just reached an agent, or a reply that was delivered."""
+    if row.stale:  # the sender should have the drift note before the reply
+        return False
+    if row.kind == Kind.REPLY:
+        return row.state in (InboxState.INJECTED, InboxState.DRAINED)
+    return row.state is InboxState.INJECTED and row.wants_reply and row.answer != ENDED
+
+
 def _ask_receipt_kind(row: InboxRow) -> Kind | None:
     """Return NO_WAITER or TOO_LATE if the row needs one of these individual receipts."""
     return _ASK_RECEIPT_KINDS.get(row.reason) if row.state is InboxState.FAILED else None
@@ -107,7 +120,9 @@ class ReceiptQueue:
         *,
         by_kind: Mapping[str, ReceiptQueue],
         callbacks: CoreCallbacks,
+        delay_s: float = 0.0,
     ) -> None:
+        self._delay_s = delay_s
         self._me = me
         self._links = links
         self._timers = timers
@@ -136,7 +151,10 @@ class ReceiptQueue:
         if not self.is_remote(row.from_host):
             return self._callbacks.local_receipt(row, now)
         self.add_pending(row)
-        self._due[row.from_host] = None
+        if self._delay_s and _may_be_delayed(row):
+            self._timers.set_if_earlier((self.timer, row.from_host), Seconds(now.mono + self._delay_s))
+        else:
+            self._due[row.from_host] = None
         return []
 
     def add_pending(self, row: InboxRow) -> None:
@@ -161,8 +179,12 @@ class ReceiptQueue:
 
     def session_opened(self, _: Now) -> list[Action]:
         self._in_flight.clear()
-        self._due = dict.fromkeys(self._pending)
+        self.send_all()
         return []
+
+    def send_all(self) -> None:
+        """Make every pending receipt due, including the delayed ones."""
+        self._due = dict.fromkeys(self._pending)
 
     def retry(self, host: HostId, _: Now) -> list[Action]:
         self._due[host] = None

@@ -1,0 +1,44 @@
+"""Receipts that a reply may overtake are delayed briefly, and are never lost by that."""
+
+from __future__ import annotations
+
+import pytest
+
+from fleettrio.core.model import events as ev
+from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
+from tests.support.core.builders import pair, summarise
+from tests.support.core.messages import send_task
+
+
+def deliver(outcome="submitted", **options):
+    world, alpha, beta = pair()
+    beta.gateway.components.receipts._delay_s = RECEIPT_DELAY_S
+    msg_id, _ = send_task(alpha, beta, **options)
+    beta.ready(msg_id, "worker")
+    return world, beta, msg_id, summarise(beta.finish_write(msg_id, "worker", outcome))
+
+
+def test_the_receipt_of_a_request_is_sent_after_the_delay():
+    world, beta, msg_id, actions = deliver()
+    assert actions == ["record injected owed"]
+    world.clock.advance(RECEIPT_DELAY_S)
+    beta.expire()
+    world.settle()
+    assert beta.row(msg_id, "worker").notified
+
+
+def test_a_prompt_reply_overtakes_the_receipt():
+    _, beta, msg_id, _ = deliver()
+    beta.reply(msg_id, "worker")
+    assert [publish.envelope.kind for publish in beta.pop_publishes()] == ["REPLY"]
+
+
+def test_a_shutdown_sends_delayed_receipts():
+    _, beta, _, _ = deliver()
+    assert summarise(beta.run(ev.Leaving()))[0] == "publish INJECTED alpha"
+
+
+@pytest.mark.parametrize("options", [{"wants_reply": False}, {"outcome": "unconfirmed"}])
+def test_other_receipts_are_not_delayed(options):
+    *_, actions = deliver(**options)
+    assert actions[-1].startswith("publish")
