@@ -24,6 +24,11 @@ class _DrainingLoop(trio_asyncio.TrioEventLoop):  # type: ignore[misc]
             for _ in range(_CALLBACKS_PER_TURN):
                 await super()._main_loop_one(no_wait=True)
 
+    async def synchronize(self) -> None:
+        """Wait for the callbacks that an I/O handler scheduled. A read on the fast path schedules none."""
+        if not self._q_recv.statistics().tasks_waiting_receive:
+            await super().synchronize()
+
 
 @contextlib.asynccontextmanager
 async def open_loop() -> AsyncIterator[asyncio.AbstractEventLoop]:

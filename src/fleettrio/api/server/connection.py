@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -23,7 +24,7 @@ from fleettrio.schema import Done, Hello
 
 __all__ = ("ConnectionHandler", "LineReader", "WriteQueue", "log_internal_errors")
 
-CHUNK = 64 * 1024
+CHUNK = 256 * 1024
 
 log = get_logger("rpc")
 
@@ -49,7 +50,7 @@ class LineReader:
             return None
         if end - self._offset > self._limit:
             raise jsonrpc.too_long(self._limit)
-        line = bytes(self._buffer[self._offset : end])
+        line = bytes(memoryview(self._buffer)[self._offset : end])
         self._offset = end + 1
         return line
 
@@ -67,8 +68,12 @@ class LineReader:
             if searched > self._limit:
                 raise jsonrpc.too_long(self._limit)
             try:
-                chunk = await self._stream.receive_some(CHUNK)
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+                # Wait first: `receive_some` would try to read, and a client has rarely sent its next request yet.
+                await trio.lowlevel.wait_readable(self._stream.socket)
+                chunk = os.read(self._stream.socket.fileno(), CHUNK)
+            except BlockingIOError:
+                continue
+            except (OSError, trio.ClosedResourceError):
                 return None
             if not chunk:
                 return None
@@ -137,15 +142,18 @@ class ConnectionHandler:
         scope.cancel()
 
     async def _write(self, data: bytes) -> bool:
-        for start in range(0, len(data), CHUNK):
-            with trio.move_on_after(self._service.limits.write_s) as deadline:
-                try:
-                    await self._stream.send_all(data[start : start + CHUNK])
-                except (trio.BrokenResourceError, trio.ClosedResourceError):
-                    return False
-            if deadline.cancelled_caught:
-                return False
-        return True
+        """Write `data`, without a timer or a checkpoint if it fits. Return False if the client is gone or stalled."""
+        rest = memoryview(data)
+        try:
+            while True:
+                with contextlib.suppress(BlockingIOError):
+                    rest = rest[os.write(self._stream.socket.fileno(), rest) :]
+                if not rest:
+                    return True
+                with trio.fail_after(self._service.limits.write_s):
+                    await trio.lowlevel.wait_writable(self._stream.socket)
+        except (OSError, trio.ClosedResourceError, trio.TooSlowError):
+            return False
 
     async def read(self, start: Start) -> bool:
         """Read and start requests until the connection ends. Return True if the client disconnected."""
