@@ -1,7 +1,8 @@
 """Cache recent writes, so that most body reads and duplicate checks need no query.
 
 Invariants:
-1. Bodies are immutable, so a cached body is always current. Most are read just after they are written.
+1. Bodies are immutable, so a cached body is always current. Most are read just after they are written, and are
+   dropped once their message is delivered.
 2. Message ids start with their creation time. If an id sorts after the greatest id found in the file and has not been
    submitted since, it has no row. This is exact regardless of clock skew. Any other id requires a query.
 3. Both caches are bounded and evict the oldest entry first. Ids up to an evicted id then require a query.
@@ -13,14 +14,15 @@ from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 
 from fleettrio.core.model.actions import RecordInbox, StoreAction, StoreMessage
-from fleettrio.core.model.rows import Key
+from fleettrio.core.model.rows import InboxState, Key
 from fleettrio.ids import MsgId
 from fleettrio.store.tables import StoredMessage
 
 __all__ = ("WriteCache",)
 
-MAX_BODIES, MAX_BYTES = 8_192, 8 * 1024 * 1024
+MAX_BODIES, MAX_BYTES = 8_192, 32 * 1024 * 1024
 MAX_IDS = 65_536
+_DELIVERED = (InboxState.DRAINED, InboxState.INJECTED)
 
 
 class WriteCache:
@@ -46,6 +48,8 @@ class WriteCache:
             if type(action) is RecordInbox:
                 if action.before is None:  # otherwise the key is already cached or below the bound
                     ids[action.row.msg_id, action.row.gid] = None
+                elif action.row.state in _DELIVERED and (done := self._messages.pop(action.row.key, None)):
+                    self._bytes -= done.row.size
             elif type(action) is StoreMessage:
                 key = action.row.msg_id, action.row.gid
                 ids[key] = None

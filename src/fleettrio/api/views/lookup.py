@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 
 from fleettrio.api.server.listener import CallError
@@ -12,9 +13,11 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.store.queries import MIN_ID_CHARS
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("FIND_ID", "FIND_RECEIVED_ID", "FIND_SENT_ID", "Lookup")
 
+_NEWEST = 32
 
 # Pairs of a `CallError` hint and its tool hint.
 FIND_ID = (
@@ -119,11 +122,16 @@ class Lookup:
             if row is None:
                 raise CallError(FAILED, "no-such-message", "you have not sent a message", *FIND_SENT_ID)
             message_id = row.msg_id
-        _, sent = await self.both(message_id, gid, or_older=True)
+        sent = self._just_sent(message_id) or (await self.both(message_id, gid, or_older=True))[1]
         accessible = [row for row in sent if gid in (row.sender, self._human)]
         if not accessible:
             raise CallError(FAILED, "not-yours", f"{message_id} was not sent by you", *FIND_SENT_ID)
         return [await self.refresh(row) for row in in_order(accessible)]
+
+    def _just_sent(self, message_id: str) -> list[SentRow]:
+        """Find a direct message among the newest open ones by its full id, as a `wait` after a `send` does."""
+        newest = itertools.islice(reversed(self._gateway.outbox.rows.values()), _NEWEST)
+        return [row for row in newest if row.msg_id == message_id and row.kind in (Kind.SEND, Kind.REPLY)]
 
     async def members(self, head: SentRow) -> list[SentRow]:
         """Return the per-recipient rows of a broadcast."""
