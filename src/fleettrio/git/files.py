@@ -17,7 +17,7 @@ import msgspec
 
 from fleettrio.ids import WallMs
 
-__all__ = ("MAX_BYTES", "FileContent", "FingerprintError", "find_worktree_root", "read_file")
+__all__ = ("MAX_BYTES", "FileContent", "FingerprintError", "find_worktree_root", "read_file", "read_regular_file")
 
 MAX_BYTES = 4 * 1024 * 1024
 _OPEN_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -70,16 +70,28 @@ def read_file(tree: str, path: str) -> FileContent | None:
             dir_fd = _open(tree, None, os.O_DIRECTORY, opened)
             for folder in folders:
                 dir_fd = _open(folder, dir_fd, os.O_DIRECTORY, opened)
-            _check(os.stat(name, dir_fd=dir_fd, follow_symlinks=False), path)
-            fd = _open(name, dir_fd, os.O_NONBLOCK | os.O_NOCTTY, opened)
-            info = os.fstat(fd)
-            _check(info, path)
-            content = _read(fd, path)
+            content, info = _read_regular(name, dir_fd, path)
     except FileNotFoundError:
         return None
     except OSError as error:  # a symlink in the path, a file in place of a directory, or no permission
         raise FingerprintError(f"cannot read {path} as a file inside the worktree: {error.strerror}") from None
     return FileContent(content, hashlib.sha256(content).digest(), WallMs(info.st_mtime_ns // 1_000_000))
+
+
+def read_regular_file(path: str) -> bytes:
+    """Read a file whose directory is trusted. Raises `OSError`, or `FingerprintError` as `read_file` does."""
+    return _read_regular(path, None, path)[0]
+
+
+def _read_regular(name: str, dir_fd: int | None, path: str) -> tuple[bytes, os.stat_result]:
+    _check(os.stat(name, dir_fd=dir_fd, follow_symlinks=False), path)
+    fd = os.open(name, _OPEN_FLAGS | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=dir_fd)
+    try:
+        info = os.fstat(fd)
+        _check(info, path)
+        return _read(fd, path), info
+    finally:
+        os.close(fd)
 
 
 def _open(name: str, dir_fd: int | None, flags: int, opened: contextlib.ExitStack) -> int:
@@ -97,7 +109,7 @@ def _check(info: os.stat_result, path: str) -> None:
 
 def _read(fd: int, path: str) -> bytes:
     parts, size = [], 0
-    while part := os.read(fd, 1024 * 1024):
+    while part := os.read(fd, 64 * 1024):
         parts.append(part)
         size += len(part)
         if size > MAX_BYTES:

@@ -7,6 +7,7 @@ Invariants:
 3. git is only queried about commits. File contents are read by `git.files`, never through git.
 4. None means that there is nothing to compare: no repository, no commit, or another repository. A timeout or a failure
    always raises `GitError`, so that it cannot be mistaken for an unchanged worktree.
+5. HEAD is read anew for every operation. git is skipped only if the files say exactly what it has already confirmed.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ import trio
 from fleettrio.core.model.drift import Change, FileState, Relation, TreeState, WorktreeSnapshot
 from fleettrio.git.command import GitError, git_output, run_git
 from fleettrio.git.files import FingerprintError, find_worktree_root, read_file
+from fleettrio.git.head import Head, read_head
 from fleettrio.git.roots import ROOT_COMMITS
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MAX_PATHS, Causal, is_branch, is_object_id, is_tree_path
@@ -54,6 +56,9 @@ _PATH_BUDGET = MAX_CAUSAL - MAX_BRANCH - 300
 _READERS = trio.CapacityLimiter(4)
 """Bounds the threads used for disk access, because a read that hangs never releases its thread."""
 _WORD = re.compile(r"[^\s`'\"()<>\[\]{},;|]+")
+_MAX_CONFIRMED = 1_024
+_confirmed: dict[str, Head] = {}
+"""For each worktree, the last reading of its files that git agreed with."""
 
 
 class IncompleteComparison(GitError):
@@ -109,9 +114,10 @@ async def take_snapshot(cwd: str, paths: Sequence[str], mentions: Sequence[str] 
         if worktree.is_shallow:
             raise GitError(_SHALLOW)
         tree = worktree.tree
-        names = await _in_thread(lambda: [_tree_path(tree, cwd, path) for path in paths])
-        if not paths:
-            names = await _tracked(worktree.tree, cwd, mentions)
+        if paths:
+            names = await _in_thread(lambda: [_tree_path(tree, cwd, path) for path in paths])
+        else:
+            names = await _tracked(tree, cwd, mentions) if mentions else []
         if len(set(names)) > MAX_PATHS:
             raise FingerprintError(
                 f"{len(set(names))} paths were given, but a message can refer to at most {MAX_PATHS}"
@@ -165,23 +171,37 @@ def mentioned_paths(text: str) -> list[str]:
 
 
 async def _inspect(cwd: str) -> WorktreeInfo | None:
-    tree = await _in_thread(lambda: find_worktree_root(cwd))
-    if tree is None:
+    def locate() -> tuple[str | None, Head | None]:
+        tree = find_worktree_root(cwd)
+        return tree, read_head(tree) if tree else None
+
+    tree, claimed = await _in_thread(locate)
+    if tree is None or (found := await _resolve_head(tree, claimed)) is None:
         return None
+    is_shallow, head, name = found
+    branch = name.removeprefix("refs/heads/") if name.startswith("refs/heads/") and is_branch(name) else ""
+    return WorktreeInfo(tree, "" if is_shallow else await ROOT_COMMITS.find(tree, head), head, is_shallow, branch)
+
+
+async def _resolve_head(tree: str, claimed: Head | None) -> tuple[bool, str, str] | None:
+    """Return whether the clone is shallow, and HEAD's commit and full name. Return None if there is no commit yet."""
+    if claimed is not None and _confirmed.get(tree) == claimed:
+        return False, claimed.commit, claimed.ref
     queries = ("--is-shallow-repository", "HEAD^{commit}", "--symbolic-full-name", "HEAD")
     try:
         lines = (await git_output(tree, "rev-parse", *queries)).split("\n")
     except GitError:
         if (await run_git(tree, "rev-parse", "--quiet", "--verify", "HEAD", codes=(0, 1))).returncode:
-            return None  # the branch has no commit yet
+            return None
         raise
+    if claimed is not None and lines[:3] == ["false", claimed.commit, claimed.ref]:
+        _confirmed[tree] = claimed
+        if len(_confirmed) > _MAX_CONFIRMED:
+            del _confirmed[next(iter(_confirmed))]
     match lines:
         case [shallow, head, name, *_] if is_object_id(head):
-            is_shallow = shallow == "true"
-            branch = name.removeprefix("refs/heads/") if name.startswith("refs/heads/") and is_branch(name) else ""
-        case _:
-            raise GitError("git rev-parse printed no commit id")
-    return WorktreeInfo(tree, "" if is_shallow else await ROOT_COMMITS.find(tree, head), head, is_shallow, branch)
+            return shallow == "true", head, name
+    raise GitError("git rev-parse printed no commit id")
 
 
 async def _compare_commits(worktree: WorktreeInfo, causal: Causal) -> TreeState:
@@ -279,7 +299,7 @@ async def _tracked(tree: str, cwd: str, mentions: Iterable[str]) -> list[str]:
             for base in (cwd, tree):
                 with contextlib.suppress(FingerprintError):
                     names.append(_tree_path(tree, base, mention))
-        return names
+        return [name for name in names if os.path.lexists(f"{tree}/{name}")]  # most are words such as "e.g"
 
     names = await _in_thread(resolve_mentions)
     if not names:

@@ -139,6 +139,7 @@ async def test_hanging_git_delays_delivery_only_until_its_timeout(
 ) -> None:
     stage.pane.not_ready = "it is busy"
     sent = await stage.send("worker@beta", paths=[HERDR])
+    stage.theirs.commit(5, "w9")  # an unchanged HEAD needs no git
     (tmp_path / "bin").mkdir()
     program = tmp_path / "bin" / "git"
     program.write_text("#!/bin/sh\nexec sleep 600\n")
@@ -159,6 +160,22 @@ async def test_pull_client_is_told_that_the_check_failed(stage: Stage) -> None:
     caller = Caller(stage.beta.gid("puller"), "puller")
     pulled = await InspectMethods(stage.beta.executor).waiting.pull(schema.Pull(), caller, HERE)
     assert ["rev-parse" in message.stale for message in pulled.messages] == [True]
+
+
+async def test_pull_client_is_told_that_the_queue_of_checks_was_full(stage: Stage, monkeypatch) -> None:
+    full, _unread = trio.open_memory_channel(0)
+    monkeypatch.setattr(stage.beta.executor, "_drift_checks", full)
+    sent = await stage.send("puller@beta", paths=[HERDR], on_stale="drop")
+    await stage.wait_for(sent, "held")
+    await stage.beta.send("puller")  # has no snapshot
+    caller = Caller(stage.beta.gid("puller"), "puller")
+    waiting = InspectMethods(stage.beta.executor).waiting
+    pulled = await waiting.pull(schema.Pull(), caller, HERE)
+    note, no_note = (message.stale for message in pulled.messages)
+    assert note.startswith(unchecked("\0").note.partition("\0")[0])
+    assert (bool(note), no_note) == (True, "")
+    await waiting.confirm(schema.Confirm(pulled.cursor), caller, HERE)
+    assert (await stage.wait_for(sent, "drained")).stale == note
 
 
 async def test_moved_head_is_stale_even_if_the_files_cannot_be_compared(stage: Stage) -> None:
