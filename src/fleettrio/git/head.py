@@ -21,6 +21,7 @@ __all__ = ("Head", "read_head")
 class Head(msgspec.Struct, frozen=True):
     """A worktree's HEAD according to its files."""
 
+    git_dir: str
     commit: str
     ref: str
     """The branch's full name, or `HEAD` if it is detached."""
@@ -46,7 +47,7 @@ def read_head(tree: str) -> Head | None:
             return None
         parts = {path: os.stat(path) for path in (tree, link, own, common, f"{common}/objects")}
         places = tuple((path, info.st_ino, info.st_uid, info.st_mode) for path, info in parts.items())
-        return Head(commit, ref, hashlib.sha256(read_regular_file(f"{common}/config")).digest(), places)
+        return Head(own, commit, ref, hashlib.sha256(read_regular_file(f"{common}/config")).digest(), places)
     except (OSError, ValueError, FingerprintError):
         return None
 

@@ -28,6 +28,7 @@ from fleettrio.git.command import GitError, git_output, run_git
 from fleettrio.git.files import FingerprintError, find_worktree_root, read_file
 from fleettrio.git.head import Head, read_head
 from fleettrio.git.roots import ROOT_COMMITS
+from fleettrio.git.tracked import answers_for
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MAX_PATHS, Causal, is_branch, is_object_id, is_tree_path
 
@@ -293,20 +294,23 @@ async def _changes(tree: str, since: str, path: str) -> tuple[Change, ...]:
 async def _tracked(tree: str, cwd: str, mentions: Iterable[str]) -> list[str]:
     """Return the mentioned files that git tracks. Untracked files may be private, so they are left out."""
 
-    def resolve_mentions() -> list[str]:
+    def resolve_mentions() -> tuple[list[str], dict[str, bool]]:
         names: list[str] = []
         for mention in mentions:
             for base in (cwd, tree):
                 with contextlib.suppress(FingerprintError):
                     names.append(_tree_path(tree, base, mention))
-        return [name for name in names if os.path.lexists(f"{tree}/{name}")]  # most are words such as "e.g"
+        names = [name for name in dict.fromkeys(names) if os.path.lexists(f"{tree}/{name}")]  # most are just words
+        return names, answers_for(tree) if names else {}
 
-    names = await _in_thread(resolve_mentions)
-    if not names:
-        return []
-    listed = await git_output(tree, "ls-files", "-z", "--", *dict.fromkeys(names))
-    tracked = set(listed.split("\0"))
-    return [name for name in dict.fromkeys(names) if name in tracked][:MAX_PATHS]
+    names, known = await _in_thread(resolve_mentions)
+    answers = known
+    if not all(name in known for name in names):
+        listed = set((await git_output(tree, "ls-files", "-z", "--", *names)).split("\0"))
+        answers = {name: name in listed for name in names}
+        if await _in_thread(lambda: answers_for(tree)) is known:
+            known.update(answers)
+    return [name for name in names if answers[name]][:MAX_PATHS]
 
 
 def _tree_path(tree: str, base: str, path: str) -> str:

@@ -74,6 +74,25 @@ async def test_every_change_is_seen_and_an_unchanged_head_runs_no_git(repo, tmp_
         assert launches == [], command
 
 
+@pytest.mark.parametrize("index", ["plain", "split", "without checksum"])
+async def test_mentioned_files_follow_the_index(repo, launches, index):
+    async def mentioned():
+        return (await take_snapshot(repo.cwd, [], ["a.rs", "b.rs"])).paths
+
+    repo.write(1, b_rs="two\n")
+    if index == "split":
+        repo.git("update-index", "--split-index")
+    for command, paths in (("status", ("a.rs",)), ("add b.rs", ("a.rs", "b.rs")), ("rm --cached a.rs", ("b.rs",))):
+        repo.git(*command.split())
+        if index == "without checksum":
+            file = repo.folder / ".git/index"
+            file.write_bytes(file.read_bytes()[:-20] + bytes(20))
+        assert await mentioned() == paths
+        launches.clear()
+        assert await mentioned() == paths
+        assert len(launches) == (index == "without checksum")
+
+
 async def test_replaced_repository_is_seen(repo):
     shutil.rmtree(repo.folder)
     assert await inspect_worktree(repo.cwd) is None
