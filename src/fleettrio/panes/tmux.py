@@ -123,7 +123,13 @@ class Tmux:
         written after cancellation.
         """
         name = _buffer_name()
-        return await self._write(pane, name, data, f"paste-buffer -p -r -d -b {name} -t {pane}", _WRITABLE)
+        load, written = ("load-buffer", "-b", name, "-", ";"), False
+        try:
+            written = await self._guarded(pane, f"paste-buffer -p -r -d -b {name} -t {pane}", _WRITABLE, load, data)
+        finally:
+            if not written:
+                await self._delete_buffer(name)
+        return written
 
     async def send_enter(self, pane: str, form: EnterForm, shown: str = "") -> bool:
         """Press Enter in this pane only, if `shown` (letters and digits) is on the screen.
@@ -132,27 +138,16 @@ class Tmux:
         """
         test = f"#{{&&:{_WRITABLE},#{{C:{shown}}}}}" if shown else _WRITABLE
         name = _buffer_name()
-        as_paste = f"paste-buffer -d -b {name} -t {pane}"  # without -r, tmux writes LF as CR
-        as_key = f"send-keys -t {pane} {form} ; delete-buffer -b {name}"
+        as_paste = f'set-buffer -b {name} "\\r" ; paste-buffer -d -b {name} -t {pane}'
+        as_key = f"send-keys -t {pane} {form}"
         command = f"if-shell -F -t {pane} '#{{pane_synchronized}}' '{as_paste}' '{as_key}'"
-        return await self._write(pane, name, b"\n", command, test)
+        return await self._guarded(pane, command, test)
 
-    async def _write(self, pane: str, name: str, data: bytes, command: str, test: str) -> bool:
-        """Load `data` into the buffer `name`, and run `command`, which deletes it, if `test` holds."""
-        load = ("load-buffer", "-b", name, "-")
-        written = False
-        try:
-            written = await self._guarded(pane, command, load, data, test)
-        finally:
-            if not written:
-                await self._delete_buffer(name)
-        return written
-
-    async def _guarded(self, pane: str, command: str, first: tuple[str, ...], data: bytes, test: str) -> bool:
-        """Run `command` only if the pane passes `test`, which the server checks atomically."""
+    async def _guarded(self, pane: str, command: str, test: str, first: Sequence[str] = (), data: bytes = b"") -> bool:
+        """Run `first`, which reads `data`, then `command` if the pane passes `test`, which is checked atomically."""
         test = f"#{{&&:#{{==:#{{pane_id}},{pane}}},{test}}}"  # if-shell accepts a target that does not exist
         branches = (f"{command} ; display-message -p done", "display-message -p refused")
-        result = await self._run(*first, ";", "if-shell", "-F", "-t", pane, test, *branches, data=data)
+        result = await self._run(*first, "if-shell", "-F", "-t", pane, test, *branches, data=data)
         output = result.stdout.decode("utf-8", "replace").split()
         if output == ["done"]:
             return True
@@ -177,7 +172,7 @@ class Tmux:
             with trio.fail_after(COMMAND_LIMIT_S):
                 return await trio.run_process(
                     [*prefix, *self._argv, *command],
-                    stdin=data,
+                    stdin=data or subprocess.DEVNULL,
                     capture_stdout=True,
                     capture_stderr=True,
                     check=False,
