@@ -1,6 +1,7 @@
 """The time from start to exit of `send`, `reply` and `inbox --take`, compared with `python -c pass`.
 
-Each command runs as a process against a standalone daemon, outside a git repository, and moves one message.
+Each command runs as a process against a standalone daemon and moves one message, first outside a git repository and
+then inside one. There, HEAD does not move and the messages name no file; `bench.repository` measures those cases.
 """
 
 from __future__ import annotations
@@ -16,11 +17,14 @@ from fleettrio.bench.results import Row, ratio_at_least, row
 from fleettrio.bench.samples import Samples
 from fleettrio.testing.costs import EMPTY, cost_of
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import COMMAND
+from fleettrio.testing.histories import make_history
+from fleettrio.testing.hosts import COMMAND, Host
 
 __all__ = ("measure",)
 
 MAX_SLOWDOWN = 2.5
+_GOAL = ratio_at_least(1 / MAX_SLOWDOWN)
+_COMMITS = 100
 _EXCHANGES = 5
 """The number of exchanges in a round, which yields their median."""
 _STEPS = {
@@ -37,28 +41,38 @@ def measure(context: Context) -> Iterator[Row]:
     programs = [("", "fleettrio", [str(script)])] * script.exists() + [(".module", "python -m fleettrio", [*COMMAND])]
     # An installed package has compiled bytecode, but a checkout may be unable to store it.
     cache = {"PYTHONPYCACHEPREFIX": str(context.folder / "bytecode"), "PYTHONDONTWRITEBYTECODE": ""}
-    with Fleet(None, "alpha", more="", folder=context.folder / "commands") as fleet, contextlib.chdir(fleet.folder):
+    with Fleet(None, "alpha", more="", folder=context.folder / "commands") as fleet:
         host = fleet["alpha"]
-        tokens = {
-            "operator": host.operator_token,
-            "worker": host.ok("attach", "--name", "worker", "--json").json()["token"],
-        }
-        envs = {caller: {**host.env, **cache, "FLEETTRIO_TOKEN": token} for caller, token in tokens.items()}
-        for suffix, label, program in programs:
-            _exchange(program, envs)  # fills the cache
-            rounds = []
-            for number in range(context.rounds):
-                context.progress.step(label, number + 1, context.rounds)
-                rounds.append([_exchange(program, envs) for _ in range(_EXCHANGES)])
-                host.ok("inbox", "--take")
-            for step in _STEPS:
-                empty, ours = (
-                    Samples(tuple(statistics.median(times[step][side] for times in exchanges) for exchanges in rounds))
-                    for side in (0, 1)
-                )
-                title = f"Run {label} {'inbox --take' if step == 'take' else step}"
-                goal = ratio_at_least(1 / MAX_SLOWDOWN)
-                yield row(f"commands.{step}{suffix}", title, "ms", ours, empty, peer_name="python -c pass", goal=goal)
+        tree = make_history(context.folder / "commands-worktree", _COMMITS)
+        for place, where, folder in (("", "", fleet.folder), (".git", " in a git repository", tree)):
+            with contextlib.chdir(folder):
+                attached = host.ok("attach", "--name", "worker", "--take", "--json", cwd=folder)
+                tokens = {"operator": host.operator_token, "worker": attached.json()["token"]}
+                envs = {caller: {**host.env, **cache, "FLEETTRIO_TOKEN": token} for caller, token in tokens.items()}
+                for suffix, label, program in programs:
+                    for step, (empty, ours) in _rounds(context, host, label + where, program, envs).items():
+                        name = f"commands.{step}{place}{suffix}"
+                        title = f"Run {label} {'inbox --take' if step == 'take' else step}{where}"
+                        yield row(name, title, "ms", ours, empty, peer_name="python -c pass", goal=_GOAL)
+
+
+def _rounds(
+    context: Context, host: Host, label: str, program: Sequence[str], envs: Mapping[str, Mapping[str, str]]
+) -> dict[str, list[Samples]]:
+    """Return the samples of the empty program and of the command, for each step."""
+    _exchange(program, envs)  # fills the cache
+    rounds = []
+    for number in range(context.rounds):
+        context.progress.step(label, number + 1, context.rounds)
+        rounds.append([_exchange(program, envs) for _ in range(_EXCHANGES)])
+        host.ok("inbox", "--take")
+    return {
+        step: [
+            Samples(tuple(statistics.median(times[step][side] for times in exchanges) for exchanges in rounds))
+            for side in (0, 1)
+        ]
+        for step in _STEPS
+    }
 
 
 def _exchange(program: Sequence[str], envs: Mapping[str, Mapping[str, str]]) -> dict[str, tuple[float, float]]:
