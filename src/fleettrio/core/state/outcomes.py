@@ -136,8 +136,10 @@ def receipt_changes(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, A
 def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> dict[str, Any] | AppendJournal:
     """Return the changes for a row that already has a receipt from the recipient's host."""
     if new is row.state:
+        if row.answered_by and receipt.via and not row.via:  # the reply arrived before the receipt
+            return {"via": receipt.via, "stale": row.stale or receipt.stale, "at": row.at}
         if receipt.stale and not row.stale:
-            return {"stale": receipt.stale}  # the reply arrived before the receipt
+            return {"stale": receipt.stale}
         if new is SentState.HELD and receipt.reason != row.reason:
             return {"reason": receipt.reason, "detail": receipt.detail, "at": receipt.at}  # held for another reason now
         return {}

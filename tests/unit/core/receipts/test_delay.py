@@ -15,11 +15,11 @@ def deliver(outcome="submitted", **options):
     beta.gateway.components.receipts._delay_s = RECEIPT_DELAY_S
     msg_id, _ = send_task(alpha, beta, **options)
     beta.ready(msg_id, "worker")
-    return world, beta, msg_id, summarise(beta.finish_write(msg_id, "worker", outcome))
+    return world, alpha, beta, msg_id, summarise(beta.finish_write(msg_id, "worker", outcome))
 
 
 def test_the_receipt_of_a_request_is_sent_after_the_delay():
-    world, beta, msg_id, actions = deliver()
+    world, _, beta, msg_id, actions = deliver()
     assert actions == ["record injected owed"]
     world.clock.advance(RECEIPT_DELAY_S)
     beta.expire()
@@ -27,14 +27,21 @@ def test_the_receipt_of_a_request_is_sent_after_the_delay():
     assert beta.row(msg_id, "worker").notified
 
 
-def test_a_prompt_reply_overtakes_the_receipt():
-    _, beta, msg_id, _ = deliver()
+def test_a_prompt_reply_overtakes_the_receipt_which_still_reports_the_transport():
+    world, alpha, beta, msg_id, _ = deliver()
     beta.reply(msg_id, "worker")
-    assert [publish.envelope.kind for publish in beta.pop_publishes()] == ["REPLY"]
+    world.settle()
+    key = msg_id, beta.gid("worker")
+    assert alpha.gateway.outbox.get(key).answered_by
+    assert not beta.row(msg_id, "worker").notified
+    world.clock.advance(RECEIPT_DELAY_S)
+    beta.expire()
+    world.settle()
+    assert alpha.gateway.outbox.get(key).via == beta.row(msg_id, "worker").via != ""
 
 
 def test_a_shutdown_sends_delayed_receipts():
-    _, beta, _, _ = deliver()
+    _, _, beta, _, _ = deliver()
     assert summarise(beta.run(ev.Leaving()))[0] == "publish INJECTED alpha"
 
 

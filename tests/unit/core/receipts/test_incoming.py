@@ -219,7 +219,7 @@ def test_late_receipt_does_not_undo_reply_not_yet_stored() -> None:
     row = alpha.gateway.outbox.get(message[:2])
     assert row is not None
     assert row.answered_by
-    assert alpha.sent(message[0]).answered_by is None  # the receipt caused no write
+    assert alpha.sent(message[0]).answered_by == row.answered_by  # the receipt's write keeps the reply
 
 
 def test_reply_to_expired_message_is_kept_and_journaled() -> None:
