@@ -114,9 +114,10 @@ class Gateway:
             *self.components.failures.observe(records, effects),
             *self.components.alerts.observe(records, effects, now),
         ]
-        notification_records, notification_effects = split_actions(
-            [*notifications, *self.components.nudges.observe(records, now)]
-        )
+        notifications += self.components.nudges.observe(records, now)
+        if not notifications:
+            return [*records, *effects]
+        notification_records, notification_effects = split_actions(notifications)
         return [*records, *notification_records, *effects, *notification_effects]
 
     def next_deadline(self) -> Seconds | None:

@@ -76,6 +76,11 @@ class AgentIndex:
             if entity.token_hash:
                 self._by_token.setdefault(entity.token_hash, entity)
 
+    @property
+    def has_processes(self) -> bool:
+        """Whether any agent can be identified by its process or terminal."""
+        return bool(self._by_process or self._by_terminal)
+
     def at(self, pid: int, tty: str) -> Iterator[Entity]:
         """Return the running agents with process `pid` or terminal `tty`."""
         candidates = (*self._by_process.get(pid, ()), *self._by_terminal.get(tty, ()))
@@ -266,7 +271,7 @@ class CallerRules:
 
 
 def _by_process(ancestors: tuple[Process, ...], agents: AgentIndex) -> Caller | None:
-    for process in ancestors:
+    for process in ancestors if agents.has_processes else ():
         for entity in agents.at(process.pid, process.tty):
             if entity.process == process.pid or is_terminal(entity.tty, entity.pid, process):
                 return Caller(entity.gid, entity.name, rule="process")

@@ -160,8 +160,9 @@ class Responder:
     def call_began(self, call: WaitCall | PullCall, now: Now) -> list[Action]:
         """Offer a new call the questions that arrived between its client's polls."""
         self._between_polls.pop(call.session, None)
-        queued = self._ledger.queue(call.gid).in_order(when=CALL)
-        is_pending = isinstance(call, WaitCall) and any(row.kind == Kind.ASK for row in queued)
+        if not isinstance(call, WaitCall):
+            return []
+        is_pending = any(row.kind == Kind.ASK for row in self._ledger.queue(call.gid).in_order(when=CALL))
         return self._offer_to(call, now) if is_pending else []
 
     def listen(self, session: str, gid: Gid) -> None:

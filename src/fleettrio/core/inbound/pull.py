@@ -63,6 +63,7 @@ class PullDelivery:
         on_delivered: Callable[..., None],
     ) -> None:
         self._offers: dict[int, _Offer] = {}
+        self._cursors_by_session: dict[str, dict[int, None]] = {}
         self._cursor_by_key: dict[Key, int] = {}
         """The cursor of each row's current offer. Older offers no longer affect the row."""
         self._cursor = 0
@@ -160,7 +161,7 @@ class PullDelivery:
     def acknowledge(self, session: str, cursor: int, now: Now) -> list[Action]:
         """Acknowledge all offers made to `session`, up to and including `cursor`."""
         actions: list[Action] = []
-        for number in [n for n, o in self._offers.items() if o.session == session and n <= cursor]:
+        for number in [n for n in self._cursors_by_session.get(session, ()) if n <= cursor]:
             rows = self._close(number)
             for row in rows:
                 self._withdrawn.discard(row.key)
@@ -230,7 +231,7 @@ class PullDelivery:
 
     def session_recipients(self, session: str) -> set[Gid]:
         """Return the recipients of the messages currently offered to `session`."""
-        return {gid for offer in self._offers.values() if offer.session == session for _, gid in offer.keys}
+        return {gid for cursor in self._cursors_by_session.get(session, ()) for _, gid in self._offers[cursor].keys}
 
     def offer_recipients(self, cursor: int) -> set[Gid]:
         """Return the recipients of the messages in one offer."""
@@ -245,7 +246,7 @@ class PullDelivery:
     def session_gone(self, session: str, now: Now) -> list[Action]:
         """Drop the calls of a disconnected client and requeue the messages offered to it."""
         self._calls.end_session(session)
-        cursors = [number for number, offer in self._offers.items() if offer.session == session]
+        cursors = [*self._cursors_by_session.get(session, ())]
         return [action for cursor in cursors for action in self.end_lease(cursor, now)]
 
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
@@ -274,6 +275,7 @@ class PullDelivery:
     def _lease(self, session: str, call: int | None, keys: tuple[Key, ...], now: Now) -> None:
         self.next_cursor()
         self._offers[self._cursor] = _Offer(session, keys, call)
+        self._cursors_by_session.setdefault(session, {})[self._cursor] = None
         self._cursor_by_key.update(dict.fromkeys(keys, self._cursor))
         self._timers.set(("lease", str(self._cursor)), Seconds(now.mono + LEASE_S))
 
@@ -281,7 +283,12 @@ class PullDelivery:
         """Remove an offer and return the rows that it still had on lease."""
         self._timers.cancel(("lease", str(cursor)))
         offer = self._offers.pop(cursor, None)
-        keys = [key for key in (offer.keys if offer else ()) if self._cursor_by_key.get(key) == cursor]
+        if offer is None:
+            return []
+        del self._cursors_by_session[offer.session][cursor]
+        if not self._cursors_by_session[offer.session]:
+            del self._cursors_by_session[offer.session]
+        keys = [key for key in offer.keys if self._cursor_by_key.get(key) == cursor]
         for key in keys:
             del self._cursor_by_key[key]
         rows = [self._ledger.rows.get(key) for key in keys]

@@ -8,7 +8,7 @@ first failure and reports `StoreFailed`, so nothing is acknowledged unless it ha
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import cast, final
+from typing import final
 
 import msgspec
 
@@ -451,7 +451,7 @@ def split_actions(actions: Iterable[Action]) -> tuple[list[StoreAction], list[Ac
     effects: list[Action] = []
     for action in actions:
         if type(action) in STORE_ACTION_TYPES:
-            records.append(cast(StoreAction, action))
+            records.append(action)  # type: ignore[arg-type]  # `cast` would add a call for each action
         else:
             effects.append(action)
     return records, effects

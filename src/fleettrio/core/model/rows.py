@@ -175,6 +175,9 @@ class SentState(enum.StrEnum):
     DONE = "done"
 
 
+_UNDELIVERED = frozenset({SentState.FAILED, SentState.EXPIRED, SentState.RECALLED})
+
+
 class BridgeStage(enum.StrEnum):
     """How far a message to a bridged host is known to have travelled. None of these implies delivery."""
 
@@ -255,7 +258,7 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     @property
     def has_failed(self) -> bool:
         """Whether the message ended undelivered, other than at its sender's request."""
-        return self.state in (SentState.FAILED, SentState.EXPIRED) or self.expired_in_transit
+        return self.state in _UNDELIVERED and (self.state is not SentState.RECALLED or self.expired_in_transit)
 
     @property
     def is_deferred(self) -> bool:
