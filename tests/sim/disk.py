@@ -22,6 +22,7 @@ from fleettrio.store.schema import MIGRATIONS, migrate
 from fleettrio.store.statements import Transaction
 from fleettrio.store.store import Store
 from fleettrio.store.writer import Job, Ticket, Writer
+from tests.support.write_order import check_write_order
 
 __all__ = ("SyncStore", "new_disk")
 
@@ -99,6 +100,7 @@ class SyncStore(Store):
         self._on_status = on_status
 
     def submit(self, actions: Sequence[StoreAction], at: WallMs, *, may_wait: bool = False) -> Ticket:
+        check_write_order(actions)
         ticket = super().submit(actions, at, may_wait=may_wait)
         for action in actions:
             if isinstance(action, RecordSent):

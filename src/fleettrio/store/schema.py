@@ -196,6 +196,12 @@ _V6: Migration = (
 _V7: Migration = (
     *(f"DROP INDEX {index}" for index in ("ledger_owed", "outbox_unfinished", "outbox_sender", "outbox_ts")),
     "CREATE INDEX outbox_ts ON outbox(ts, trace_id, sender)",
+    # Earlier releases left a same-host message open if a reply was its only acknowledgement.
+    """UPDATE outbox SET state = got.state, via = got.via, at = got.at, reason = '', detail = '', said_by = 'peer',
+        recalling = 0, answered_by = reply.msg_id
+        FROM ledger AS reply CROSS JOIN ledger AS got ON got.msg_id = reply.re AND got.gid = reply.sender
+        WHERE reply.kind = 'REPLY' AND got.state IN ('injected', 'drained') AND outbox.msg_id = got.msg_id
+        AND outbox.gid = got.gid AND outbox.state IN ('confirmed', 'held', 'unknown')""",
 )
 
 MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7)

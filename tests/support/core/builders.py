@@ -45,6 +45,7 @@ from fleettrio.wire.fleet import ALL_GRANTS, DEFAULT_GRANTS, Fleet, FleetHost, H
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.headers import RawHeaders
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Signer, Verifier, parse_delivery
+from tests.support.write_order import check_write_order
 
 FLEET = FleetId("test")
 TRACE = TraceId("4bf92f3577b34da6a3ce929d0e0e4736")
@@ -249,6 +250,7 @@ class Host:
     def perform(self, actions: Sequence[do.Action]) -> list[do.Action]:  # noqa: C901 - one case per action
         records = [a for a in actions if isinstance(a, _RECORDED)]
         assert [a for a in actions if isinstance(a, _RECORDED)] == list(actions[: len(records)]), "store actions first"
+        check_write_order(records)
         if self.store_broken and records:
             return [*actions, *self._not_recorded(actions)]
         for record in records:

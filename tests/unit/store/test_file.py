@@ -16,13 +16,14 @@ from pathlib import Path
 import pytest
 
 from fleettrio.config.paths import filesystem_of
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.actions import RecordInbox, RecordSent
+from fleettrio.core.model.rows import Entity, InboxState, SentState
 from fleettrio.errors import StoreError
 from fleettrio.store import Store, open_store
 from fleettrio.store.errors import REPAIR_FIX
 from fleettrio.store.schema import MIGRATIONS, backup_path
 from fleettrio.store.tables import ENTITY
-from tests.unit.store.rows import NOW, WORKER, commit, inbox_row, msg_id
+from tests.unit.store.rows import LEAD, NOW, WORKER, commit, inbox_row, msg_id, sent_row
 
 HERE = Path(__file__).parent
 NEXT = (*MIGRATIONS, ("ALTER TABLE setting ADD COLUMN note TEXT", "UPDATE setting SET note = 'migrated'"))
@@ -231,3 +232,15 @@ async def test_entity_from_older_schema_loads_with_defaults(path: Path) -> None:
         connection.commit()
     async with open_store(path) as store:
         assert (await store.load()).entities == (Entity(gid=WORKER, name="worker", salt=b"s" * 16),)
+
+
+async def test_migration_finishes_same_host_messages_that_were_answered(path: Path) -> None:
+    answered, queued = (sent_row(number, state=SentState.HELD) for number in (1, 2))
+    reply = inbox_row(3, kind="REPLY", re=answered.msg_id, gid=LEAD, sender=WORKER)
+    received = [inbox_row(1, state=InboxState.DRAINED, via="pull"), inbox_row(2), reply]
+    async with open_store(path, migrations=MIGRATIONS[:6]) as store:
+        await store.submit([RecordSent(answered), RecordSent(queued), *map(RecordInbox, received)], NOW).done()
+    async with open_store(path) as store:
+        unchanged, finished = await store.sent_rows(LEAD)
+    assert unchanged == queued
+    assert (finished.state, finished.via, finished.answered_by) == (SentState.DRAINED, "pull", reply.msg_id)

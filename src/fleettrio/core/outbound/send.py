@@ -248,7 +248,11 @@ class Sender:
         actions = self.router.dispatch(event.call, [(target, envelope)], event.body, keyed, now)
         is_accepted = self._outbox.get((event.msg_id, original.sender)) is not None
         answered = self._on_reply(original, now) if is_accepted else []
-        return [*answered, *self._inbox.confirm_by_reply(original, now), *actions]
+        return [
+            *actions,
+            *answered,
+            *self._inbox.confirm_by_reply(original, now),
+        ]  # a local reply changes the same rows
 
     def retry(self, event: RetryRequested, now: Now) -> list[Action]:
         """Resend an unexpired message with its original header and body.

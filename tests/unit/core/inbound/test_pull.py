@@ -83,6 +83,14 @@ def test_reply_acknowledges_offer() -> None:
     assert alpha.pull("lead", "later", wait=True) is None
 
 
+def test_reply_on_the_same_host_stores_the_outcome_of_its_request() -> None:
+    _, alpha, _ = pair()
+    sent = alpha.send("lead", sender="human")
+    alpha.pull("lead")
+    reply = alpha.reply(sent, "lead")
+    assert (alpha.sent(sent).state, alpha.sent(sent).answered_by) == ("drained", reply)
+
+
 def test_cancelled_calls_offer_is_requeued_and_not_drained_by_later_cursor() -> None:
     world, alpha, beta = pair()
     _, lost = queue_reply(world, alpha, beta)

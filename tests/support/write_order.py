@@ -1,0 +1,20 @@
+"""Check that a list of store actions changes each row in the order in which the core decided the changes."""
+
+from __future__ import annotations
+
+from fleettrio.core.model.actions import RecordInbox, RecordSent, StoreMessage
+from fleettrio.store.tables import LEDGER, OUTBOX
+
+__all__ = ("check_write_order",)
+
+
+def check_write_order(actions) -> None:
+    """Fail unless each change starts from the previous one. The store writes only the columns that differ."""
+    latest = {}
+    for action in actions:
+        if isinstance(action, RecordInbox | RecordSent | StoreMessage):
+            table = OUTBOX if isinstance(action, RecordSent) else LEDGER
+            key, before = (table.name, action.row.key), getattr(action, "before", None)
+            if before is not None and key in latest:
+                assert table.mutable_values(before) == table.mutable_values(latest[key]), (latest[key], action)
+            latest[key] = action.row
