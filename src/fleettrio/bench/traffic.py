@@ -134,9 +134,12 @@ class _Connection:
         if not chunk:
             raise TrafficFailed("the daemon closed the benchmark's connection")
         self._buffer += chunk
-        *lines, rest = self._buffer.split(b"\n")
-        self._buffer = bytearray(rest)
-        return [_RESPONSE_DECODER.decode(line) for line in lines]
+        if b"\n" not in chunk:  # searching the whole buffer again would make a long response cost quadratic time
+            return []
+        end = self._buffer.rindex(b"\n")
+        responses = _RESPONSE_DECODER.decode_lines(memoryview(self._buffer)[:end])
+        del self._buffer[: end + 1]
+        return responses
 
 
 def request(number: int, method: str, params: Any) -> bytes:
@@ -164,7 +167,7 @@ def source(task: Task) -> Report:
 
 
 class _Requests:
-    """Pre-encoded requests with a placeholder for the id, which keeps body encoding out of the measurement."""
+    """Requests that are pre-encoded except for their leading id, which keeps body encoding out of the measurement."""
 
     def __init__(self, task: Task) -> None:
         body = base64.b64encode(os.urandom(task.body))
@@ -180,12 +183,12 @@ class _Requests:
 
         The remainder forms one smaller group. Sent singly, it would make the rate depend on `count % group`.
         """
-        lines = []
+        lines = list[bytes]()
         now = time.monotonic()
         while free > 0 and self._left > 0:
             size = min(self._group, self._left)
             templates, number = self._templates[size], len(self.written)
-            lines.append(templates[number % len(templates)] % (number + 1))
+            lines += (b'{"id":%d' % (number + 1), templates[number % len(templates)])
             self.written.append(now)
             self._left -= size
             free -= 1
@@ -194,8 +197,8 @@ class _Requests:
 
 def _template(send: bytes, size: int) -> bytes:
     if size == 1:
-        return b'{"jsonrpc":"2.0","id":%%d,"method":"send","params":%b}\n' % send
-    return b'{"jsonrpc":"2.0","id":%%d,"method":"send_many","params":{"messages":[%b]}}\n' % b",".join([send] * size)
+        return b',"jsonrpc":"2.0","method":"send","params":%b}\n' % send
+    return b',"jsonrpc":"2.0","method":"send_many","params":{"messages":[%b]}}\n' % b",".join([send] * size)
 
 
 def _record(response: _Response, report: Report, group: int, written: Sequence[float]) -> int:
