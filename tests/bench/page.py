@@ -156,7 +156,13 @@ TABLES: dict[str, Callable[[Results], str]] = {
     "commands": _comparison(
         "commands",
         "Empty Python",
-        {"commands.send": "`send`", "commands.reply": "`reply`", "commands.take": "`inbox --take`"},
+        {
+            "commands.send": "`send`",
+            "commands.reply": "`reply`",
+            "commands.take": "`inbox --take`",
+            "commands.send.git": "`send` in git",
+            "commands.take.git": "`inbox --take` in git",
+        },
     ),
     "repository": _comparison(
         "repository",

@@ -23,6 +23,7 @@ import random
 import select
 import socket
 import sqlite3
+import stat
 import sys
 import threading
 import time
@@ -104,6 +105,7 @@ class _StoreProbe:
         self._connect, self._is_tracing = sqlite3.connect, is_tracing
         self._connections: list[sqlite3.Connection] = []
         self._verbs = collections.Counter[str]()
+        self._write, self._to_sockets = os.write, 0
 
     def connect(self, *args: Any, **kwargs: Any) -> sqlite3.Connection:
         connection: sqlite3.Connection = self._connect(*args, **kwargs)
@@ -111,6 +113,13 @@ class _StoreProbe:
         if self._is_tracing:
             connection.set_trace_callback(lambda sql: self._verbs.update([sql.lstrip()[:6].upper()]))
         return connection
+
+    def write(self, file: int, data: bytes) -> int:
+        """Stand in for `os.write`, which the kernel counts as file output even on a socket."""
+        size = self._write(file, data)
+        if self._is_tracing and stat.S_ISSOCK(os.fstat(file).st_mode):
+            self._to_sockets += size
+        return size
 
     def read(self) -> dict[str, int]:
         """Checkpoint the store and return the totals, so that each interval pays for copying its own pages."""
@@ -120,7 +129,7 @@ class _StoreProbe:
                 rows += connection.total_changes
                 connection.execute("PRAGMA wal_checkpoint(RESTART)").fetchall()
                 self._verbs["PRAGMA"] -= 1
-        written = psutil.Process().io_counters().write_chars  # to files: `send` is not included
+        written = psutil.Process().io_counters().write_chars - self._to_sockets  # `send` is not included
         return {"statements": self._verbs.total(), "rows": rows, "commits": self._verbs["COMMIT"], "written": written}
 
 
@@ -175,6 +184,7 @@ def main(control: str, broker: str, began: str, mode: str) -> int:
     _replace(sys.modules["trio._threads"], "start_thread_soon", lambda run, deliver, _: deliver(outcome.capture(run)))
     _replace(select, "epoll", functools.partial(_Poller, select.epoll, socket.socket(fileno=int(control)), store))
     _replace(sqlite3, "connect", store.connect)
+    _replace(os, "write", store.write)
     _replace(
         asyncio.BaseEventLoop, "create_connection", lambda loop, make, *_: loop.create_unix_connection(make, broker)
     )
