@@ -3,6 +3,7 @@
 import pytest
 
 from fleettrio.errors import WAITING
+from fleettrio.store.schema import backup_path
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from tests.compat.test_release import ReleasedFleet
 from tests.e2e.admin.test_rotate import wait_progress
@@ -30,6 +31,7 @@ def test_a_released_peer_imports_the_new_key_by_hand(broker, released, current):
         assert (there.violations(), back.violations()) == ({}, {})
 
         alpha.stop()
+        backup_path(alpha.paths.store, 6).replace(alpha.paths.store)  # the documented way to downgrade
         alpha.env["PYTHONPATH"] = str(released)
         alpha.up()
         alpha.ok("ping", "beta")

@@ -12,6 +12,7 @@ import multiprocessing
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest import mock
 
 from fleettrio.core import coordinator
 from fleettrio.core.control.cancels import Cancels
@@ -60,7 +61,8 @@ class Mutant:
 
 def first_failing_run(mutant: Mutant) -> Run | None:
     """Return the first run in which the mutant violates a guarantee, if any."""
-    with mutant.applied():
+    # A mutant may also disorder its writes, but only a violated guarantee counts.
+    with mutant.applied(), mock.patch("tests.sim.disk.check_write_order", return_value=None):
         for seed in range(MAX_SEEDS):
             run = run_seed(seed)
             if run.violations:

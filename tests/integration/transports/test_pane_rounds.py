@@ -161,8 +161,8 @@ def environment(room: TmuxRoom, keys: tuple[tuple[str, str], ...], first: str = 
     assert real is not None
     folder = room.folder / "bin"
     folder.mkdir(exist_ok=True)
-    swaps = "\n".join(f'a=("${{a[@]/ {form} ;/ -H {code} ;}}")' for form, code in keys)
-    begin = f'a=("$@")\ncase "$*" in *"send-keys -t"*) {first or ":"} ;; esac'
+    swaps = "\n".join(f'a=("${{a[@]/ {form}$q/ -H {code}$q}}")' for form, code in keys)
+    begin = f'a=("$@") q="\'"\ncase "$*" in *"send-keys -t"*) {first or ":"} ;; esac'
     script = f'#!/bin/bash\n{begin}\n{swaps}\nexec {real} "${{a[@]}}"\n'
     (folder / "tmux").write_text(script)
     (folder / "tmux").chmod(0o700)
