@@ -1,4 +1,7 @@
-"""Installations of the released version and of the working tree. Both use this environment's dependencies."""
+"""Installations of the releases and of the working tree. All use this environment's dependencies.
+
+Each fixture is a directory. A host runs that code when it is the host's PYTHONPATH.
+"""
 
 import os
 import shutil
@@ -9,9 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.architecture.sources import ROOT
-
-RELEASE = "b999cd1e82f0800d7c3ff1b3945349247b82c469"
-BUILD_FILES = ("pyproject.toml", "setup.py", "README.md", "LICENSE")
+from tests.compat.releases import BUILD_FILES, RELEASES, unpack
 
 
 def install(source: Path) -> Path:
@@ -27,13 +28,19 @@ def install(source: Path) -> Path:
 
 
 @pytest.fixture(scope="session")
-def released(tmp_path_factory):
-    source = tmp_path_factory.mktemp("released")
-    archive = subprocess.run(["git", "archive", RELEASE, "src", *BUILD_FILES], cwd=ROOT, capture_output=True)
-    if archive.returncode:
-        pytest.fail(f"cannot read commit {RELEASE}; try `git fetch --unshallow`: {archive.stderr.decode()}")
-    subprocess.run(["tar", "-xf", "-"], input=archive.stdout, cwd=source, check=True)
-    return install(source)
+def release_0_1(tmp_path_factory):
+    return install(unpack("0.1", tmp_path_factory.mktemp("release-0.1-")))
+
+
+@pytest.fixture(scope="session")
+def release_0_2(tmp_path_factory):
+    return install(unpack("0.2", tmp_path_factory.mktemp("release-0.2-")))
+
+
+@pytest.fixture(params=RELEASES)
+def released(request):
+    """Each release in turn. Select some with `parametrize("released", ["0.2"], indirect=True)`."""
+    return request.getfixturevalue(f"release_{request.param.replace('.', '_')}")
 
 
 @pytest.fixture(scope="session")

@@ -17,9 +17,9 @@ REMOTE_ROWS = (
 
 
 @pytest.fixture
-def fleet(broker, released):
+def fleet(broker, release_0_1):
     with Fleet(broker, "desk", later=["laptop"]) as fleet:
-        fleet["laptop"].env["PYTHONPATH"] = str(released)
+        fleet["laptop"].env["PYTHONPATH"] = str(release_0_1)
         yield fleet
 
 

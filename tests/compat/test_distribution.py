@@ -3,20 +3,19 @@
 import pytest
 
 from fleettrio.testing.waiting import wait_until
-from tests.compat.test_release import BODY, ReleasedFleet, attach, send, take
+from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.test_release import BODY, attach, send, take
 from tests.support.e2e.fleet_files import host_rows, revision
 
 pytestmark = pytest.mark.slow
 
 
-def test_a_released_host_needs_an_import_until_it_is_upgraded(broker, released, current):
-    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
+def test_a_released_host_needs_an_import_until_it_is_upgraded(broker, release_0_1, current):
+    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(release_0_1)}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
 
         def upgrade(host):
-            host.stop()
-            host.env["PYTHONPATH"] = str(current)
-            host.up()
+            restart_with(host, current)
             fleet.wait_heard()
 
         def state():

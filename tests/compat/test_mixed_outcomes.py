@@ -4,7 +4,8 @@ import pytest
 
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.waiting import wait_until
-from tests.compat.test_release import ReleasedFleet, call, wait_state
+from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.test_release import call, wait_state
 from tests.faults.test_lost_claims import holders
 from tests.support.e2e.workers import attach_fake_agent
 
@@ -12,15 +13,13 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("upgraded", ["alpha", "beta"])
-def test_claims_and_hold_reasons_between_releases(broker, released, current, upgraded):
+def test_claims_and_hold_reasons_between_releases(broker, release_0_1, current, upgraded):
     with (
         TmuxRoom() as room,
-        ReleasedFleet(broker, "alpha", "beta", env={**room.env, "PYTHONPATH": str(released)}) as fleet,
+        ReleasedFleet(broker, "alpha", "beta", env={**room.env, "PYTHONPATH": str(release_0_1)}) as fleet,
     ):
         alpha, beta = fleet["alpha"], fleet["beta"]
-        fleet[upgraded].stop()
-        fleet[upgraded].env["PYTHONPATH"] = str(current)
-        fleet[upgraded].up()
+        restart_with(fleet[upgraded], current)
         fleet.wait_heard()
         broker.wait_idle()
 

@@ -10,12 +10,12 @@ from fleettrio.testing.waiting import wait_until
 
 
 @pytest.mark.slow
-def test_released_host_exchanges_messages_and_reports_dead_letters(broker, released):
+def test_released_host_exchanges_messages_and_reports_dead_letters(broker, release_0_1):
     class MixedFleet(Fleet):
         def _prepare_broker(self):
             super()._prepare_broker()
             self["old"].configure(self.uri(), *self.logins["old"])
-            self["old"].env["PYTHONPATH"] = str(released)
+            self["old"].env["PYTHONPATH"] = str(release_0_1)
 
     with MixedFleet(broker, "old", "new", queue_type="quorum") as fleet:
         old, new = fleet["old"], fleet["new"]

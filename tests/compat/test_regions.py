@@ -11,11 +11,11 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
-def fleet(broker, released):
+def fleet(broker, release_0_1):
     regions = Region("world"), Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world")
     fleet = RegionFleet(broker, *regions, links=[("eu", "us")], settings={"cost_aware": True})
     for name in ("alpha", "beta"):
-        fleet[name].env["PYTHONPATH"] = str(released)
+        fleet[name].env["PYTHONPATH"] = str(release_0_1)
     with fleet:
         yield fleet
         assert [name for name in ("alpha", "beta") if '"event": "refused"' in fleet[name].log] == []

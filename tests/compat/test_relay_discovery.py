@@ -8,9 +8,9 @@ from fleettrio.testing.fleet import Fleet
 
 
 @pytest.mark.slow
-def test_a_released_reporter_is_neither_a_relay_nor_unresponsive(broker, released):
+def test_a_released_reporter_is_neither_a_relay_nor_unresponsive(broker, release_0_1):
     fleet = Fleet(broker, "alpha", "beta")
-    fleet["alpha"].env["PYTHONPATH"] = str(released)
+    fleet["alpha"].env["PYTHONPATH"] = str(release_0_1)
     with fleet, fleet["beta"].client() as client:
         for relay, reason in (("", "no-relay"), ("alpha", "not-a-relay")):
             with pytest.raises(CallFailed) as caught:

@@ -11,6 +11,7 @@ import pytest
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import BOUND_S, wait_until
+from tests.compat.releases import ReleasedFleet, restart_with
 
 pytestmark = pytest.mark.slow
 
@@ -20,15 +21,6 @@ PROGRAMS = (
     *(f"fleettrio.testing.agents.{name}" for name in ("composer", "harness", "lines", "talker")),
     "fleettrio.demo.worker",
 )
-
-
-class ReleasedFleet(Fleet):
-    """Joins through the command line, so that the released version writes the keys and fleet files."""
-
-    def _join(self):
-        self["alpha"].ok("init", "--new-fleet", "compat")
-        self.add(self["beta"])
-        self.carry(self["beta"])
 
 
 @pytest.fixture
@@ -107,9 +99,7 @@ def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, curr
 
 @pytest.mark.parametrize("upgraded", ["alpha", "beta"])
 def test_a_released_and_a_current_host_exchange_messages(fleet, current, upgraded):
-    fleet[upgraded].stop()
-    fleet[upgraded].env["PYTHONPATH"] = str(current)
-    fleet[upgraded].up()
+    restart_with(fleet[upgraded], current)
     alpha, beta = fleet["alpha"], fleet["beta"]
     lead, worker = attach(alpha, "lead"), attach(beta, "worker")
     wait_until("both agents are known", lambda: alpha.agent("worker@beta") and beta.agent("lead@alpha"))

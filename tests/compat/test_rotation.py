@@ -5,18 +5,16 @@ import pytest
 from fleettrio.errors import WAITING
 from fleettrio.store.schema import backup_path
 from fleettrio.testing.steady_traffic import SteadyTraffic
-from tests.compat.test_release import ReleasedFleet
+from tests.compat.releases import ReleasedFleet, restart_with
 from tests.e2e.admin.test_rotate import wait_progress
 
 pytestmark = pytest.mark.slow
 
 
-def test_a_released_peer_imports_the_new_key_by_hand(broker, released, current):
-    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
+def test_a_released_peer_imports_the_new_key_by_hand(broker, release_0_1, current):
+    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(release_0_1)}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
-        alpha.stop()
-        alpha.env["PYTHONPATH"] = str(current)
-        alpha.up()
+        restart_with(alpha, current)
         fleet.wait_heard()
         with SteadyTraffic(alpha, beta, "one") as there, SteadyTraffic(beta, alpha, "two") as back:
             waiting = alpha.cli("host", "rotate", "--json")
@@ -32,6 +30,6 @@ def test_a_released_peer_imports_the_new_key_by_hand(broker, released, current):
 
         alpha.stop()
         backup_path(alpha.paths.store, 6).replace(alpha.paths.store)  # the documented way to downgrade
-        alpha.env["PYTHONPATH"] = str(released)
+        alpha.env["PYTHONPATH"] = str(release_0_1)
         alpha.up()
         alpha.ok("ping", "beta")

@@ -13,8 +13,8 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def host(released, current):
-    with Fleet(None, "alpha", env={"PYTHONPATH": str(released)}) as fleet:
+def host(release_0_1, current):
+    with Fleet(None, "alpha", env={"PYTHONPATH": str(release_0_1)}) as fleet:
         fleet["alpha"].env["PYTHONPATH"] = str(current)
         yield fleet["alpha"]
 

@@ -8,8 +8,8 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("is_set_up_again", [False, True])
-def test_released_setup_is_recognised(released, current, tmp_path, is_set_up_again):
-    with Fleet(None, "alpha", env={"PYTHONPATH": str(released), "HOME": str(tmp_path)}) as fleet:
+def test_released_setup_is_recognised(release_0_1, current, tmp_path, is_set_up_again):
+    with Fleet(None, "alpha", env={"PYTHONPATH": str(release_0_1), "HOME": str(tmp_path)}) as fleet:
         alpha = fleet["alpha"]
         for harness in ("claude", "codex", "opencode"):
             alpha.ok("setup", harness, "--yes")
