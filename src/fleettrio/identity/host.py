@@ -2,7 +2,9 @@
 
 Invariants:
 - A host's id cannot change once it is in a fleet. The id is stored with its key, not taken from the machine.
-- Trust derives from one owner key, pinned at the first import. A fleet file with a lower revision is refused.
+- Trust derives from one owner key, pinned at the first import.
+- Installing a fleet file never loses a revocation: a revision is dropped only for one that supersedes it. The owner's
+  host signs the merge of conflicting revisions at once, and every other host keeps them all until that arrives.
 - A host that has joined no fleet is the only member of its own fleet, named `solo-…`.
 """
 
@@ -10,6 +12,8 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
+
+import msgspec
 
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import Config
@@ -21,13 +25,15 @@ from fleettrio.identity.keys import (
     make_operator_token,
     public_key,
     read_host_key,
+    read_owner_key,
     read_pin,
     write_pin,
 )
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
 from fleettrio.ids import FleetId, HostId
 from fleettrio.wire.fleet import Fleet, solo_fleet
-from fleettrio.wire.fleetfile import read_fleet
+from fleettrio.wire.fleetfile import combine_files, read_fleet, sign_fleet
+from fleettrio.wire.fleetmerge import is_news
 
 __all__ = ("Identity", "find_identity", "import_fleet", "load_fleet", "load_identity", "update_fleet")
 
@@ -103,8 +109,8 @@ def load_fleet(paths: Paths) -> Fleet | None:
 def import_fleet(paths: Paths, data: bytes, accept_owner: Callable[[Fleet], bool]) -> Fleet:
     """Verify and install a fleet file. If no owner is pinned yet, `accept_owner` must approve it first.
 
-    Raise `ConfigError`, without writing anything, if the file has another fleet or owner, has a lower revision, or is
-    not approved.
+    Return the fleet that results. Raise `ConfigError`, without writing anything, if the file has another fleet or
+    owner, is superseded by the installed one, or is not approved.
     """
     with locked(paths.keys_dir):
         pin = read_pin(paths)
@@ -112,7 +118,7 @@ def import_fleet(paths: Paths, data: bytes, accept_owner: Callable[[Fleet], bool
         if pin is not None and fleet.fleet_id != pin.fleet:
             raise ConfigError([f"the file is for fleet {fleet.fleet_id!r}, but this host is in fleet {pin.fleet!r}"])
         current = load_fleet(paths) if pin is not None else None
-        if current is not None and fleet.rev < current.rev:
+        if current is not None and fleet.rev < current.rev and not is_news(fleet, current):
             raise ConfigError(
                 [f"the fleet file is revision {fleet.rev}, but this host already has revision {current.rev}"],
                 hint="export it again on the owner's host: fleettrio host export > fleet.cbor",
@@ -121,12 +127,11 @@ def import_fleet(paths: Paths, data: bytes, accept_owner: Callable[[Fleet], bool
             if not accept_owner(fleet):
                 raise ConfigError(["the owner was not accepted; nothing was changed"])
             write_pin(paths, fleet)
-        write_private(paths.fleet_file, data, replace=True)
-    return fleet
+        return _install(paths, data, fleet.owner_key)
 
 
 def update_fleet(paths: Paths, data: bytes) -> None:
-    """Install a fleet file that arrived unrequested, if it is a newer revision of the pinned owner's fleet.
+    """Install what a fleet file that arrived unrequested adds to the pinned owner's fleet.
 
     Raise `ConfigError` if another key signed it. A host that has joined no fleet installs nothing.
     """
@@ -135,8 +140,20 @@ def update_fleet(paths: Paths, data: bytes) -> None:
         if current is None:
             return
         fleet = read_fleet(data, pinned_owner=current.owner_key)
-        if fleet.fleet_id == current.fleet_id and fleet.rev > current.rev:
-            write_private(paths.fleet_file, data, replace=True)
+        if fleet.fleet_id == current.fleet_id and is_news(fleet, current):
+            _install(paths, data, current.owner_key)
+
+
+def _install(paths: Paths, data: bytes, owner_key: bytes) -> Fleet:
+    """Combine a verified fleet file with the installed one. The caller holds the lock."""
+    installed = read_private(paths.fleet_file, FLEET_FILE_LIMIT)
+    data = combine_files(installed or data, data, pinned_owner=owner_key)
+    fleet = read_fleet(data, pinned_owner=owner_key)
+    if fleet.conflicts and (owner := read_owner_key(paths)) and owner.public_key == owner_key:
+        data = sign_fleet(msgspec.structs.replace(fleet, rev=fleet.rev + 1), owner.seed_bytes)
+    if data != installed:
+        write_private(paths.fleet_file, data, replace=True)
+    return read_fleet(data, pinned_owner=owner_key)
 
 
 def _membership_problem(fleet: Fleet, key: HostKeyFile) -> str:

@@ -18,6 +18,7 @@ from fleettrio.identity.keys import HostKeyFile, make_operator_token, public_key
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.fleetfile import read_fleet
+from fleettrio.wire.fleetmerge import is_news
 from fleettrio.wire.gids import solo_fleet_id
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
@@ -73,7 +74,7 @@ def install_identity(paths: Paths, invitation: Invitation, key: HostKeyFile, fle
         raise ConfigError(["the fleet file that the owner sent does not list this host's key"])
     make_operator_token(paths)
     write_host_key(paths, key)
-    return current if current and current.rev >= fleet.rev else import_fleet(paths, fleet_file, lambda _: True)
+    return current if current and not is_news(fleet, current) else import_fleet(paths, fleet_file, lambda _: True)
 
 
 def _file(paths: Paths) -> Path:

@@ -15,7 +15,7 @@ from fleettrio.identity.keys import OwnerKeyFile, make_owner_key, public_key, re
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
 from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet, FleetHost, HostKey
-from fleettrio.wire.fleetfile import sign_fleet
+from fleettrio.wire.fleetfile import read_fleet, sign_fleet
 
 __all__ = (
     "FLEET_LIFE_MS",
@@ -55,8 +55,7 @@ def create_fleet(paths: Paths, fleet_id: FleetId, now: WallMs) -> Fleet:
         owner_key=owner.public_key,
     )
     write_pin(paths, fleet)
-    write_private(paths.fleet_file, sign_fleet(fleet, owner.seed_bytes), replace=True)
-    return fleet
+    return _install(paths, fleet, owner)
 
 
 def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, coord_id: str | None = None) -> Fleet:
@@ -78,7 +77,7 @@ def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, 
             host=added.host,
             keys=known.keys if known is not None else (added,),
             grants=grants,
-            not_after=WallMs(now + FLEET_LIFE_MS),
+            not_after=_renewed(known, now),
             coord_id=coord_id if coord_id is not None else known.coord_id if known else "",
         )
         paired = fleet.host_of_lead(entry.coord_id)
@@ -113,8 +112,22 @@ def change_grants(paths: Paths, host: HostId, grants: frozenset[str], now: WallM
         entry = _entry(fleet, host)
         if not fleet.trusts(host):
             raise ConfigError([f"cannot change the grants of {host!r}: it is revoked"], hint="fleettrio host list")
-        changed = msgspec.structs.replace(entry, grants=entry.grants - grants if remove else entry.grants | grants)
-        return fleet if changed == entry else sign(msgspec.structs.replace(fleet, hosts={**fleet.hosts, host: changed}))
+        granted = entry.grants - grants if remove else entry.grants | grants
+        if granted == entry.grants:
+            return fleet
+        changed = msgspec.structs.replace(entry, grants=granted, not_after=_renewed(entry, now))
+        return sign(msgspec.structs.replace(fleet, hosts={**fleet.hosts, host: changed}))
+
+
+def _renewed(entry: FleetHost | None, now: WallMs) -> WallMs:
+    """Return the expiry time of an entry that changes now. It rises even if the clock has gone back."""
+    return WallMs(max(now + FLEET_LIFE_MS, entry.not_after + 1 if entry else 0))
+
+
+def _install(paths: Paths, fleet: Fleet, owner: OwnerKeyFile) -> Fleet:
+    data = sign_fleet(fleet, owner.seed_bytes)
+    write_private(paths.fleet_file, data, replace=True)
+    return read_fleet(data, pinned_owner=owner.public_key)
 
 
 def _entry(fleet: Fleet, host: HostId) -> FleetHost:
@@ -150,9 +163,8 @@ def revising(paths: Paths, now: WallMs) -> Iterator[tuple[Fleet, Callable[[Fleet
     """
 
     def sign(changed: Fleet) -> Fleet:
-        signed = msgspec.structs.replace(changed, rev=fleet.rev + 1, not_after=WallMs(now + FLEET_LIFE_MS))
-        write_private(paths.fleet_file, sign_fleet(signed, owner.seed_bytes), replace=True)
-        return signed
+        revision = msgspec.structs.replace(changed, rev=fleet.rev + 1, not_after=WallMs(now + FLEET_LIFE_MS))
+        return _install(paths, revision, owner)
 
     with locked(paths.keys_dir):
         owner, fleet = owned_fleet(paths)

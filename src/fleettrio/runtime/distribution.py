@@ -1,14 +1,15 @@
 """Distribute the fleet file over the broker.
 
 Each host has a durable queue of signed fleet files (`core.model.topology.fleet_file_queues`). Any broker login can
-publish to it, so only the owner's signature and the revision decide whether a file is installed.
+publish to it, so only the owner's signature and the contents decide whether a file is installed.
 
 Invariants:
-1. A file is installed only if the pinned owner signed it, for this fleet, with a higher revision.
+1. A file is installed only if the pinned owner signed it, for this fleet, and the installed file does not
+   supersede it. A conflicting file is merged (`identity.host`), so no revocation is lost.
 2. A session reads the queue before it consumes any other, so a revocation precedes the revoked host's messages.
 3. The queue has no consumer. An empty fetch therefore proves that no file is on its way, and a dead connection cannot
    keep a file from the next session. A transient queue receives copies, which only signal that it is time to fetch.
-4. A revision that was signed or imported here is published to all hosts once. A host that misses it gets it from a
+4. A file that was signed, imported or merged here is published to all hosts once. A host that misses it gets it from a
    peer (`core.fleet.repair`), as do the hosts of other regions (`core.inbound.fleet_files`).
 """
 
@@ -37,6 +38,7 @@ from fleettrio.observe import get_logger
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.executor import Executor
 from fleettrio.wire.fleetfile import read_fleet
+from fleettrio.wire.fleetmerge import supersedes
 
 __all__ = ("Distributor",)
 
@@ -62,8 +64,8 @@ class Distributor:
         self._queue = ""
         self._signals: trio.MemoryReceiveChannel[list[RawDelivery]] = trio.open_memory_channel[list[RawDelivery]](0)[1]
         self._fetching = trio.Lock()
-        self._published_rev = executor.fleet.rev
-        """The highest revision that this host need not publish to all."""
+        self._distributed = {executor.fleet.digest}
+        """The digests of the files that this host need not publish to all."""
         self._repairs = RepairSchedule(self._host, executor.gateway.roster, beat_s)
         self._published = trio.Event()
         self.refused: Counter[str] = Counter()
@@ -84,8 +86,8 @@ class Distributor:
         await broker.consume(signal.name, prefetch=1, deliveries=send)
         await self.fetch(broker)
         await self.stop_holding()
-        if self._paths.owner_key_file.exists():
-            self._published_rev = 0  # it may have been signed while the daemon was stopped
+        if self._paths.owner_key_file.exists() or self._executor.fleet.conflicts:
+            self._distributed.clear()  # it may have been signed or merged while the daemon was stopped
 
     async def stop_holding(self) -> None:
         """Release the stored messages that have waited since start-up for a newer fleet file."""
@@ -101,7 +103,14 @@ class Distributor:
         async for signals in self._signals:
             for signal in signals:
                 lanes.control.ack(signal.tag)
-            await self.fetch(lanes.control)
+            await self.fetch_and_publish(lanes.control)
+
+    async def fetch_and_publish(self, broker: BrokerSession) -> None:
+        """Apply the files in this host's queue, and publish the result if it is a merge."""
+        before = self._executor.fleet.digest
+        await self.fetch(broker)
+        if self._executor.fleet.digest != before:
+            await self.publish()
 
     async def _run_repairs(self, _lanes: Lanes) -> None:
         while True:
@@ -111,20 +120,24 @@ class Distributor:
             if at_once := self._published.is_set():
                 self._published = trio.Event()
                 await trio.sleep(ADOPTION_S)
-            for host in self._repairs.due(self._executor.clock.now(), at_once=at_once):
-                await self._repair(host)
+            await self.repair(at_once=at_once)
+
+    async def repair(self, *, at_once: bool = False) -> None:
+        """Send the file to the outdated peers that are due a copy."""
+        for host in self._repairs.due(self._executor.clock.now(), at_once=at_once):
+            await self._repair(host)
 
     async def fetch(self, broker: BrokerSession) -> None:
         """Apply the files in this host's queue. Raise `SessionLost` if a valid one cannot be installed."""
         async with self._fetching:
-            before = self._executor.fleet.rev
+            before = self._executor.fleet.digest
             for _ in range(2 * FLEET_FILES_KEPT):  # a flood must not keep the session from opening
                 delivery = await broker.get(self._queue)
                 if delivery is None:
                     break
                 await self._receive(delivery.body)
                 broker.ack(delivery.tag)
-            if self._executor.fleet.rev != before:
+            if self._executor.fleet.digest != before:
                 await self._executor.handle(HeartbeatDue())
 
     async def _receive(self, data: bytes) -> None:
@@ -136,36 +149,40 @@ class Distributor:
             return
         if fleet.fleet_id != current.fleet_id:
             self._refuse("forged-fleet-file", f"it is for fleet {fleet.fleet_id}")
-        elif fleet.rev < current.rev:
+        elif supersedes(current, fleet):
             self._refuse("older-fleet-file", f"it is revision {fleet.rev}, and this host has revision {current.rev}")
-        elif fleet.rev > current.rev:
+        elif fleet.digest != current.digest:
             try:
                 await trio.to_thread.run_sync(update_fleet, self._paths, data)
-                self._published_rev = max(self._published_rev, fleet.rev)
+                self._distributed.add(fleet.digest)
                 await self._reload()
             except (ConfigError, OSError) as error:
                 raise SessionLost(f"cannot install revision {fleet.rev} of the fleet file: {error}") from error
-            log.info("fleet file installed", rev=fleet.rev)
+            installed = self._executor.fleet
+            if installed.digest == fleet.digest:
+                log.info("fleet file installed", rev=fleet.rev)
+            elif installed.digest != current.digest:
+                log.warning("conflicting fleet files merged", had=current.rev, received=fleet.rev, rev=installed.rev)
 
     async def publish(self) -> None:
         """Publish a new revision to all hosts and wait briefly for the confirm. A failed attempt is repeated later."""
-        rev = self._executor.fleet.rev
+        fleet = self._executor.fleet
         if (
-            rev > self._published_rev
+            fleet.digest not in self._distributed
             and (data := self._read())
             and await self._send(fleet_file_key(), data) == "confirmed"
         ):
-            self._published_rev = max(self._published_rev, rev)
+            self._distributed.add(fleet.digest)
             self._published.set()
-            log.info("fleet file published", rev=rev)
+            log.info("fleet file published", rev=fleet.rev)
             await self._executor.handle(HeartbeatDue())
 
     async def _repair(self, host: HostId) -> None:
         """Send the file to a peer's queue or, if that is on another broker, through the relays."""
-        rev, peer = self._executor.fleet.rev, self._executor.gateway.roster.peers.get(host)
-        if peer is None or peer.trust_rev >= rev or not (data := self._read()):
+        roster = self._executor.gateway.roster
+        if host not in roster.peers or not roster.is_outdated(roster.peers[host]) or not (data := self._read()):
             return
-        log.info("fleet file sent", host=host, rev=rev)
+        log.info("fleet file sent", host=host, rev=roster.trust_rev)
         if await self._send(fleet_file_key(host), data) == "unroutable":
             await self._executor.handle(FleetFileDue(host, data))
             await trio.sleep(ADOPTION_S)  # it passes the file on, so the rest of its region needs no copy

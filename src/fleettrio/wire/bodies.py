@@ -31,6 +31,7 @@ from fleettrio.wire.records import (
     a_signed_number,
     a_word,
     an_entity_name,
+    bytes_up_to,
     list_of,
     one_of,
     text_up_to,
@@ -74,6 +75,8 @@ class GatewayPresence(Body, frozen=True, kw_only=True):
     seq: Annotated[int, a_number]
     roster_rev: Annotated[int, a_number]
     trust_rev: Annotated[int, a_number]
+    trust_digest: Annotated[bytes, bytes_up_to(64)] = b""
+    """The digest of the host's fleet file. Releases before 0.3.0 do not send it."""
     entities: Annotated[int, a_number]
     """How many entities the host has."""
     profiles: Words = ()

@@ -63,7 +63,7 @@ class FleetHost(msgspec.Struct, frozen=True):
     keys: tuple[HostKey, ...]
     grants: frozenset[str] = DEFAULT_GRANTS
     not_after: WallMs = WallMs(0)
-    """The expiry time of this entry, or 0 for none."""
+    """The expiry time of this entry, or 0 for none. Each change of its grants raises it, which orders the changes."""
     coord_id: str = ""
     """In a coordinator's fleet, the name that addresses this host's lead agent. Empty if the host has no lead."""
 
@@ -79,6 +79,10 @@ class Fleet(msgspec.Struct, frozen=True):
     revoked: frozenset[tuple[HostId, int]]
     """Revoked keys, as `(host, key generation)` pairs."""
     owner_key: bytes
+    digest: bytes = b""
+    """Identifies the signed revisions that this was read from. Hosts with equal digests trust the same keys."""
+    conflicts: tuple[int, ...] = ()
+    """The numbers of the conflicting revisions that this combines (`wire.fleetmerge`). Normally empty."""
 
     def key(self, host: str, gen: int) -> bytes | str:
         """Return the host's public key, or a refusal reason: `unknown-host`, `revoked` or `key-generation`."""
@@ -97,6 +101,10 @@ class Fleet(msgspec.Struct, frozen=True):
     def is_revoked(self, host: str) -> bool:
         """Return whether `host` was revoked or removed. Its id cannot be used again."""
         return not self.trusts(host) and any(name == host for name, _ in self.revoked)
+
+    def revoked_hosts(self) -> frozenset[HostId]:
+        """Return the hosts that were revoked or removed."""
+        return frozenset(host for host, _ in self.revoked if not self.trusts(host))
 
     def grants(self, host: str) -> frozenset[str]:
         """Return the grants of `host`, or an empty set if it is not in the fleet."""

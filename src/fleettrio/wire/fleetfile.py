@@ -2,13 +2,19 @@
 
 The file can be distributed over untrusted channels. Every field is validated before use, and an invalid file raises
 `ConfigError`.
+
+A file normally holds one revision. A host that knows of conflicting revisions keeps them all in its file, and applies
+their merge (`wire.fleetmerge`), until the owner signs one that supersedes them. Releases before 0.3.0 read only the
+highest.
 """
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
 from nacl.bindings import crypto_sign, crypto_sign_seed_keypair
 
 from fleettrio._accel import verify_many
@@ -16,12 +22,14 @@ from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fields import fail, load, maps, number, octets, text
 from fleettrio.wire.fingerprint import words
 from fleettrio.wire.fleet import Fleet, FleetHost, HostKey, is_grant
+from fleettrio.wire.fleetmerge import merge, newest_first, supersedes
 from fleettrio.wire.gids import is_fleet_id, is_name
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("read_fleet", "sign_fleet")
+__all__ = ("combine_files", "read_fleet", "sign_fleet")
 
 _MAX_FILE = 1024 * 1024
+_MAX_CONFLICTS = 64
 _FLEET_CONTEXT = b"fleettrio/1 fleet\0"
 
 
@@ -50,10 +58,51 @@ def sign_fleet(fleet: Fleet, owner_seed: bytes) -> bytes:
 def read_fleet(data: bytes, *, pinned_owner: bytes | None) -> Fleet:
     """Verify and decode a fleet file. Raises `ConfigError`.
 
-    `pinned_owner` is the key that must have signed it, or None on the first import. The caller must reject a revision
-    older than the one in use.
+    `pinned_owner` is the key that must have signed it, or None on the first import. The result may be older than the
+    revision in use; `combine_files` updates a file.
     """
-    outer = load(data, "fleet file", _MAX_FILE)
+    fleets = [fleet for fleet, _ in _read_revisions([data], pinned_owner)]
+    if len(fleets) == 1:
+        return fleets[0]
+    digest = _digest(b"".join(fleet.digest for fleet in fleets))
+    return msgspec.structs.replace(merge(fleets), digest=digest, conflicts=tuple(fleet.rev for fleet in fleets))
+
+
+def combine_files(current: bytes, other: bytes, *, pinned_owner: bytes) -> bytes:
+    """Return the file with every revision of two files that no other supersedes. Raises `ConfigError`."""
+    newest, *rest = (signed for _, signed in _read_revisions([current, other], pinned_owner))
+    data = dump_plain({**newest, "conflicts": rest} if rest else newest)
+    read_fleet(data, pinned_owner=pinned_owner)
+    return data
+
+
+def _read_revisions(files: list[bytes], owner: bytes | None) -> list[tuple[Fleet, Mapping[str, Any]]]:
+    """Return the revisions in `files` that no other supersedes, newest first, each with its signed form."""
+    found: dict[bytes, tuple[Fleet, Mapping[str, Any]]] = {}
+    for data in files:
+        outer = load(data, "fleet file", _MAX_FILE)
+        others = maps(outer, "conflicts", "fleet file") if "conflicts" in outer else []
+        if len(others) > _MAX_CONFLICTS:
+            fail(f"fleet file: more than {_MAX_CONFLICTS} conflicting revisions", "import the owner's fleet file")
+        for signed in (outer, *others):
+            fleet = _read_signed(signed, owner)
+            owner = fleet.owner_key
+            found[fleet.digest] = fleet, {name: signed[name] for name in ("body", "owner", "sig")}
+    fleets = newest_first(fleet for fleet, _ in found.values())
+    if len(names := {fleet.fleet_id for fleet in fleets}) > 1:
+        fail(f"fleet file: revisions of different fleets cannot be combined ({', '.join(sorted(names))})")
+    kept: list[Fleet] = []
+    for fleet in fleets:
+        if not any(supersedes(newer, fleet) for newer in kept):
+            kept.append(fleet)
+    return [found[fleet.digest] for fleet in kept]
+
+
+def _digest(data: bytes) -> bytes:
+    return hashlib.blake2b(data, digest_size=16).digest()
+
+
+def _read_signed(outer: Mapping[str, Any], pinned_owner: bytes | None) -> Fleet:
     body, owner, signature = (octets(outer, name, "fleet file") for name in ("body", "owner", "sig"))
     if pinned_owner is not None and owner != pinned_owner:
         fail(
@@ -80,7 +129,7 @@ def read_fleet(data: bytes, *, pinned_owner: bytes | None) -> Fleet:
         for entry in maps(fields, "revoked", "fleet file")
     )
     rev, not_after = number(fields, "rev", "fleet file"), WallMs(number(fields, "notAfter", "fleet file"))
-    return Fleet(FleetId(fleet_id), rev, not_after, by_name, revoked, owner)
+    return Fleet(FleetId(fleet_id), rev, not_after, by_name, revoked, owner, _digest(body))
 
 
 def _host_map(host: FleetHost) -> dict[str, Any]:

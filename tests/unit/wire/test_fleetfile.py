@@ -31,9 +31,8 @@ def signed(**changes: Any) -> bytes:
 
 def test_fleet_round_trips_with_the_owner_key() -> None:
     original = fleet()
-    assert read_fleet(sign_fleet(original, OWNER_SEED), pinned_owner=None) == msgspec.structs.replace(
-        original, owner_key=OWNER
-    )
+    read = read_fleet(sign_fleet(original, OWNER_SEED), pinned_owner=None)
+    assert read == msgspec.structs.replace(original, owner_key=OWNER, digest=read.digest)
     assert read_fleet(sign_fleet(original, OWNER_SEED), pinned_owner=OWNER).rev == 3
 
 

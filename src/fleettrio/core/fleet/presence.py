@@ -152,6 +152,7 @@ class HeartbeatSender:
             seq=self._epochs.seq,
             roster_rev=self._roster.rev,
             trust_rev=self._roster.trust_rev,
+            trust_digest=self._roster.trust_digest,
             entities=len(self._roster.entities),
             profiles=self._profiles,
             kinds=self._kinds,

@@ -1,4 +1,4 @@
-"""Decide when to send the fleet file to a peer whose heartbeats keep announcing an older revision.
+"""Decide when to send the fleet file to a peer whose heartbeats keep announcing an older or a conflicting revision.
 
 A new revision normally reaches every host at once, so nothing is sent for the first two heartbeats. After that, the
 hosts that have it take turns in the order of their ids, and the first success ends the repair.
@@ -23,21 +23,21 @@ class RepairSchedule:
         self._host = host
         self._roster = roster
         self._turn_s = TURN_BEATS * beat_s
-        self._due_at: dict[tuple[HostId, int], float] = {}
+        self._due_at: dict[tuple[HostId, bytes], float] = {}
 
     def due(self, now: Now, *, at_once: bool = False) -> list[HostId]:
         """Return the peers to send the file to now. Call this about once per heartbeat.
 
         The host that has just published the revision sets `at_once`, because other regions have not received it.
         """
-        roster, rev = self._roster, self._roster.trust_rev
+        roster = self._roster
         online = [
             peer
             for peer in roster.peers.values()
             if Kind.FLEET_FILE in peer.kinds and not roster.is_offline(peer.host, now.wall)
         ]
-        turn = 1 + sum(peer.trust_rev >= rev and peer.host < self._host for peer in online)
-        outdated = [(peer.host, rev) for peer in online if peer.trust_rev < rev]
+        turn = 1 + sum(not roster.is_outdated(peer) and peer.host < self._host for peer in online)
+        outdated = [(peer.host, roster.trust_digest) for peer in online if roster.is_outdated(peer)]
         self._due_at = {key: self._due_at.get(key, now.mono + turn * self._turn_s) for key in outdated}
         due = [key for key, at in self._due_at.items() if at_once or at <= now.mono]
         self._due_at.update(dict.fromkeys(due, now.mono + REPEAT_S))

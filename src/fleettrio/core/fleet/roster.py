@@ -26,6 +26,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity
 from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
+from fleettrio.wire.fleet import Fleet
 
 __all__ = (
     "BRIDGED",
@@ -174,6 +175,9 @@ class Roster:
         """The hosts that the owner has removed from the fleet. They are never recorded as peers."""
         self.trust_rev = 0
         """The revision of the fleet file."""
+        self.trust_digest = b""
+        self.peer_digests: dict[HostId, bytes] = {}
+        """The fleet file digest of each peer that this process has heard. Empty for a release that sends none."""
         local = {e.gid: e for e in entities}
         self.entities: NameIndex[Entity] = NameIndex(e for e in local.values() if e.status != "starting")
         self.starting: dict[Gid, Entity] = {gid: e for gid, e in local.items() if e.status == "starting"}
@@ -229,6 +233,17 @@ class Roster:
         if peer is None or not peer.kinds or kind in peer.kinds:
             return ""
         return f"{host} runs fleettrio {peer.version}, which does not support {kind}"
+
+    def has_conflict(self, peer: Peer) -> bool:
+        """Return whether a peer announces this host's revision of the fleet file, but with other contents."""
+        return peer.trust_rev == self.trust_rev and self.peer_digests.get(peer.host, b"") not in (
+            b"",
+            self.trust_digest,
+        )
+
+    def is_outdated(self, peer: Peer) -> bool:
+        """Return whether a peer may lack something that this host's fleet file has."""
+        return peer.trust_rev < self.trust_rev or self.has_conflict(peer)
 
     def unseen_hosts(self) -> list[HostId]:
         """Return the other hosts in the fleet file from which no heartbeat has been accepted."""
@@ -393,10 +408,10 @@ class Roster:
     def _local_target(self, entity: Entity) -> Target:
         return Target(entity.gid, self._me.host, entity.name, entity.takes)
 
-    def set_fleet(self, rev: int, hosts: Iterable[HostId], removed: Iterable[HostId] = ()) -> None:
+    def set_fleet(self, fleet: Fleet) -> None:
         """Record the revision and the hosts of the fleet file."""
-        self.trust_rev, self.fleet_hosts = rev, frozenset(hosts)
-        self.removed_hosts = frozenset(removed) - {self._me.host}
+        self.trust_rev, self.trust_digest, self.fleet_hosts = fleet.rev, fleet.digest, frozenset(fleet.hosts)
+        self.removed_hosts = fleet.revoked_hosts() - self.fleet_hosts - {self._me.host}
 
     # --- local entities
 
@@ -490,6 +505,7 @@ class Roster:
     def forget(self, host: HostId) -> None:
         """Remove a host and its entities."""
         self.peers.pop(host, None)
+        self.peer_digests.pop(host, None)
         self._seen_this_session.discard(host)
         for entity in self.of_host(host):
             self.remote_entities.pop(entity.gid)

@@ -18,6 +18,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import Now, TraceId
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleetfile import read_fleet
+from fleettrio.wire.fleetmerge import is_news
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("FleetFileCarrier",)
@@ -40,13 +41,13 @@ class FleetFileCarrier:
         return [self._link.publish(ForControl(), envelope, event.data)]
 
     def arrive(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        """Publish a newer fleet file to this region. Raise `Refused` unless the owner signed it."""
+        """Publish a newer or conflicting fleet file to this region. Raise `Refused` unless the owner signed it."""
         current = self._trust.fleet
         try:
             fleet = read_fleet(message.body, pinned_owner=current.owner_key)
         except ConfigError as error:
             raise Refused("malformed", "not a fleet file that this fleet's owner signed") from error
-        if fleet.fleet_id != current.fleet_id or fleet.rev <= current.rev or not self._link.is_open:
+        if fleet.fleet_id != current.fleet_id or not is_news(fleet, current) or not self._link.is_open:
             return []
         publish_id = self._link.register(ForControl(), Lane.CONTROL)
         return [Republish(publish_id, CONTROL, fleet_file_key(), True, 0, {}, message.body, Lane.CONTROL)]

@@ -30,14 +30,13 @@ class Trust:
         self._roster = roster
         self._inbox = inbox
         self._bridge = bridge
-        roster.set_fleet(fleet.rev, fleet.hosts, _removed_hosts(fleet))
+        roster.set_fleet(fleet)
         bridge.set_trusted(self._trusted_hosts())
         self.handlers: Handlers = {TrustChanged: self.changed, FleetFileChecked: self._checked}
 
     def start(self, now: Now) -> list[Action]:
         """Apply the revocations and removals that were installed while the daemon was stopped."""
-        revoked = {host for host, _ in self.fleet.revoked if not self.fleet.trusts(host)}
-        return self._cut_off(sorted(revoked), now)
+        return self._cut_off(sorted(self.fleet.revoked_hosts()), now)
 
     def check(self, row: InboxRow, now: Now) -> Hold | None:
         """Hold another host's message until the first check for a revocation. This is a delivery policy."""
@@ -79,7 +78,7 @@ class Trust:
         The fleet id never changes while the daemon is running.
         """
         before, self.fleet = self.fleet, event.fleet
-        self._roster.set_fleet(event.fleet.rev, event.fleet.hosts, _removed_hosts(event.fleet))
+        self._roster.set_fleet(event.fleet)
         self._bridge.set_trusted(self._trusted_hosts())
         actions = self._cut_off(revoked_hosts(before, self.fleet), now)
         for peer in list(self._roster.peers.values()):
@@ -91,8 +90,3 @@ class Trust:
 def revoked_hosts(before: Fleet, after: Fleet) -> list[HostId]:
     """Return the hosts that are trusted in `before` but not in `after`."""
     return [host for host in before.hosts if before.trusts(host) and not after.trusts(host)]
-
-
-def _removed_hosts(fleet: Fleet) -> set[HostId]:
-    """Return the hosts of which only the revoked keys remain."""
-    return {host for host, _ in fleet.revoked if host not in fleet.hosts}

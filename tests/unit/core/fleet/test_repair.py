@@ -1,6 +1,7 @@
 """Hosts take turns to repair a peer, and send nothing after a change that reached everyone."""
 
 import pytest
+from msgspec.structs import replace
 
 from fleettrio.core.fleet.repair import REPEAT_S, RepairSchedule
 from fleettrio.core.fleet.roster import Roster
@@ -8,6 +9,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.rows import Peer
 from fleettrio.ids import Now
 from fleettrio.wire.kinds import Kind
+from tests.support.core.builders import fleet_of
 
 WALL, BEAT_S, REV = 1_800_000_000_000, 5, 7
 
@@ -18,7 +20,7 @@ def peer(host, rev, **fields):
 
 def schedule(host, *peers):
     roster = Roster(GatewayIdentity(host, "test", "gateway", "human", 1), (), peers, (), 0)
-    roster.set_fleet(REV, [one.host for one in peers])
+    roster.set_fleet(replace(fleet_of([one.host for one in peers]), rev=REV, digest=b"ours"))
     return RepairSchedule(host, roster, BEAT_S), roster
 
 
@@ -42,3 +44,10 @@ def test_a_peer_that_catches_up_gets_nothing():
 def test_the_publisher_sends_at_once_but_not_to_offline_or_released_hosts():
     peers = peer("late", 1), peer("left", 1, has_left=True), peer("released", 1, kinds=(Kind.SEND,))
     assert schedule("a", *peers)[0].due(at(0), at_once=True) == ["late"]
+
+
+@pytest.mark.parametrize(("digest", "sent"), [(b"theirs", ["b"]), (b"ours", []), (b"", [])])
+def test_a_peer_with_another_file_of_the_same_revision_is_repaired(digest, sent):
+    repairs, roster = schedule("a", peer("b", REV))
+    roster.peer_digests["b"] = digest
+    assert repairs.due(at(0), at_once=True) == sent
