@@ -45,6 +45,7 @@ def serve(
     """Serve until SIGINT or SIGTERM, which is raised again after the shutdown."""
     config = uvicorn.Config(
         app,
+        loop="asyncio",  # not uvloop, even if installed: it keeps reading from a TLS connection that it has closed
         http=connection,
         ws="none",
         lifespan="off",

@@ -144,6 +144,19 @@ def test_endless_request_is_cut_off(server, header):
 
 
 @pytest.mark.slow
+def test_an_installed_uvloop_is_not_used(tmp_path):
+    unusable = (
+        "import runpy, sys; sys.modules['uvloop'] = object(); runpy.run_module('fleettrio.bridge', run_name='__main__')"
+    )
+    with (
+        RendezvousProcess(tmp_path, program=[sys.executable, "-c", unusable]) as server,
+        connect(server, "Content-Length: 99999999999\r\n\r\n") as connection,
+    ):
+        assert connection.recv(12) == b"HTTP/1.1 413"
+    assert server.log.read_text() == ""
+
+
+@pytest.mark.slow
 def test_silent_and_trickling_clients_are_cut_off(tmp_path):
     impatient = (
         "import runpy, fleettrio.bridge.rendezvous.server as server; server.TIMEOUT_S = 0.3; "
