@@ -6,7 +6,7 @@ client is loaded on first use.
 
 from __future__ import annotations
 
-__version__ = "0.1.0"
+__version__ = "0.3.0"
 
 TYPE_CHECKING = False  # importing `typing` would slow the hook down
 if TYPE_CHECKING:

@@ -1,10 +1,12 @@
-"""After an upgrade, the released daemon keeps running until it is restarted."""
+"""After an upgrade, the old daemon keeps running until it is restarted."""
 
 import json
+import shutil
 import urllib.request
 
 import pytest
 
+from fleettrio.build_id import build_id
 from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
@@ -13,20 +15,50 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def host(release_0_1, current):
-    with Fleet(None, "alpha", env={"PYTHONPATH": str(release_0_1)}) as fleet:
+def host(released, current):
+    with Fleet(None, "alpha", env={"PYTHONPATH": str(released)}) as fleet:
         fleet["alpha"].env["PYTHONPATH"] = str(current)
         yield fleet["alpha"]
 
 
-def test_current_commands_work(host):
+def asks_for_restart(host):
+    """Return the verdict of `status` and `doctor`, which must agree."""
+    (verdict,) = {
+        any(check["reason"] == "daemon-outdated" for check in host.cli(command, "--json").json()["checks"])
+        for command in ("status", "doctor")
+    }
+    return verdict
+
+
+def test_current_commands_work_and_ask_for_a_restart(host):
     token = host.ok("attach", "--name", "worker", "--json").json()["token"]
     msg_id = host.ok("send", "worker", "hello", "--json").json()["messages"][0]["msg_id"]
     assert len(host.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]) == 1
     host.ok("reply", msg_id, "done", token=token)
     assert host.ok("status", "--json").json()["waiting"] == 1
+    assert asks_for_restart(host)
 
 
+def test_other_code_with_the_same_version_needs_a_restart(current, tmp_path):
+    shutil.copytree(current / "fleettrio", tmp_path / "fleettrio")
+    with Fleet(None, "alpha", env={"PYTHONPATH": str(tmp_path)}) as fleet:
+        host = fleet["alpha"]
+        assert host.status().build == build_id()  # a wheel and its checkout are the same build
+        with (tmp_path / "fleettrio/core/gateway.py").open("a") as source:
+            source.write("# from a later commit\n")
+        assert asks_for_restart(host)
+        host.stop()
+        host.up()
+        assert not asks_for_restart(host)
+
+
+@pytest.mark.parametrize("released", ["0.1"], indirect=True)
+def test_a_missing_method_asks_for_a_restart(host):
+    refused = host.cli("metrics")
+    assert (refused.code, "fleettrio restart" in refused.err.rpartition("hint:")[2]) == (2, True)
+
+
+@pytest.mark.parametrize("released", ["0.1"], indirect=True)
 def test_installed_dashboard_asks_for_a_restart(host):
     def fleet_error(origin, token):
         request = urllib.request.Request(f"{origin}api/events", headers={"Authorization": f"Bearer {token}"})  # noqa: S310

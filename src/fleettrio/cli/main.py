@@ -22,6 +22,7 @@ from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.output import print_error
 from fleettrio.cli.common.paths import DirectoryDeleted, working_directory
 from fleettrio.cli.common.streams import flush_or_drop, prepare_streams
+from fleettrio.client.errors import CallFailed
 from fleettrio.errors import FAILED, STOPPED, USAGE, FleetTrioError, first_of
 
 __all__ = ("COMMANDS", "cli", "main", "report_error", "report_os_error", "run")
@@ -155,7 +156,7 @@ def run(arguments: list[str], group: click.Command = cli, program: str = "fleett
     except click.ClickException as problem:
         return _fail(problem.format_message(), "", USAGE)
     except FleetTrioError as problem:
-        return _fail(str(problem), problem.hint, problem.exit_code)
+        return _fail(str(problem), _error_hint(problem), problem.exit_code)
     except SystemExit as problem:  # click exits with 0 after shell completion, and with 1 for a broken pipe
         return report_os_error(BrokenPipeError()) if problem.code else 0
     except UnicodeError as problem:  # the text is not shown, because it may be a password
@@ -177,6 +178,14 @@ def report_error(command: str, problem: BaseException) -> int:
         raise problem
 
     return run([], fail, f"fleettrio {command}")
+
+
+def _error_hint(problem: FleetTrioError) -> str:
+    if not isinstance(problem, CallFailed):
+        return problem.hint
+    from fleettrio.cli.common.outdated import hint_for
+
+    return hint_for(problem)
 
 
 def _usage_hint(problem: click.UsageError, program: str) -> str:

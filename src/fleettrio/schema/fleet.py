@@ -130,6 +130,8 @@ class Status(msgspec.Struct, kw_only=True):
     """Describes changes that need a daemon restart; empty if there are none."""
     checks: list[Check] = []
     """The failing checks from which `problems` is derived."""
+    build: str = ""
+    """A checksum of the daemon's source files at start-up. Empty before release 0.3.0."""
 
 
 class ForgetHost(msgspec.Struct, forbid_unknown_fields=True):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from fleettrio import __version__
+from fleettrio.build_id import build_id
 from fleettrio.schema import (
     AgentView,
     Fleet,
@@ -153,7 +155,8 @@ def status(**changes: Any) -> Status:
     defaults: dict[str, Any] = {
         "host": "alpha",
         "fleet_id": "prod-fleet",
-        "version": "0.1.0",
+        "version": __version__,
+        "build": build_id(),
         "pid": 4711,
         "started_at": NOW,
         "home": "/home/someone/.local/state/fleettrio/with/a/rather/long/path/that/goes/on/and/on",

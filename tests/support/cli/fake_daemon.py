@@ -26,6 +26,7 @@ from fleettrio.api.auth.callers import Caller, CallerRules, Process
 from fleettrio.api.server.listener import Connection, serve
 from fleettrio.cli.main import run
 from fleettrio.config.paths import resolve_paths
+from tests.support.cli.canned import status
 
 Answer = Any
 """A result, an exception to raise, a function of the parameters, or a list of these to use one per call."""
@@ -38,7 +39,11 @@ class FakeDaemon:
         self.home = home
         self.calls: list[tuple[str, Any]] = []
         self.called: queue.Queue[str] = queue.Queue()
-        self.answers: dict[str, Answer] = {"hello": self._hello, "beside": schema.operator.ActivitySummary()}
+        self.answers: dict[str, Answer] = {
+            "hello": self._hello,
+            "beside": schema.operator.ActivitySummary(),
+            "status": status(),
+        }
         self._started = threading.Event()
         self._thread = threading.Thread(target=trio.run, args=(self._main,))
 

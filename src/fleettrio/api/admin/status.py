@@ -16,6 +16,7 @@ from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.views.reasons import REVOKED
 from fleettrio.api.views.times import clock
+from fleettrio.build_id import build_id
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import Config
 from fleettrio.core.fleet.link import LinkState
@@ -191,6 +192,7 @@ class StatusMethods:
         self._view = FleetView(executor, config, trust, self._diagnostics)
         self._config = config
         self._started_at = started_at
+        self._build = build_id()  # now, before an upgrade replaces the files
         self._trust = trust
         self._stop = stop
         self._hooks_seen = hooks_seen
@@ -248,6 +250,7 @@ class StatusMethods:
             out_of_date=self._diagnostics.out_of_date(),
             fleet=fleet,
             checks=problems,
+            build=self._build,
         )
 
     async def fleet(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Fleet:

@@ -14,6 +14,7 @@ from fleettrio.cli.admin.store import fix_store
 from fleettrio.cli.common.connect import connect, try_connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import DURATION, json_option
+from fleettrio.cli.common.outdated import build_problem
 from fleettrio.cli.common.output import echo, print_json
 from fleettrio.client.connection import CallFailed, ConnectionLost
 from fleettrio.config.paths import Paths, resolve_paths
@@ -112,15 +113,16 @@ def _merge(offline: list[Check], online: list[Check]) -> list[Check]:
 def _daemon_checks() -> list[Check]:
     """Fetch the daemon's own checks, or report why it is unreachable."""
     try:
-        client = try_connect()
+        client = try_connect(warns=False)
         if client is None:
             return [Check("daemon", ok=False, detail="not running", fix="fleettrio up")]
         with client:
             report: DoctorReport = client.call("doctor", Empty())
+            outdated = build_problem(client.call("status", Empty()))
             detail = f"running, process {client.welcome.pid}"
     except (CallFailed, ConnectionLost) as problem:
         return [Check("daemon", ok=False, detail=str(problem), fix=problem.hint)]
-    return [Check("daemon", ok=True, detail=detail), *report.checks]
+    return [Check("daemon", ok=True, detail=detail), *filter(None, [outdated]), *report.checks]
 
 
 def _print_checks(checks: list[Check]) -> None:

@@ -161,7 +161,7 @@ def wait_for_exit(program: str, pid: int) -> None:
 
 def _request_stop() -> tuple[int, str]:
     """Ask the daemon to stop, and return its pid and its summary. The pid is 0 if no daemon is running."""
-    if client := try_connect():
+    if client := try_connect(warns=False):
         with client:
             try:
                 done: Done = client.call("down", Empty())

@@ -7,9 +7,10 @@ import click
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.fleet_view import format_broker, print_header, print_problems
 from fleettrio.cli.common.options import json_option
+from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_json
 from fleettrio.errors import FAILED, NO_BROKER
-from fleettrio.schema import Empty, Status
+from fleettrio.schema import Status
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("status",)
@@ -20,8 +21,8 @@ __all__ = ("status",)
 @json_option
 def status(check: bool, as_json: bool) -> int:
     """Show the status of the daemon and its broker connection."""
-    with connect() as client:
-        found: Status = client.call("status", Empty())
+    with connect(warns=False) as client:
+        found = fetch_status(client)
     if as_json:
         print_json(found)
     else:

@@ -24,18 +24,18 @@ __all__ = ("attach_with_env", "connect", "connect_as", "reload_daemon", "try_con
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 
 
-def connect() -> Client:
+def connect(*, warns: bool = True) -> Client:
     """Connect to the daemon. Raise `DaemonMissing` (exit code 7) if it is not running."""
     from fleettrio.client.connection import Client
     from fleettrio.config.paths import resolve_paths
 
-    return connect_as(Client, resolve_paths(os.environ).socket)
+    return connect_as(Client, resolve_paths(os.environ).socket, warns=warns)
 
 
-def connect_as(kind: type[_L], path: str | os.PathLike[str]) -> _L:
-    """Connect to the socket at `path` with the given kind of client."""
+def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = True) -> _L:
+    """Connect to the socket at `path` with the given kind of client. If `warns`, report a daemon of another version."""
     client = kind.connect(path, os.environ.get(TOKEN_VARIABLE, ""))
-    if client.welcome.version != __version__:
+    if warns and client.welcome.version != __version__:
         print(
             f"note: the daemon is version {client.welcome.version} but this command is {__version__}; "
             "run `fleettrio restart`",
@@ -44,10 +44,10 @@ def connect_as(kind: type[_L], path: str | os.PathLike[str]) -> _L:
     return client
 
 
-def try_connect() -> Client | None:
+def try_connect(*, warns: bool = True) -> Client | None:
     """Connect to the daemon, or return None if it is not running."""
     try:
-        return connect()
+        return connect(warns=warns)
     except DaemonMissing:
         return None
 

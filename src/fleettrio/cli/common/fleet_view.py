@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_table
 from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, HostView, LeadView, Status
 from fleettrio.schema.operator import ActivitySummary
@@ -24,9 +25,9 @@ _MUTUAL, _NOT_SEEN, _REVOKED = "mutual", "not seen yet", "revoked"
 
 def show_fleet() -> int:
     """Print the fleet overview. Return 0 even if there are problems; `status --check` tests for those."""
-    with connect() as client:
+    with connect(warns=False) as client:
         activity: ActivitySummary = client.call("beside", Empty())
-        status: Status = client.call("status", Empty())
+        status = fetch_status(client)
     _print_activity(activity)
     print_header(status)
     fleet = status.fleet

@@ -1,0 +1,54 @@
+"""Detect a daemon that runs other code than this command, as it does between an upgrade and a restart."""
+
+from __future__ import annotations
+
+import contextlib
+
+import msgspec
+
+from fleettrio import __version__
+from fleettrio.build_id import build_id
+from fleettrio.cli.common.connect import connect
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.errors import FleetTrioError
+from fleettrio.schema import Check, Empty, Status
+from fleettrio.transports.text.sanitise import one_line
+
+__all__ = ("build_problem", "fetch_status", "hint_for")
+
+_UNSUPPORTED = ("no-such-method", "bad-request")
+"""The reasons with which a daemon refuses a method or a parameter that it lacks."""
+
+
+def build_problem(status: Status) -> Check | None:
+    """Return a failing check if `status` comes from another build than this command."""
+    if status.build == build_id():
+        return None
+    if status.version != __version__:
+        detail = f"the daemon is version {one_line(status.version, 40)} but this command is {__version__}"
+    else:
+        detail = f"the daemon runs another build of version {__version__} than this command"
+    return Check("build", ok=False, detail=detail, fix="fleettrio restart", reason="daemon-outdated")
+
+
+def fetch_status(client: Client) -> Status:
+    """Return the daemon's status, with a difference in builds as its first problem."""
+    status: Status = client.call("status", Empty())
+    if (check := build_problem(status)) is None:
+        return status
+    return msgspec.structs.replace(
+        status,
+        problems=[f"{check.detail}: {check.fix}", *status.problems],
+        checks=[check, *status.checks],
+        next_step=check.fix,
+        out_of_date="; ".join(filter(None, (check.detail, status.out_of_date))),
+    )
+
+
+def hint_for(error: CallFailed) -> str:
+    """Return the error's hint, or ask for a restart if a daemon of another build did not understand the request."""
+    if error.reason in _UNSUPPORTED:
+        with contextlib.suppress(FleetTrioError), connect(warns=False) as client:
+            if check := build_problem(client.call("status", Empty())):
+                return f"{check.detail}, so it may not support this request; run `{check.fix}`"
+    return error.hint
