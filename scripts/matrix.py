@@ -31,8 +31,11 @@ from fleettrio.testing.waiting import wait_until
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = ROOT / ".matrix"
 UV = CACHE / "uv" / "bin" / "uv"
+SYSTEM = "system"
+"""The distribution's own Python, which can be an early patch release, such as 3.11.2 on Debian 12."""
 INSTALLATIONS = (
     *((python, source) for python in ("3.11", "3.13", "3.14") for source in ("wheel", "git")),
+    (SYSTEM, "wheel"),
     ("3.11", "lowest"),
     ("3.14", "lowest"),
 )
@@ -208,7 +211,8 @@ def check(label: str, details: str, step: Callable[..., object], *arguments: obj
 
 def run_matrix(work: Path) -> list[bool]:
     cached("uv", install_uv)
-    interpreters = {version: from_conda_forge("python", version) / "bin" / "python" for version, _ in INSTALLATIONS}
+    prefixes = {each: Path("/usr") if each == SYSTEM else from_conda_forge("python", each) for each, _ in INSTALLATIONS}
+    interpreters = {version: prefix / "bin" / "python3" for version, prefix in prefixes.items()}
     brokers = {"3.10": None, "4.2": from_conda_forge("rabbitmq-server", "4.2")}
     sdist, installed, results = build_sdist(work), {}, []
     for version, source in INSTALLATIONS:

@@ -23,6 +23,7 @@ TOOLS = ("bench/", "demo/", "testing/")
 """Packages outside the daemon, which manage their own tasks."""
 BOUNDARIES = {
     "api/server/connection.py": "one request: a failure is logged and returned to the caller",
+    "broker/amqp.py": "aborting one connection: a failure is logged and the others still close",
     "runtime/tasks/consume.py": "one delivery: a failure is logged and the message is refused",
     "runtime/tasks/isolation.py": "the work for one agent: a failure is logged and affects only that agent",
 }

@@ -25,6 +25,8 @@ Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2, pamqp 4.0 or tr
 10. trio-asyncio cannot be imported on Python 3.14, where `stepped_loop` takes the place of `trio_asyncio_loop`.
 11. aiormq's heartbeat timeout counts only complete frames that reach it. One frame can take longer than that on a slow
     link, and the fast path consumes most frames. Restart the timeout on every read.
+12. A connection that is closing can raise any type of error, in `close`, in pending calls and in the libraries' own
+    tasks. None may leave the adapter except as `SessionLost`, because it would end the daemon.
 """
 
 from __future__ import annotations
@@ -261,7 +263,9 @@ class _Link:
             lost: SessionLost = CallTimedOut(f"{what}: the broker did not answer within {self._call_limit_s:g} s")
         except tuple(REFUSALS) as error:
             raise Refused(REFUSALS[type(error)], describe_error(error)) from error
-        except (*FAILURES, asyncio.CancelledError) as error:
+        except (Exception, asyncio.CancelledError) as error:
+            if not self.is_closed and not isinstance(error, (*FAILURES, asyncio.CancelledError)):  # rule 12
+                raise
             if not self.is_closed and isinstance(error, aiormq.ChannelInvalidStateError):
                 raise Refused(504, "its AMQP channel is closed") from error
             lost = SessionLost(f"{what}: {describe_error(error)}")
@@ -324,8 +328,6 @@ class _Link:
         if self._pika is None:
             return
         if not self.is_closed:
-            if self._fast_path is not None:
-                self._fast_path.flush()
             # Closing discards frames that are still queued for writing, and a lost ack causes a redelivery.
             flushing = asyncio.ensure_future(self._aio_flush())
             await asyncio.wait([flushing], timeout=_FLUSH_S)
@@ -340,12 +342,17 @@ class _Link:
         _abandon(closing)
 
     async def _aio_flush(self) -> None:
+        if self._fast_path is not None:
+            self._fast_path.flush()
         if self.settling:
             await asyncio.wait(self.settling)
         await self._connection.write_queue.join()
 
     def abort(self) -> None:
-        self.streams.abort()
+        try:
+            self.streams.abort()
+        except Exception:  # rule 12
+            logging.getLogger(__name__).warning("could not abort the %s connection", self._role, exc_info=True)
 
 
 # Calling asyncio from Trio -----------------------------------------------------------------------------------------

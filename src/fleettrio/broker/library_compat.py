@@ -175,7 +175,7 @@ def translate_connect_errors(
         yield
     except trio.TooSlowError:
         raise SessionLost(f"{address}: no answer within {settings.connect_limit_s:g} s") from None
-    except (*FAILURES, asyncio.CancelledError) as error:
+    except (Exception, asyncio.CancelledError) as error:
         if peer_uses_tls():
             raise TlsMismatch(
                 f"{address}: the port expects TLS, but the URI starts with amqp://",

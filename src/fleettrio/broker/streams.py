@@ -84,6 +84,14 @@ class _Writer(asyncio.StreamWriter):
         self.writes_whole_frames &= is_frame or data[:4] == b"AMQP"
         super().write(data)
 
+    def close(self) -> None:
+        """Close the transport unless it is closing already, as it is once the peer has disconnected.
+
+        Closing a TLS transport again detaches it, after which `write` and, on Python 3.11.2, `abort` fail.
+        """
+        if not self.is_closing():
+            super().close()
+
 
 class Streams(TransportFactory):
     """Creates the TCP or TLS transport of one connection and keeps it for direct writes and aborts."""

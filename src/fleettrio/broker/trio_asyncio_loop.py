@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import traceback
 from collections.abc import AsyncIterator
+from typing import Any
 
 import trio
 import trio_asyncio
@@ -28,6 +30,18 @@ class _DrainingLoop(trio_asyncio.TrioEventLoop):  # type: ignore[misc]
         """Wait for the callbacks that an I/O handler scheduled. A read on the fast path schedules none."""
         if not self._q_recv.statistics().tasks_waiting_receive:
             await super().synchronize()
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Log an error that nobody handles, and raise it in Trio only if one of our own callbacks failed.
+
+        trio-asyncio raises all of them, including those of the tasks that a closing connection abandons.
+        """
+        frames = traceback.walk_tb(getattr(context.get("exception"), "__traceback__", None))
+        is_ours = any(frame.f_globals.get("__name__", "").startswith("fleettrio.") for frame, _ in frames)
+        if is_ours and "future" not in context:
+            super().default_exception_handler(context)
+        else:
+            asyncio.BaseEventLoop.default_exception_handler(self, context)
 
 
 @contextlib.asynccontextmanager
