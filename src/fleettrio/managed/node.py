@@ -46,7 +46,10 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def environment(self) -> dict[str, str]:
-        """The environment in which RabbitMQ's programs address this node."""
+        """The environment in which RabbitMQ's programs address this node.
+
+        It inherits nothing from the caller, and overrides every file that RabbitMQ would look for in /etc/rabbitmq.
+        """
         folder = self.folder
         # RabbitMQ 3.10 passes its data folder to `df` unquoted. The node's working directory is an alias for it.
         needs_alias = shlex.quote(folder) != folder and os.path.isdir(_WORKING_DIRECTORY)
@@ -63,6 +66,8 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
             "RABBITMQ_LOG_BASE": folder,
             "RABBITMQ_LOGS": f"{folder}/broker.log",
             "RABBITMQ_CONFIG_FILE": f"{folder}/rabbitmq.conf",
+            "RABBITMQ_CONFIG_FILES": os.devnull,  # a pattern, which the folder's name could break; no conf.d is read
+            "RABBITMQ_MOTD_FILE": f"{folder}/motd",
             "RABBITMQ_ADVANCED_CONFIG_FILE": f"{folder}/advanced.config",
             "RABBITMQ_CONF_ENV_FILE": f"{folder}/rabbitmq-env.conf",
             "RABBITMQ_ENABLED_PLUGINS_FILE": f"{folder}/enabled_plugins",

@@ -1,4 +1,4 @@
-"""An advertised broker, in a network namespace that the test creates. Namespaces exist only on Linux."""
+"""An advertised broker, in network and mount namespaces that the test creates. Namespaces exist only on Linux."""
 
 import json
 import os
@@ -23,15 +23,35 @@ try:
 finally:
     stop_broker(paths)
 """
+SYSTEM_FILES = {
+    "conf.d/site.conf": "listeners.ssl.site = 5001",
+    "rabbitmq.conf": "listeners.ssl.system = 5002",
+    "advanced.config": "[{rabbit, [{tcp_listeners, [5003]}]}].",
+    "rabbitmq-env.conf": "NODE_PORT=5004",
+    "enabled_plugins": "[rabbitmq_stomp].",
+}
+CALLER_VARIABLES = {
+    "RABBITMQ_NODE_PORT": "5005",
+    "RABBITMQ_CONFIG_FILES": "/etc/rabbitmq/conf.d",
+    "ERL_FLAGS": "-rabbit tcp_listeners [5006]",
+}
 
 if sys.platform == "linux":
 
     @pytest.mark.slow
-    def test_only_the_tls_port_is_reachable_from_outside(home):
-        network = 'ip link set lo up && ip address add 192.0.2.7/32 dev lo && exec "$@"'
-        command = ["unshare", "--net", "--map-root-user", "sh", "-c", network, "sh", sys.executable, "-c", SCRIPT]
+    def test_only_the_tls_port_is_reachable_whatever_the_system_configures(home, tmp_path):
+        system = tmp_path / "etc"
+        (system / "conf.d").mkdir(parents=True)
+        for name, text in SYSTEM_FILES.items():
+            (system / name).write_text(f"{text}\n")
+        script = (
+            "ip link set lo up && ip address add 192.0.2.7/32 dev lo"
+            ' && { [ ! -d /etc/rabbitmq ] || mount --bind "$0" /etc/rabbitmq; } && exec "$@"'
+        )
+        unshare = ["unshare", "--net", "--mount", "--map-root-user"]
+        command = [*unshare, "sh", "-c", script, system, sys.executable, "-c", SCRIPT]
         env = {name: os.environ[name] for name in ("PATH", "PYTHONPATH", "RABBITMQ_SBIN") if name in os.environ}
-        env |= {"FLEETTRIO_HOME": str(home), "PATH": f"{env['PATH']}:/usr/sbin"}
+        env |= CALLER_VARIABLES | {"FLEETTRIO_HOME": str(home), "PATH": f"{env['PATH']}:/usr/sbin"}
         result = subprocess.run(command, env=env, capture_output=True, text=True)
         assert result.returncode == 0, result.stderr
         listeners = json.loads(result.stdout.splitlines()[-1])
