@@ -376,13 +376,14 @@ async def _run_sessions(
     if not sessions:
         await stopping.wait()
         return
-    async with open_adapter(), trio.open_nursery() as relaying:
+    async with open_adapter(), trio.open_nursery() as background:
+        background.start_soon(trust.logins.run)
         if relay is not None:
-            relaying.start_soon(relay.run)
+            background.start_soon(relay.run)
         async with trio.open_nursery() as supervisors:
             for one in sessions:
                 supervisors.start_soon(run_supervisor, one)
-        relaying.cancel_scope.cancel()
+        background.cancel_scope.cancel()
 
 
 async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, HookMethods]:

@@ -46,6 +46,9 @@ class InvitationRecord(msgspec.Struct, frozen=True, kw_only=True):
     is_replaced: bool = False
     is_closed: bool = False
 
+    def is_open(self, now: WallMs) -> bool:
+        return not (self.is_closed or self.is_replaced or now > self.expires_at)
+
 
 def issue(paths: Paths, invitation: Invitation, grants: frozenset[str] | None) -> None:
     """Record a new invitation, which replaces any earlier one for the same host."""

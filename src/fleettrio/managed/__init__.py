@@ -1,4 +1,5 @@
 """The managed broker: a private RabbitMQ node that runs under the account of the fleet's owner.
 
-`settings` describes its folder, `supervisor` runs it, and `admin` changes its logins and queues. All calls block.
+`settings` describes its folder, `supervisor` runs it, `admin` changes its logins and queues, and `logins` decides
+which logins it has. All calls block.
 """

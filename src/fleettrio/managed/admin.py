@@ -6,24 +6,26 @@ The broker stores them in its own database. All calls block, and raise `FleetTri
 
 from __future__ import annotations
 
+import secrets
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from fleettrio.config.paths import Paths
-from fleettrio.core.model.topology import Permissions, permissions_of
+from fleettrio.core.model.topology import Permissions, fleet_file_queues, permissions_of
 from fleettrio.errors import BrokerUnavailable
 from fleettrio.ids import HostId
 from fleettrio.managed.definitions import password_hash, permission_definitions, user_definitions
 from fleettrio.managed.installation import BrokerNodeError
-from fleettrio.managed.node import binary
+from fleettrio.managed.node import Node, binary
 from fleettrio.managed.running import live_processes, read_record
 from fleettrio.managed.settings import VHOST, BrokerFiles, Settings, files_of
 
 __all__ = ("ManagedBroker", "find_broker", "password_hash")
 
 _LIMIT_S = 60.0
+_FETCH_POLLS, _FETCH_POLL_MS = 150, 20
 _ACTOR = '<<"fleettrio">>'
 _USERS = "rabbit_auth_backend_internal"
 
@@ -31,9 +33,19 @@ _USERS = "rabbit_auth_backend_internal"
 class ManagedBroker:
     """The managed broker of one home."""
 
-    def __init__(self, files: BrokerFiles, settings: Settings) -> None:
+    def __init__(self, files: BrokerFiles, settings: Settings, node: Node | None = None) -> None:
+        """The supervisor passes `node` to administer it before it is recorded as ready."""
         self._files = files
         self._settings = settings
+        self._node = node
+
+    @property
+    def folder(self) -> Path:
+        return self._files.folder
+
+    @property
+    def own_login(self) -> str:
+        return self._settings.user
 
     @property
     def public_uri(self) -> str:
@@ -48,20 +60,52 @@ class ManagedBroker:
     def ca_file(self) -> Path:
         return self._files.ca_file
 
+    def list_logins(self) -> dict[str, Permissions]:
+        """Return the permissions of each login in the fleet's virtual host."""
+        # The result goes through a file, because the two programs that evaluate it print terms differently.
+        file, vhost = self.folder / f"logins-{secrets.token_hex(6)}.json", binary(VHOST)
+        tables = (
+            f"[[lists:keydelete(tags, 1, U) || U <- {_USERS}:list_users()], {_USERS}:list_vhost_permissions({vhost}),"
+            f" {_USERS}:list_vhost_topic_permissions({vhost})]"
+        )
+        encoded = f"rabbit_json:encode([[maps:from_list(Row) || Row <- Table] || Table <- {tables}])"
+        try:
+            self._execute("list the logins", f'ok = file:write_file("{file.name}", {encoded})')
+            users, plain, topics = msgspec.json.decode(file.read_bytes())
+        finally:
+            file.unlink(missing_ok=True)
+        rights = {row["user"]: (row["configure"], row["write"], row["read"]) for row in plain}
+        topic = {row["user"]: (row["exchange"], row["write"], row["read"]) for row in topics}
+        names = (row["user"] for row in users)
+        return {name: Permissions(*rights.get(name, ("", "", "")), *topic.get(name, ())) for name in names}
+
     def set_login(self, user: str, password_hash: str, rights: Permissions) -> None:
-        """Create or replace a login. Its open connections stay open."""
+        """Create or replace a login, and close the connections that used its earlier password."""
         create = _import(user_definitions({user: password_hash}))
-        self._execute(f"set the login {user}", f"{create}, {_grant(user, rights)}")
+        close = _disconnect(user, "the password was replaced")
+        self._execute(f"set the login {user}", f"{create}, {_grant(user, rights)}, {close}")
 
-    def set_permissions(self, user: str, rights: Permissions) -> None:
-        """Replace the permissions of a login, if it exists."""
-        self._execute(f"set the permissions of {user}", _if_exists(user, _grant(user, rights)))
+    def set_permissions(self, user: str, rights: Permissions, *, disconnect: bool = False) -> None:
+        """Replace the permissions of a login, if it exists, and optionally close its connections."""
+        close = _disconnect(user, "the permissions have changed") if disconnect else "ok"
+        self._execute(f"set the permissions of {user}", _if_exists(user, f"{_grant(user, rights)}, {close}"))
 
-    def remove_login(self, user: str) -> None:
-        """Delete a login, if it exists, and close its connections."""
-        delete = _if_exists(user, f"ok = {_USERS}:delete_user({binary(user)}, {_ACTOR})")
-        close = f'rabbit_networking:close_all_user_connections({binary(user)}, "the login was removed")'
-        self._execute(f"remove the login {user}", f"{delete}, {close}")
+    def remove_logins(self, *users: str) -> None:
+        """Delete those of the logins that exist, and close their connections."""
+        deletes = (_if_exists(user, f"ok = {_USERS}:delete_user({binary(user)}, {_ACTOR})") for user in users)
+        closes = (_disconnect(user, "the login was removed") for user in users)
+        self._execute(f"remove the login of {', '.join(users)}", ", ".join((*deletes, *closes)))
+
+    def wait_for_fetch(self, *hosts: HostId) -> None:
+        """Wait up to three seconds until those of `hosts` that are connected have installed their fleet files."""
+        pairs = ", ".join(f"{{{binary(host)}, {binary(fleet_file_queues(host, '')[0][0].name)}}}" for host in hosts)
+        behind = (
+            f"[U || {{U, Name}} <- [{pairs}], rabbit_connection_tracking:list_of_user(U) =/= [],"
+            f" {{ok, Q}} <- [rabbit_amqqueue:lookup(rabbit_misc:r({binary(VHOST)}, queue, Name))],"
+            " rabbit_amqqueue:info(Q, [messages]) =/= [{messages, 0}]]"
+        )
+        poll = f"fun(_) -> {behind} =:= [] orelse timer:sleep({_FETCH_POLL_MS}) =/= ok end"
+        self._execute("wait for revoked hosts", f"lists:any({poll}, lists:seq(1, {_FETCH_POLLS}))")
 
     def remove_queues(self, host: HostId) -> None:
         """Delete the queues of `host`, with their messages."""
@@ -77,15 +121,19 @@ class ManagedBroker:
         self._execute("load the renewed certificate", "ssl:clear_pem_cache()")
 
     def _execute(self, action: str, expressions: str) -> None:
-        record = read_record(self._files)
-        if record is None or not record.is_ready or record.processes[-1] not in live_processes(self._files, record):
-            raise BrokerUnavailable(f"cannot {action}: the managed broker is not running", hint="fleettrio up")
+        node = self._node or self._running_node(action)
         # The depth limit keeps arguments, such as a password hash, out of the error.
         failure = '{error, lists:flatten(io_lib:format("~0P", [Reason, 8]))}'
         try:
-            record.node.evaluate(f"try {expressions}, ok catch _:Reason -> {failure} end.", limit_s=_LIMIT_S)
+            node.evaluate(f"try {expressions}, ok catch _:Reason -> {failure} end.", limit_s=_LIMIT_S)
         except BrokerNodeError as error:
             raise BrokerNodeError(f"cannot {action} on the managed broker: {error}", hint=error.hint) from error
+
+    def _running_node(self, action: str) -> Node:
+        record = read_record(self._files)
+        if record is None or not record.is_ready or record.processes[-1] not in live_processes(self._files, record):
+            raise BrokerUnavailable(f"cannot {action}: the managed broker is not running", hint="fleettrio up")
+        return record.node
 
 
 def find_broker(paths: Paths) -> ManagedBroker | None:
@@ -104,6 +152,12 @@ def _grant(user: str, rights: Permissions) -> str:
     if rights.topic_exchange:
         return grant
     return f"{grant}, {_USERS}:clear_topic_permissions({binary(user)}, {binary(VHOST)}, {_ACTOR})"
+
+
+def _disconnect(user: str, reason: str) -> str:
+    # RabbitMQ gives up on the remaining connections if one ends by itself meanwhile, so the call is repeated.
+    close = f'catch rabbit_networking:close_all_user_connections({binary(user)}, "{reason}")'
+    return f"true = lists:any(fun(_) -> ({close}) =:= ok end, lists:seq(1, 100))"
 
 
 def _if_exists(user: str, expressions: str) -> str:

@@ -1,13 +1,15 @@
 """Generate the managed node's RabbitMQ configuration, and check that its port is free.
 
 RabbitMQ imports the definitions at every start, before it opens its port, and then creates no guest user. They contain
-this host's login only until the database has it, and never another login, so a restart undoes no change to a login.
+this host's login only until the database has it, so a restart undoes no change to a login. They also give each ended
+login an unknown password, because the port opens before the supervisor can delete those logins.
 """
 
 from __future__ import annotations
 
 import errno
 import hashlib
+import secrets
 import shutil
 import socket
 from pathlib import Path
@@ -20,11 +22,12 @@ from fleettrio.identity.private_files import read_private, write_private
 from fleettrio.managed.definitions import password_hash, permission_definitions, topology_definitions, user_definitions
 from fleettrio.managed.node import Node
 from fleettrio.managed.settings import VHOST, BrokerFiles, Settings
+from fleettrio.wire.relay import Packet
 
 __all__ = ("check_port", "configure", "mark_imported")
 
 
-def configure(files: BrokerFiles, settings: Settings, node: Node) -> str:
+def configure(files: BrokerFiles, settings: Settings, node: Node, ended_logins: set[str]) -> str:
     """Write the node's files. Return a digest of this host's login, for `mark_imported`."""
     password = (read_private(files.password_file) or b"").decode(errors="replace").rstrip("\r\n")
     if not password:
@@ -32,9 +35,11 @@ def configure(files: BrokerFiles, settings: Settings, node: Node) -> str:
     digest = hashlib.sha256(f"{settings.user}:{password}".encode()).hexdigest()
     _prepare_database(files)
     definitions = topology_definitions(VHOST)
+    passwords = {user: secrets.token_hex(32) for user in ended_logins - {settings.user}}
     if read_private(_marker(files)) != digest.encode():
-        definitions |= user_definitions({settings.user: password_hash(password)})
+        passwords[settings.user] = password
         definitions |= permission_definitions(VHOST, {settings.user: permissions_of(settings.user, is_reporter=True)})
+    definitions |= user_definitions({user: password_hash(secret) for user, secret in passwords.items()})
     write_private(files.folder / "definitions.json", msgspec.json.encode(definitions), replace=True)
     listeners = [f"{address}:{settings.port}" for address in settings.loopback_addresses]
     if settings.is_exposed:
@@ -50,6 +55,7 @@ def configure(files: BrokerFiles, settings: Settings, node: Node) -> str:
         "ssl_options.versions.1 = tlsv1.3",
         "ssl_options.versions.2 = tlsv1.2",
         "load_definitions = definitions.json",
+        f"max_message_size = {Packet.max_size}",  # the largest message that a host sends
         "log.file.level = info",
         "log.file.rotation.size = 10485760",
         "log.file.rotation.count = 2",

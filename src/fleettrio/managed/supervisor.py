@@ -1,11 +1,13 @@
 """Run the managed node in the foreground.
 
-The supervisor renews the server certificate, and restarts the node when its settings change. It does not restart a node
-that has died: it exits with an error, and leaves that to the service manager.
+The supervisor renews the server certificate, and restarts the node when its settings change. It reconciles the logins
+at each start and when an invitation expires, because the daemon may be stopped. It does not restart a node that has
+died: it exits with an error, and leaves that to the service manager.
 """
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import os
 import ssl
@@ -16,17 +18,21 @@ from collections.abc import Callable
 
 import msgspec
 
+from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.files import locked
+from fleettrio.identity.invitations import list_invitations
+from fleettrio.ids import WallMs
 from fleettrio.logfile import log_tail
 from fleettrio.managed.admin import ManagedBroker
 from fleettrio.managed.certificates import ensure_certificates
 from fleettrio.managed.configuration import check_port, configure, mark_imported
 from fleettrio.managed.installation import BrokerNodeError, server_folder
+from fleettrio.managed.logins import ended_logins, reconcile
 from fleettrio.managed.node import Node, answers_amqp
 from fleettrio.managed.ports import held_port
 from fleettrio.managed.running import Record, hold_lock, stop_node, write_record
-from fleettrio.managed.settings import BrokerFiles, Settings
+from fleettrio.managed.settings import Settings, files_of
 
 __all__ = ("Supervisor",)
 
@@ -35,6 +41,7 @@ _NODE_NAME = "fleettrio@localhost"
 _START_LIMIT_S = 300.0
 _START_POLL_S = 0.05
 _POLL_S = 0.5
+_RETRY_S = 10.0
 _RENEWAL_INTERVAL = dt.timedelta(hours=1)
 
 
@@ -45,14 +52,16 @@ def _utc_now() -> dt.datetime:
 class Supervisor:
     """The owner of the node's processes. `log` receives a line for each event."""
 
-    def __init__(
-        self, files: BrokerFiles, log: Callable[[str], None], now: Callable[[], dt.datetime] = _utc_now
-    ) -> None:
-        self._files = files
+    def __init__(self, paths: Paths, log: Callable[[str], None], now: Callable[[], dt.datetime] = _utc_now) -> None:
+        self._paths = paths
+        self._files = files_of(paths)
         self._log = log
         self._now = now
         self._is_stopping = False
         self._children: dict[str, subprocess.Popen[bytes]] = {}
+        self._expired: set[str] | None = None
+        """The expired invitations at the latest reconciliation, or None if that failed."""
+        self._retry_at = 0.0
 
     def stop(self) -> None:
         """Make `run` stop the node and return. Safe to call from a signal handler or another thread."""
@@ -96,7 +105,10 @@ class Supervisor:
             if sys.platform != "linux":  # Other systems do not let the node bind a reserved port.
                 dist.close()
                 epmd.close()
-            login = configure(files, settings, node)
+            ended: set[str] = set()
+            with contextlib.suppress(ConfigError, OSError):  # `_reconcile` logs it
+                ended = ended_logins(self._paths, self._wall())
+            login = configure(files, settings, node, ended)
             (files.folder / "console.log").unlink(missing_ok=True)
             record = Record(os.getpid(), settings, node)
             for name, start in (("epmd", node.start_epmd), ("RabbitMQ", node.start_server)):
@@ -106,6 +118,8 @@ class Supervisor:
             if not self._wait_ready(settings.port):
                 return
         mark_imported(files, login)
+        self._expired, self._retry_at = None, 0.0
+        self._reconcile(ManagedBroker(files, settings, node))
         write_record(files, msgspec.structs.replace(record, is_ready=True))
         self._log(f"listening on port {settings.port} of {'every interface' if settings.is_exposed else 'loopback'}")
 
@@ -132,7 +146,25 @@ class Supervisor:
                         ManagedBroker(self._files, settings).reload_certificate()
                 except FleetTrioError as error:
                     self._log(f"cannot renew the server certificate: {error}")
+            self._reconcile(ManagedBroker(self._files, settings))
             time.sleep(_POLL_S)
+
+    def _reconcile(self, broker: ManagedBroker) -> None:
+        """Reconcile the logins, unless that has succeeded since the latest invitation expired."""
+        if time.monotonic() < self._retry_at:
+            return
+        now = self._wall()
+        try:
+            expired = {each.id for each in list_invitations(self._paths) if now > each.expires_at}
+            if expired != self._expired:
+                reconcile(self._paths, broker, now)
+            self._expired = expired
+        except (FleetTrioError, OSError) as error:
+            self._expired, self._retry_at = None, time.monotonic() + _RETRY_S
+            self._log(f"cannot reconcile the logins: {error}")
+
+    def _wall(self) -> WallMs:
+        return WallMs(int(self._now().timestamp() * 1000))
 
     def _renew(self) -> bool:
         with locked(self._files.folder):

@@ -53,12 +53,18 @@ class Distributor:
     """Receives and publishes fleet files for the life of the daemon."""
 
     def __init__(
-        self, paths: Paths, executor: Executor, reload: Callable[[], Awaitable[object]], beat_s: float
+        self,
+        paths: Paths,
+        executor: Executor,
+        reload: Callable[[], Awaitable[object]],
+        beat_s: float,
+        before_publish: Callable[[], Awaitable[None]],
     ) -> None:
         """`reload` applies the fleet file on disk, without publishing it."""
         self._paths = paths
         self._executor = executor
         self._reload = reload
+        self._before_publish = before_publish
         self._beat_s = beat_s
         self._host = executor.gateway.settings.me.host
         self._queue = ""
@@ -199,6 +205,7 @@ class Distributor:
         executor = self._executor
         if executor.link.send_error():
             return None
+        await self._before_publish()
         call = executor.calls.new()
         await executor.handle(RepublishRequested(call, CONTROL, key, True, _NEVER_EXPIRES, {}, data, Lane.CONTROL))
         with trio.move_on_after(CONFIRM_LIMIT_S), contextlib.suppress(CallFailed):  # the store is failing

@@ -3,6 +3,7 @@
 import contextlib
 import datetime as dt
 import os
+import secrets
 import shutil
 import signal
 import ssl
@@ -16,20 +17,29 @@ import pytest
 
 from fleettrio.cli.admin.checks import offline_checks
 from fleettrio.cli.admin.managed_broker import broker_pid, set_up_broker, start_broker, stop_broker, wait_for_broker
+from fleettrio.clock import SystemClock
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.topology import DEAD_LETTERS, DLX, Permissions, permissions_of
 from fleettrio.environment import HARNESS_MARKS
 from fleettrio.errors import FAILED
+from fleettrio.identity.host import load_fleet
+from fleettrio.identity.invitations import issue
+from fleettrio.identity.owner import add_host, change_grants, remove_host, revoke_host
 from fleettrio.managed.admin import find_broker, password_hash
 from fleettrio.managed.certificates import RENEW_BEFORE, SERVER_LIFE
-from fleettrio.managed.node import binary
+from fleettrio.managed.logins import Mismatches, reconcile, set_host_login
+from fleettrio.managed.node import answers_amqp, binary
 from fleettrio.managed.running import read_record
 from fleettrio.managed.settings import VHOST, files_of
 from fleettrio.managed.supervisor import Supervisor
-from fleettrio.processes import is_running
+from fleettrio.processes import is_running, suspend
+from fleettrio.routing.topology import LINK_PERMISSIONS, relay_permissions_of
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
 from fleettrio.testing.waiting import BOUND_S, wait_until
+from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey
+from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
+from fleettrio.wire.relay import Packet
 
 RUN = [sys.executable, "-m", "fleettrio", "broker", "run"]
 REFUSED = (RawClientError, ssl.SSLError, ConnectionError)
@@ -101,6 +111,37 @@ def listeners(paths):
     return found
 
 
+def now():
+    return SystemClock().wall()
+
+
+def member(paths, host, *grants):
+    """Add a host to the fleet, with a login."""
+    add_host(paths, HostKey(host, 1, secrets.token_bytes(32)), DEFAULT_GRANTS | set(grants), now())
+    set_host_login(paths, find_broker(paths), host, password_hash("secret"))
+
+
+def invited(paths, host, life_ms=INVITATION_LIFE_MS):
+    """Issue an invitation, and return its login."""
+    fleet = load_fleet(paths)
+    invitation = Invitation(
+        fleet_id=fleet.fleet_id,
+        host=host,
+        owner=fleet.owner_key,
+        secret=secrets.token_bytes(32),
+        expires_at=now() + life_ms,
+        uris=("amqps://localhost/fleet",),
+    )
+    issue(paths, invitation, None)
+    find_broker(paths).set_login(invitation.temporary_login[0], password_hash("secret"), permissions_of(host))
+    return invitation.temporary_login[0]
+
+
+def assert_disconnected(client):
+    with pytest.raises(RawClientError, match="320"):
+        client.verdict()
+
+
 def test_node_is_private(paths):
     files = files_of(paths)
     node = read_record(files).node
@@ -144,7 +185,11 @@ def test_logins_are_set_changed_and_removed(paths, monkeypatch, has_erl_call):
     )
     broker, hashed = find_broker(paths), password_hash("secret")
     broker.set_login("laptop", password_hash("old"), permissions_of("laptop", is_reporter=True))
-    broker.set_login("laptop", hashed, permissions_of("laptop"))
+    with Client(paths, "laptop", "old") as client:
+        assert client.publish("fleet.msg", "nobody", properties()) == "ack"
+        broker.set_login("laptop", hashed, permissions_of("laptop"))
+        assert_disconnected(client)
+    assert broker.list_logins()["laptop"] == permissions_of("laptop")
     with pytest.raises(REFUSED):
         Client(paths, "laptop", "old")
     with Client(paths, "laptop") as client, pytest.raises(RawClientError, match="403"):
@@ -154,15 +199,57 @@ def test_logins_are_set_changed_and_removed(paths, monkeypatch, has_erl_call):
     broker.set_permissions("laptop", Permissions("", r"^fleet\.roster$", ""))
     with Client(paths, "laptop") as client:
         assert client.publish("fleet.roster", "roster.desk.x", properties()) == "ack"
-        broker.remove_login("laptop")
-        with pytest.raises(RawClientError, match="320"):
-            client.verdict()
-    broker.remove_login("laptop")
+        broker.remove_logins("laptop")
+        assert_disconnected(client)
+    broker.remove_logins("laptop")
     broker.set_permissions("laptop", permissions_of("laptop"))
     with pytest.raises(REFUSED):
         Client(paths, "laptop")
     cookie = (files_of(paths).folder / ".erlang.cookie").read_text()
     assert not any(secret in " ".join(command) for command in commands for secret in (cookie, hashed, binary(hashed)))
+
+
+def test_largest_message_of_a_host_is_the_limit(paths):
+    with Client(paths) as client:
+        assert client.publish("fleet.msg", "nobody", properties(), bytes(Packet.max_size)) == "ack"
+        with pytest.raises(RawClientError, match="406"):
+            client.publish("fleet.msg", "nobody", properties(), bytes(Packet.max_size + 1))
+
+
+def test_logins_follow_the_fleet_file_and_unknown_ones_are_kept(paths):
+    broker = find_broker(paths)
+    for host in ("revoked", "demoted", "promoted", "widened", "lost", "rejoining"):
+        member(paths, host, *(["report"] if host == "demoted" else []))
+    broker.set_permissions("widened", Permissions(".*", ".*", ".*"))
+    broker.remove_logins("lost", "rejoining")
+    for user in ("joined-later", "invitation.unrecorded"):
+        broker.set_login(user, password_hash("secret"), permissions_of(user))
+    replaced, current = invited(paths, "rejoining"), invited(paths, "rejoining")
+    with Client(paths, "revoked") as revoked, Client(paths, "demoted") as demoted, Client(paths, "promoted") as kept:
+        revoke_host(paths, "revoked", now())
+        change_grants(paths, "demoted", {"report"}, now(), remove=True)
+        change_grants(paths, "promoted", {"report"}, now())
+        found = reconcile(paths, broker, now())
+        assert_disconnected(revoked)
+        assert_disconnected(demoted)
+        assert kept.publish("fleet.msg", "nobody", properties()) == "ack"
+    assert found == Mismatches(unlisted=("joined-later",), missing=("lost",))
+    set_host_login(paths, broker, "revoked", password_hash("secret"))  # a join that the revocation overtook
+    logins = broker.list_logins()
+    assert not logins.keys() & {"revoked", replaced, "invitation.unrecorded"}
+    assert logins.keys() >= {"joined-later", current}
+    for host in ("demoted", "promoted", "widened"):
+        assert logins[host] == permissions_of(host, is_reporter=host == "promoted")
+
+    for rights in (relay_permissions_of("promoted"), LINK_PERMISSIONS):
+        broker.set_permissions("promoted", rights)
+        assert reconcile(paths, broker, now()).missing == ()
+        assert broker.list_logins()["promoted"] == rights
+
+
+def test_invitation_expires_without_a_daemon(paths):
+    login = invited(paths, "late", life_ms=2000)
+    wait_until("its login is gone", lambda: login not in find_broker(paths).list_logins())
 
 
 def test_only_the_queues_of_the_host_are_removed(paths):
@@ -175,19 +262,33 @@ def test_only_the_queues_of_the_host_are_removed(paths):
     assert before - queues(paths) == removed
 
 
-def test_logins_and_messages_survive_sigkill_and_orphans_are_replaced(paths):
+def test_restart_after_sigkill_keeps_logins_and_messages_but_admits_no_removed_host(paths):
     broker, files = find_broker(paths), files_of(paths)
     owner = files.read_settings().user
     with Client(paths) as client:
         assert client.publish(DLX, "", properties(), b"queued") == "ack"
     for user in ("kept", "removed", owner):
         broker.set_login(user, password_hash("secret"), permissions_of(user, is_reporter=True))
-    broker.remove_login("removed")
+    broker.remove_logins("removed")
+    member(paths, "pi")
     supervisor, (epmd, server) = broker_pid(paths), read_record(files).processes
     for pid in (supervisor, server):
         os.kill(pid, signal.SIGKILL)
     wait_until("both have exited", lambda: not is_running(supervisor) and not is_running(server))
-    start_broker(paths)
+    remove_host(paths, "pi", now())
+    with ThreadPoolExecutor(1) as pool:
+        starting = pool.submit(start_broker, paths)
+        wait_until("a new node runs", lambda: (new := read_record(files)) and new.processes[1:] not in ((), (server,)))
+        suspend(supervisor := broker_pid(paths))  # so that the port opens before the logins are reconciled
+        try:
+            tls = ssl.create_default_context(cafile=files.ca_file)
+            wait_until("the port is open", lambda: answers_amqp(files.read_settings().port, tls))
+            with pytest.raises(REFUSED):
+                Client(paths, "pi")
+        finally:
+            os.kill(supervisor, signal.SIGCONT)
+        starting.result()
+    assert "pi" not in broker.list_logins()
     assert not is_running(epmd)
     Client(paths, owner).close()
     with Client(paths, "kept") as client:
@@ -218,7 +319,7 @@ def test_orphaned_node_is_replaced_and_certificate_renewed_without_dropping_conn
     wait_until("the supervisor has exited", lambda: not is_running(killed))
     set_up_broker(None, None)  # the orphan's port does not count as in use
     clock, lines = [dt.datetime.now(dt.UTC) - SERVER_LIFE + RENEW_BEFORE / 2], []
-    supervisor = Supervisor(files, lines.append, lambda: clock[0])
+    supervisor = Supervisor(paths, lines.append, lambda: clock[0])
 
     def serial():
         with Client(paths) as fresh:

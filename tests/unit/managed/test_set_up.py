@@ -181,6 +181,6 @@ def test_stopped_broker_is_reported(paths, port):
     set_up_broker(None, port)
     assert (broker_pid(paths), stop_broker(paths)) == (0, False)
     with pytest.raises(BrokerUnavailable):
-        find_broker(paths).remove_login("laptop")
+        find_broker(paths).remove_logins("laptop")
     files_of(paths).server_file.unlink()
     assert {"broker-stopped", "broker-certificate"} <= {check.reason for check in offline_checks(os.environ)}

@@ -119,6 +119,7 @@ class Diagnostics:
             *([] if self.own_key_is_revoked else self._link_problems()),  # its login may be gone for good
             *self._coordinator_problems(),
             *(check for check in self._route_checks() if not check.ok),
+            *self._trust.logins.problems(),
             *self._reporter_problems(),
             *self._clock_problems(),
             *disk_problems(self._config.paths.state_dir),
@@ -198,7 +199,10 @@ class Diagnostics:
 
     def _link_problems(self) -> list[Check]:
         since = self._executor.link_changed_at or self._started_at
-        return self._connection_problems("broker", self._gateway.link, self._config.broker_section, since)
+        found = self._connection_problems("broker", self._gateway.link, self._config.broker_section, since)
+        if found and found[0].reason == "login-refused" and not self._config.paths.owner_key_file.exists():
+            found[0].fix += "; if they are unchanged, ask the fleet's owner whether this host was revoked"
+        return found
 
     def _connection_problems(self, section: str, link: BrokerLink, config: BrokerSection, since: WallMs) -> list[Check]:
         """Diagnose a broker connection, unless the host is deliberately offline, which a separate check reports."""

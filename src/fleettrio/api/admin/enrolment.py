@@ -11,13 +11,14 @@ from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.broker.port import Lanes
 from fleettrio.config.paths import Paths
 from fleettrio.core.model.requests import RepublishRequested
-from fleettrio.core.model.topology import CONTROL, permissions_of
+from fleettrio.core.model.topology import CONTROL
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity import invitations
 from fleettrio.identity.invitations import InvitationRecord
 from fleettrio.identity.owner import owned_fleet
 from fleettrio.ids import HostId
 from fleettrio.managed.admin import find_broker
+from fleettrio.managed.logins import set_host_login
 from fleettrio.observe import COUNTERS, get_logger
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.executor import Executor
@@ -95,8 +96,7 @@ class Enrolment:
         record = invitations.admit(self._paths, request, mac, self._epochs(), self._executor.clock.now().wall)
         fleet = await self._trust.reload()
         if record.login and (broker := find_broker(self._paths)):
-            rights = permissions_of(record.host, is_reporter="report" in fleet.grants(record.host))
-            await _in_thread(lambda: broker.set_login(record.host, request.password_hash, rights))
+            await _in_thread(lambda: set_host_login(self._paths, broker, record.host, request.password_hash))
         log.info("host joined", host=record.host, invitation=record.id, rev=fleet.rev)
         return self._paths.fleet_file.read_bytes()
 
@@ -105,12 +105,12 @@ class Enrolment:
         for record in list(invitations.list_invitations(self._paths)):
             if record.is_closed:
                 invitations.prune(self._paths, record, now)
-            elif record.is_replaced or now > record.expires_at or self._has_joined(record):
+            elif not record.is_open(now) or self._has_joined(record):
                 await self._close(record)
 
     async def _close(self, record: InvitationRecord) -> None:
         if record.login and (broker := find_broker(self._paths)):
-            await _in_thread(lambda: broker.remove_login(record.login))
+            await _in_thread(lambda: broker.remove_logins(record.login))
         invitations.close(self._paths, record)
 
     def _has_joined(self, record: InvitationRecord) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from fleettrio import schema
+from fleettrio.api.admin.logins import LoginReconciler
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.config.settings import Config
@@ -82,7 +83,10 @@ class TrustReloader:
         coordinator = executor.gateway.settings.coordinator
         self.coordinator = Verifier(coordinator.fleet) if coordinator else None
         """Verifies messages from the coordinator's broker."""
-        self.distributor = Distributor(config.paths, executor, self._apply, config.timers.beat_s)
+        self.logins = LoginReconciler(config, executor)
+        self.distributor = Distributor(
+            config.paths, executor, self._apply, config.timers.beat_s, self.logins.before_publish
+        )
 
     async def reload(self) -> Fleet:
         """Reload the fleet files, and publish a new revision to the other hosts.
@@ -103,4 +107,5 @@ class TrustReloader:
             self.coordinator.set_fleet(leads)
             await self._executor.handle(FromCoordinator(TrustChanged(leads)))
         await self._executor.handle(TrustChanged(identity.fleet))
+        self.logins.request()
         return identity.fleet

@@ -14,7 +14,13 @@ from typing import BinaryIO
 import click
 import msgspec
 
-from fleettrio.cli.admin.host_logins import lock_out, remove_login, update_login
+from fleettrio.cli.admin.host_logins import (
+    reconcile_logins,
+    remove_login,
+    remove_unlisted_login,
+    revoke_login,
+    update_login,
+)
 from fleettrio.cli.admin.host_rotate import rotate
 from fleettrio.cli.admin.host_updates import Updates, distribute
 from fleettrio.cli.common.connect import connect, reload_daemon
@@ -239,6 +245,8 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
     if problem:
         click.echo(f"problem: {problem}")
     reload_daemon()
+    if not coordinator:
+        reconcile_logins(config)
 
 
 @host.command(epilog="\b\nExample:\n  fleettrio host revoke old-laptop")
@@ -248,7 +256,7 @@ def revoke(host_id: str, yes: bool) -> None:
     """Revoke a host's keys permanently.
 
     Run this on the fleet owner's host. Signs a new revision of the fleet file; hosts that have it reject everything
-    from HOST. Its broker login remains until `fleettrio host remove`.
+    from HOST. Also deletes its login on a managed broker. Its queues remain until `fleettrio host remove`.
     """
     config = load_config(os.environ)
     require_operator(config.paths)
@@ -259,17 +267,21 @@ def revoke(host_id: str, yes: bool) -> None:
     _confirm(f"Revoke all keys of {host_id}? This cannot be undone.", yes=yes, advice="")
     fleet = owner.revoke_host(config.paths, HostId(host_id), SystemClock().wall())
     click.echo(f"revoked host {host_id} in fleet {fleet.fleet_id}, revision {fleet.rev}")
+    distribute(config, fleet)
     if host_id in config.bridge.hosts:
         _advise_on_spool(host_id)
-    elif not config.is_standalone:
-        echo(f"its broker login and queues remain until `fleettrio host remove {host_id}`")
-    distribute(config, fleet)
+        reconcile_logins(config)  # it may have used the broker before
+    else:
+        revoke_login(config, HostId(host_id))
 
 
 @host.command("remove", epilog="\b\nExample:\n  fleettrio host remove old-laptop")
 @click.argument("host_id", metavar="HOST")
 @click.option("--yes", is_flag=True, help="Do not prompt for confirmation.")
-def remove_host(host_id: str, yes: bool) -> None:
+@click.option(
+    "--login-only", is_flag=True, help="Only delete a managed broker's login that the fleet file does not list."
+)
+def remove_host(host_id: str, yes: bool, login_only: bool) -> None:
     """Revoke a host and delete its login and queues.
 
     Run this on the fleet owner's host. Messages that are still queued for HOST are deleted, and their senders see them
@@ -278,15 +290,18 @@ def remove_host(host_id: str, yes: bool) -> None:
     config = load_config(os.environ)
     require_operator(config.paths)
     _, before = owner.owned_fleet(config.paths)
+    if login_only:
+        _confirm(f"Delete the broker login {host_id}? This cannot be undone.", yes=yes, advice="")
+        remove_unlisted_login(config, before, host_id)
+        return
     if host_id in before.hosts:
         _confirm(f"Remove {host_id} and delete the messages queued for it? This cannot be undone.", yes=yes, advice="")
-    if before.trusts(host_id):
-        lock_out(config, HostId(host_id))
     fleet = owner.remove_host(config.paths, HostId(host_id), SystemClock().wall())
     click.echo(f"removed host {host_id} from fleet {fleet.fleet_id}, revision {fleet.rev}")
     distribute(config, fleet)
     if host_id in config.bridge.hosts:
         _advise_on_spool(host_id)
+        reconcile_logins(config)
     else:
         remove_login(config, HostId(host_id))
 

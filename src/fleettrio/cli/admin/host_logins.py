@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
 import shlex
 
 import click
@@ -14,53 +12,74 @@ from fleettrio.clock import SystemClock
 from fleettrio.config.settings import Config
 from fleettrio.config.uris import parse_uri
 from fleettrio.core.model.topology import permissions_of
-from fleettrio.errors import BrokerUnavailable
-from fleettrio.identity.owner import revoke_host
+from fleettrio.errors import BrokerUnavailable, ConfigError
 from fleettrio.ids import HostId
 from fleettrio.managed.admin import find_broker
+from fleettrio.managed.logins import reconcile
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("lock_out", "remove_login", "update_login")
+__all__ = ("reconcile_logins", "remove_login", "remove_unlisted_login", "revoke_login", "update_login")
 
-_REPEAT = "the fleet file is already changed; start the broker with `fleettrio up`, then run `{}`"
+_CHANGED = "the fleet file is already changed; start the broker with `fleettrio up`"
+
+
+def reconcile_logins(config: Config) -> bool:
+    """Apply the fleet file to the managed broker, since no daemon may be running. Return whether a broker runs."""
+    if (broker := find_broker(config.paths)) is None:
+        return False
+    try:
+        reconcile(config.paths, broker, SystemClock().wall())
+    except BrokerUnavailable:  # it reconciles when it starts
+        return False
+    return True
 
 
 def update_login(config: Config, fleet: Fleet, host: HostId) -> None:
     """Let the login of `host` read dead letters exactly if the host has the `report` grant."""
     is_reporter = "report" in fleet.grants(host)
-    if broker := find_broker(config.paths):
-        try:
-            broker.set_permissions(host, permissions_of(host, is_reporter=is_reporter))
-        except BrokerUnavailable as error:
-            command = f"fleettrio host grant {host} report" + ("" if is_reporter else " --remove")
-            raise BrokerUnavailable(str(error), hint=_REPEAT.format(command)) from error
+    if find_broker(config.paths):
+        if not reconcile_logins(config):
+            message = f"cannot set the permissions of {host}: the managed broker is not running"
+            raise BrokerUnavailable(message, hint=f"{_CHANGED}, which sets them")
     elif not config.is_standalone:
         command = f"fleettrio broker permissions {host}" + (" --reporter" if is_reporter else "")
         echo(f"next: update its broker login with the commands that `{command}` prints", indent=" " * len("next: "))
 
 
-def lock_out(config: Config, host: HostId) -> None:
-    """Revoke a host of the managed broker and delete its login, ahead of the revision that removes it.
+def revoke_login(config: Config, host: HostId) -> None:
+    """Delete the login of a revoked host, and say what remains."""
+    command = f"`fleettrio host remove {host}`"
+    if reconcile_logins(config):
+        echo(f"deleted its broker login; its queues remain until {command}")
+    elif find_broker(config.paths):
+        echo(f"its broker login is deleted when the broker starts; its queues remain until {command}")
+    elif not config.is_standalone:
+        echo(f"its broker login and queues remain until {command}")
 
-    The revocation tells the host why it is disconnected. But while it has a login, it could push that revision out of
-    an offline host's queue, so the removal must be published afterwards.
-    """
-    if broker := find_broker(config.paths):
-        revoke_host(config.paths, host, SystemClock().wall())
-        with contextlib.redirect_stdout(io.StringIO()):
-            reload_daemon()
-        with contextlib.suppress(BrokerUnavailable):  # `remove_login` reports it
-            broker.remove_login(host)
+
+def remove_unlisted_login(config: Config, fleet: Fleet, user: str) -> None:
+    """Delete a managed login that the fleet file does not list."""
+    if (broker := find_broker(config.paths)) is None:
+        raise ConfigError(["--login-only needs a managed broker, and this host has none"])
+    if user in fleet.hosts:
+        raise ConfigError([f"host {user!r} is in the fleet file"], hint="omit --login-only to remove the host")
+    if user not in broker.list_logins():
+        raise ConfigError([f"the managed broker has no login {user!r}"], hint="fleettrio doctor")
+    broker.remove_logins(user)
+    click.echo(f"deleted the broker login {user}; no key was revoked")
+    reload_daemon()
 
 
 def remove_login(config: Config, host: HostId) -> None:
-    """Delete the login of `host` and then its queues, which it could otherwise declare again."""
+    """Delete the login of a removed host and then its queues, which it could otherwise declare again."""
     if broker := find_broker(config.paths):
         try:
-            broker.remove_login(host)
+            reconcile(config.paths, broker, SystemClock().wall())
             broker.remove_queues(host)
         except BrokerUnavailable as error:
-            raise BrokerUnavailable(str(error), hint=_REPEAT.format(f"fleettrio host remove {host}")) from error
+            message = f"cannot delete the queues of {host}: the managed broker is not running"
+            hint = f"{_CHANGED}, which deletes the login, then run `fleettrio host remove {host}`"
+            raise BrokerUnavailable(message, hint=hint) from error
         click.echo("deleted its broker login and queues")
     elif not config.is_standalone:
         vhost = shlex.quote(parse_uri(config.broker_section.uris[0]).vhost)

@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from fleettrio.cli.admin.host_logins import reconcile_logins
 from fleettrio.cli.admin.join import read_password_file
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.grants import parse_grants
@@ -105,6 +106,7 @@ def invite(
     _require_connection()
     issue(config.paths, invitation, granted)  # first, so that the daemon removes the login whatever happens next
     if managed:
+        reconcile_logins(config)  # withdraws the login of an earlier line
         login, secret = invitation.temporary_login
         managed.set_login(login, password_hash(secret), _temporary_permissions(host_id))
     if as_json:

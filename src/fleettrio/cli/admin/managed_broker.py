@@ -49,7 +49,7 @@ def run() -> int:
         with contextlib.suppress(OSError):  # the terminal may be gone
             print(f"{time.strftime('%Y-%m-%dT%H:%M:%S%z')} broker: {text}", file=sys.stderr, flush=True)
 
-    supervisor = Supervisor(files_of(resolve_paths(os.environ)), log)
+    supervisor = Supervisor(resolve_paths(os.environ), log)
     for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(signum) != signal.SIG_IGN:
             signal.signal(signum, lambda *_: supervisor.stop())
