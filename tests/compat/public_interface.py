@@ -1,11 +1,17 @@
-"""Print the stable interface of the installed fleettrio, one item per line. Works with every release."""
+"""Print the stable interface of the source tree that provides `fleettrio`, one item per line. Works with every release.
+
+Parts that the tree lacks are left out, so a removed part shows as the absence of all its items.
+"""
 
 import importlib
 import inspect
 import json
 import pkgutil
+import re
 import sys
+import tomllib
 from pathlib import Path
+from unittest import mock
 
 import click
 import msgspec
@@ -13,27 +19,50 @@ import msgspec
 import fleettrio
 
 PACKAGE = Path(fleettrio.__file__).parent
-CLI = "fleettrio.cli" if (PACKAGE / "cli").exists() else "fleettrio.clients.cli"
+TREE = PACKAGE.parents[1]
 STABLE = (
-    "api.schema",
-    "clients.client",
-    "config",
-    "errors",
-    "identity",
-    "ids",
-    "local.harness",
-    "local.port",
-    "local.typist",
-    "panes.terminal",
-    "testing",
-    "wire",
+    "fleettrio",
+    "fleettrio.client.connection",
+    "fleettrio.config",
+    "fleettrio.errors",
+    "fleettrio.identity",
+    "fleettrio.ids",
+    "fleettrio.panes.terminal",
+    "fleettrio.schema.*",
+    "fleettrio.testing.*",
+    "fleettrio.transports.base",
+    "fleettrio.transports.harness",
+    "fleettrio.transports.terminal",
+    "fleettrio.wire.*",
+    # Aliases from release 0.1.0.
+    "fleettrio.api.schema.*",
+    "fleettrio.clients.client",
+    "fleettrio.local.harness",
+    "fleettrio.local.port",
+    "fleettrio.local.typist",
 )
-"""Modules below `fleettrio`, each with its submodules."""
+"""`.*` includes the submodules."""
+INTERNAL = "fleettrio.testing.broker_model"
+SPECIAL = ("__init__", "__enter__", "__aenter__", "__await__", "__iter__", "__aiter__", "__getitem__")
 
 
-def modules(name):
-    """Import a module and return it with its submodules, including those registered as aliases."""
-    for child in pkgutil.walk_packages(getattr(importlib.import_module(name), "__path__", []), f"{name}."):
+def find(*names):
+    """Return the first `module` or `module:attribute` whose module exists, or None."""
+    for name in names:
+        path = TREE / "src" / name.partition(":")[0].replace(".", "/")
+        if path.with_suffix(".py").exists() or (path / "__init__.py").exists():
+            return pkgutil.resolve_name(name)
+    return None
+
+
+def modules(pattern):
+    """Import and return the modules that match, including those registered as aliases."""
+    name = pattern.removesuffix(".*")
+    if (module := find(name)) is None:
+        return []
+    if name == pattern:
+        return [(name, module)]
+    for child in pkgutil.walk_packages(getattr(module, "__path__", []), f"{name}."):
         importlib.import_module(child.name)
     return [(key, module) for key, module in sys.modules.items() if f"{key}.".startswith(f"{name}.")]
 
@@ -46,7 +75,7 @@ def python_names(path, value):
         yield from (f"{path}({name})" for name in inspect.signature(value).parameters)
     elif inspect.isclass(value):
         for name, member in inspect.getmembers(value):
-            if name == "__init__" or not name.startswith("_"):
+            if not name.startswith("_") or name in SPECIAL:
                 yield from python_names(f"{path}.{name}", member)
 
 
@@ -55,6 +84,7 @@ def options(path, command):
     for parameter in command.params:
         for flag in (*parameter.opts, *parameter.secondary_opts) if isinstance(parameter, click.Option) else ():
             yield f"{path} {flag}"
+            yield from (f"{path} {flag}={choice}" for choice in getattr(parameter.type, "choices", ()))
     context = click.Context(command)
     for name in command.list_commands(context) if isinstance(command, click.Group) else ():
         yield from options(f"{path} {name}", command.get_command(context, name))
@@ -70,26 +100,87 @@ def keys(path, info):
         yield from keys(path, child)
 
 
-def interface():
-    for stable in STABLE:
-        for name, module in modules(f"fleettrio.{stable}"):
-            for attribute in getattr(module, "__all__", ()):
+def fields(path, struct):
+    return keys(path, msgspec.inspect.type_info(struct))
+
+
+def imports():
+    for pattern in STABLE:
+        for name, module in modules(pattern):
+            for attribute in () if name.startswith(INTERNAL) else getattr(module, "__all__", ()):
                 yield from python_names(f"python {name}:{attribute}", getattr(module, attribute))
-    yield from options("command", pkgutil.resolve_name(f"{CLI}.main:cli"))
-    for name, module in modules(CLI):
-        for struct in vars(module).values():
-            if hasattr(struct, "__struct_fields__") and struct.__module__ == name:
-                yield from (f"json {field}" for field in struct.__struct_encode_fields__)
-    for method, (request, result) in pkgutil.resolve_name("fleettrio.api.schema:METHODS").items():
-        yield from keys(f"request {method}", msgspec.inspect.type_info(request))
-        yield from keys(f"result {method}", msgspec.inspect.type_info(result))
-    for section, struct in pkgutil.resolve_name("fleettrio.config:SECTIONS").items():
-        yield from keys(f"config {section}", msgspec.inspect.type_info(struct))
+
+
+def programs():
+    for name, target in tomllib.loads((TREE / "pyproject.toml").read_text())["project"]["scripts"].items():
+        if find(target):
+            yield f"script {name} = {target}"  # an installed script names its target, and may outlive an upgrade
+    for file in PACKAGE.rglob("*.py"):
+        if b'\nif __name__ == "__main__":' in file.read_bytes():
+            name = ".".join(file.relative_to(PACKAGE.parent).with_suffix("").parts)
+            yield f"module {name.removesuffix('.__main__')}"
+    errors = find("fleettrio.errors")
+    yield from (f"exit {name} = {code}" for name in errors.__all__ if type(code := getattr(errors, name)) is int)
+
+
+def commands():
+    mains = {
+        "fleettrio": find("fleettrio.cli.main", "fleettrio.clients.cli.main"),
+        "fleettrio-bridge": find("fleettrio.bridge.cli.main"),
+    }
+    for program, main in mains.items():
+        if main is None:
+            continue
+        yield from options(f"command {program}", main.cli)
+        for name, module in modules(f"{main.__package__}.*"):
+            for struct in vars(module).values():
+                if hasattr(struct, "__struct_fields__") and struct.__module__ == name:
+                    yield from (f"json {program} {field}" for field in struct.__struct_encode_fields__)
+    for name in ("apply:Applied", "drain:Drained", "refusals:Refusal"):  # the bridge's commands print these too
+        if struct := find(f"fleettrio.bridge.{name}"):
+            yield from fields(f"json fleettrio-bridge {struct.__name__}", struct)
+
+
+def settings():
+    for section, struct in find("fleettrio.config:SECTIONS").items():
+        yield from fields(f"config fleettrio.toml {section}", struct)
+    if struct := find("fleettrio.bridge.settings:Settings"):
+        yield from fields("config bridge.toml", struct)
+
+
+def methods():
+    for method, (request, result) in find("fleettrio.schema:METHODS", "fleettrio.api.schema:METHODS").items():
+        yield from fields(f"request {method}", request)
+        yield from fields(f"result {method}", result)
     (table,) = PACKAGE.glob("*/tools.json")
     for names, tools in json.loads(table.read_bytes())["tools"].items():
         for tool in tools:
             yield from (f"tool {names}/{tool['name']}({key})" for key in ("", *tool["inputSchema"]["properties"]))
 
 
+def routes():
+    for server, name in (("rendezvous", "fleettrio.bridge.rendezvous.app"), ("dashboard", "fleettrio.dashboard.app")):
+        if module := find(name):
+            with mock.patch.object(module, "Starlette") as application:
+                module.make_app(mock.Mock(), "secret")
+            for route in application.call_args.kwargs["routes"]:
+                yield from (
+                    f"http {server} {method} {route.path or '/'}" for method in getattr(route, "methods", ["GET"])
+                )
+    for method, names in (find("fleettrio.dashboard.actions:REQUESTS") or {}).items():
+        yield from (f"http dashboard {method} /api/{name}" for name in names)
+    if endpoint := find("fleettrio.metrics.endpoint"):
+        yield from (f"http metrics GET {path}" for path in re.findall(r'b"(/\w+)"', inspect.getsource(endpoint)))
+
+
+def metrics():
+    """Read the reference, which tests/e2e/admin/test_metrics.py compares with the scrapes of real daemons."""
+    page = TREE / "docs/reference/metrics.md"
+    text = page.read_text() if page.exists() else ""
+    for name, labels in re.findall(r"^\| `(fleettrio_\w+)` \|([^|]*)\|", text, re.MULTILINE):
+        yield from (f"metric {name}{{{label}}}" for label in ("", *re.findall(r"\w+", labels)))
+
+
 if __name__ == "__main__":
-    print("\n".join(sorted(set(interface()))))
+    parts = imports, programs, commands, settings, methods, routes, metrics
+    print("\n".join(sorted({item for part in parts for item in part()})))

@@ -15,9 +15,9 @@ BUILD_FILES = ("pyproject.toml", "setup.py", "README.md", "LICENSE")
 
 
 def unpack(release, folder):
-    """Copy a release's source from git history into `folder`, and return that."""
+    """Copy a release's source and manual from git history into `folder`, and return that."""
     commit = RELEASES[release]
-    archive = subprocess.run(["git", "archive", commit, "src", *BUILD_FILES], cwd=ROOT, capture_output=True)
+    archive = subprocess.run(["git", "archive", commit, "src", "docs", *BUILD_FILES], cwd=ROOT, capture_output=True)
     if archive.returncode:
         pytest.fail(f"cannot read commit {commit}; try `git fetch --unshallow`: {archive.stderr.decode()}")
     subprocess.run(["tar", "-xf", "-"], input=archive.stdout, cwd=folder, check=True)

@@ -1,4 +1,4 @@
-"""Agents and messages that the released version stored under the solo fleet id move to the fleet's gids."""
+"""Agents and messages that release 0.1.0 stored under the solo fleet id move to the fleet's gids."""
 
 import pytest
 

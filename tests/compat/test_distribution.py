@@ -1,4 +1,4 @@
-"""A host of the released version ignores distributed fleet files, and is named as needing a manual import."""
+"""A host of release 0.1.0 ignores distributed fleet files, and is named as needing a manual import."""
 
 import pytest
 

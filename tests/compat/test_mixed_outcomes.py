@@ -1,4 +1,4 @@
-"""Cancelled claims and the reasons for queued messages cross between the released version and the current code."""
+"""Cancelled claims and the reasons for queued messages cross between the releases and the current code."""
 
 import pytest
 
@@ -12,11 +12,13 @@ from tests.support.e2e.workers import attach_fake_agent
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("upgraded", ["alpha", "beta"])
-def test_claims_and_hold_reasons_between_releases(broker, release_0_1, current, upgraded):
+@pytest.mark.parametrize(
+    ("released", "upgraded"), [("0.1", "alpha"), ("0.1", "beta"), ("0.2", "beta")], indirect=["released"]
+)
+def test_claims_and_hold_reasons_between_releases(broker, released, current, upgraded):
     with (
         TmuxRoom() as room,
-        ReleasedFleet(broker, "alpha", "beta", env={**room.env, "PYTHONPATH": str(release_0_1)}) as fleet,
+        ReleasedFleet(broker, "alpha", "beta", env={**room.env, "PYTHONPATH": str(released)}) as fleet,
     ):
         alpha, beta = fleet["alpha"], fleet["beta"]
         restart_with(fleet[upgraded], current)

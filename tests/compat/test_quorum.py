@@ -1,4 +1,4 @@
-"""A released host keeps its classic queues in a fleet whose other queues are quorum queues."""
+"""A host of release 0.1.0 keeps its classic queues in a fleet whose other queues are quorum queues."""
 
 import pytest
 

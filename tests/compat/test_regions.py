@@ -1,4 +1,4 @@
-"""Hosts of the released version take part in regions without any configuration."""
+"""Hosts of release 0.1.0 take part in regions without any configuration. One of the relays runs release 0.2.0."""
 
 import pytest
 
@@ -11,11 +11,12 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
-def fleet(broker, release_0_1):
+def fleet(broker, release_0_1, release_0_2):
     regions = Region("world"), Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world")
     fleet = RegionFleet(broker, *regions, links=[("eu", "us")], settings={"cost_aware": True})
     for name in ("alpha", "beta"):
         fleet[name].env["PYTHONPATH"] = str(release_0_1)
+    fleet.relay("us").env["PYTHONPATH"] = str(release_0_2)
     with fleet:
         yield fleet
         assert [name for name in ("alpha", "beta") if '"event": "refused"' in fleet[name].log] == []

@@ -1,4 +1,4 @@
-"""A released host with the `report` grant is asked whether it is a relay, and refuses the call."""
+"""A host of release 0.1.0 with the `report` grant is asked whether it is a relay, and refuses the call."""
 
 import pytest
 

@@ -1,26 +1,21 @@
-"""Stored data, peers, imports and command lines of the released version work with the current code."""
+"""Stored data, peers and command lines of the releases work with the current code."""
 
 import base64
 import json
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import BOUND_S, wait_until
+from tests.architecture.sources import ROOT
 from tests.compat.releases import ReleasedFleet, restart_with
 
 pytestmark = pytest.mark.slow
 
 BODY = "two lines\nwith ünïcode\n".encode()
-PROGRAMS = (
-    *(f"fleettrio.bench.{name}" for name in ("gate", "cases", "instructions", "beats", "readers", "traffic")),
-    *(f"fleettrio.testing.agents.{name}" for name in ("composer", "harness", "lines", "talker")),
-    "fleettrio.demo.worker",
-)
 
 
 @pytest.fixture
@@ -61,7 +56,9 @@ def python(installation, *arguments, given="", env=None):
     return done.stdout
 
 
-@pytest.mark.parametrize("shutdown", ["stop", "kill"])
+@pytest.mark.parametrize(
+    ("released", "shutdown"), [("0.1", "stop"), ("0.1", "kill"), ("0.2", "kill")], indirect=["released"]
+)
 def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, current, shutdown):
     alpha, beta = fleet["alpha"], fleet["beta"]
     lead, worker = attach(alpha, "lead"), attach(alpha, "worker")
@@ -114,12 +111,11 @@ def test_a_released_and_a_current_host_exchange_messages(fleet, current, upgrade
     assert beta.cli("claim", "task", token=worker).code == 3
 
 
-def test_released_imports_flags_keys_and_tools_still_exist(released, current):
-    script = Path(__file__).with_name("public_interface.py")
-    before, now = (set(python(installation, script).splitlines()) for installation in (released, current))
-    assert {item.split()[0] for item in before} == {"python", "command", "json", "request", "result", "config", "tool"}
-    assert sorted(before - now) == []
-    python(current, "-c", f"import fleettrio.api.schema.people, {', '.join(PROGRAMS)}")
+def test_the_wheel_contains_the_aliases_and_every_module(current):
+    python(current, "-c", "import fleettrio.api.schema.people")
+    assert {file.relative_to(current) for file in current.glob("fleettrio/**/*.py")} == {
+        file.relative_to(ROOT / "src") for file in ROOT.glob("src/fleettrio/**/*.py")
+    }
 
 
 def test_command_lines_written_by_the_released_setup_still_work(released, current):

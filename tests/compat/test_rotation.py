@@ -1,4 +1,4 @@
-"""A host of the released version follows a peer's key rotation by importing the fleet file."""
+"""Released hosts follow a peer's key rotation: 0.1.0 by importing the fleet file, and 0.2.0 by itself."""
 
 import pytest
 
@@ -33,3 +33,19 @@ def test_a_released_peer_imports_the_new_key_by_hand(broker, release_0_1, curren
         alpha.env["PYTHONPATH"] = str(release_0_1)
         alpha.up()
         alpha.ok("ping", "beta")
+
+
+@pytest.mark.parametrize("upgraded", ["alpha", "beta"])
+def test_a_member_rotates_its_key_with_an_owner_of_another_release(broker, release_0_2, current, upgraded):
+    with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(release_0_2)}) as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        restart_with(fleet[upgraded], current)
+        fleet.wait_heard()
+        with SteadyTraffic(alpha, beta, "one") as there, SteadyTraffic(beta, alpha, "two") as back:
+            assert beta.cli("host", "rotate").code in (0, WAITING)
+            wait_progress(beta, state="overlap", generation=2)
+            assert beta.cli("host", "rotate", "--retire").code in (0, WAITING)
+            wait_progress(beta, state="idle", generation=2)
+            there.wait_flowing()
+            back.wait_flowing()
+        assert (there.violations(), back.violations()) == ({}, {})

@@ -7,9 +7,11 @@ from fleettrio.testing.fleet import Fleet
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("is_set_up_again", [False, True])
-def test_released_setup_is_recognised(release_0_1, current, tmp_path, is_set_up_again):
-    with Fleet(None, "alpha", env={"PYTHONPATH": str(release_0_1), "HOME": str(tmp_path)}) as fleet:
+@pytest.mark.parametrize(
+    ("released", "is_set_up_again"), [("0.1", False), ("0.1", True), ("0.2", True)], indirect=["released"]
+)
+def test_released_setup_is_recognised(released, current, tmp_path, is_set_up_again):
+    with Fleet(None, "alpha", env={"PYTHONPATH": str(released), "HOME": str(tmp_path)}) as fleet:
         alpha = fleet["alpha"]
         for harness in ("claude", "codex", "opencode"):
             alpha.ok("setup", harness, "--yes")
@@ -19,7 +21,7 @@ def test_released_setup_is_recognised(release_0_1, current, tmp_path, is_set_up_
         def healthy():
             return {check["name"] for check in alpha.cli("doctor", "--json").json()["checks"] if check["ok"]}
 
-        assert "codex" in healthy()  # the others have an outdated skill or plugin
+        assert "codex" in healthy()  # the others may have an outdated skill or plugin
         if is_set_up_again:
             alpha.ok("doctor", "--fix", "setup")
             assert {"claude", "codex", "opencode"} <= healthy()

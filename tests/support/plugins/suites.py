@@ -86,6 +86,4 @@ def pytest_configure(config: pytest.Config) -> None:
     selected = [Path(config.invocation_params.dir, argument).resolve() for argument in config.args]
     ignored = [Path(config.invocation_params.dir, path).resolve() for path in config.getoption("ignore") or ()]
     ignored.append(TESTS / "real")  # only `make real` runs it
-    if "not slow" in config.getoption("markexpr"):
-        ignored.append(TESTS / "compat")  # all of its tests are slow
     config.pluginmanager.register(Suites(selected, ignored), "fleettrio-suites")

@@ -1,0 +1,58 @@
+"""The bridge's keys, settings, spool, exported files and rendezvous store of release 0.2.0 work after an upgrade."""
+
+import shutil
+
+import pytest
+
+from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, root_of
+from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
+from fleettrio.testing.waiting import wait_until
+from tests.compat.releases import ReleasedFleet, restart_with
+from tests.support.e2e.joining import send, shown, take, wait_state
+
+pytestmark = pytest.mark.slow
+
+
+def test_parcels_at_every_stage_survive_an_upgrade_and_reach_a_released_peer(release_0_2, current, tmp_path):
+    def spool(host, to, text):
+        msg_id = send(host, None, to, text)
+        wait_until("it is spooled", lambda: shown(host, None, msg_id)["bridge"])
+        return msg_id
+
+    installed = tmp_path / "installed"
+    installed.symlink_to(release_0_2)
+    with (
+        ReleasedFleet(None, "alpha", "beta", env={"PYTHONPATH": str(release_0_2)}) as fleet,
+        RendezvousProcess(tmp_path / "rendezvous", program=["env", f"PYTHONPATH={installed}", *BRIDGE]) as rendezvous,
+    ):
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        connect(alpha, beta)
+        for host in (alpha, beta):
+            restart_with(host, release_0_2)
+        carry_files(beta, alpha)
+        carry_files(alpha, beta)
+        wait_until("each knows the other", lambda: alpha.agent("human@beta") and beta.agent("human@alpha"))
+        sent = {"exported": spool(alpha, "human@beta", "exported")}
+        bridge_command(alpha, "export", "beta", "--out", str(tmp_path / "stick"))
+        sent["pushed"] = spool(alpha, "human@beta", "pushed")
+        for host in (alpha, beta):
+            bridge_command(host, "init", "--rendezvous", rendezvous.url, "--ca-file", str(rendezvous.ca_file))
+        bridge_command(alpha, "push")
+        spooled = spool(beta, "human@alpha", "spooled")
+
+        rendezvous.kill()
+        installed.unlink()
+        installed.symlink_to(current)
+        rendezvous.start()
+        restart_with(beta, current)
+
+        shutil.copytree(tmp_path / "stick", root_of(beta).drop, dirs_exist_ok=True)
+        bridge_command(beta, "apply-file")
+        bridge_command(beta, "poll")
+        assert take(beta, None, 2) == sent
+        with couriers(rendezvous, alpha, beta):
+            assert take(alpha, None) == {"spooled": spooled}
+            beta.ok("reply", sent["pushed"], "done")
+            wait_state(alpha, None, sent["pushed"], "answered")
+            wait_state(beta, None, spooled, "drained")
+        assert (alpha.status().refused, beta.status().refused) == ({}, {})

@@ -1,0 +1,64 @@
+"""Everything that a release offered to programs and scripts still exists."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from fleettrio.testing.hosts import clean_environment
+from tests.architecture.sources import ROOT
+from tests.compat.public_interface import STABLE
+from tests.compat.releases import RELEASES, unpack
+
+FIRST_KINDS = {"command", "config", "exit", "json", "module", "python", "request", "result", "script", "tool"}
+KINDS = {"0.1": FIRST_KINDS, "0.2": FIRST_KINDS | {"http", "metric"}}
+
+
+def interface(tree):
+    env = {**clean_environment(), "PYTHONPATH": str(tree / "src"), "FLEETTRIO_NO_EXTENSIONS": "1"}
+    script = Path(__file__).with_name("public_interface.py")
+    return set(subprocess.check_output([sys.executable, "-P", script], env=env, text=True).splitlines())
+
+
+@pytest.fixture(scope="module")
+def now():
+    return interface(ROOT)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_released_interface_still_exists(now, release, tmp_path):
+    before = interface(unpack(release, tmp_path))
+    assert {item.split()[0] for item in before} == KINDS[release]
+    removed = sorted(before - now)
+    assert not removed, "\n".join(["removed since the release:", *removed])
+
+
+def test_every_documented_stable_module_is_compared():
+    table = (ROOT / "docs/reference/python.md").read_text().partition("## Stable imports")[2].partition("\n## ")[0]
+    cells = "".join(re.findall(r"^\| `.*?\|", table, re.MULTILINE))
+    documented = set(re.findall(r"`(fleettrio[\w.]*?)(?:\.\*)?`", cells))
+    assert "fleettrio" in documented
+    assert documented <= {pattern.removesuffix(".*") for pattern in STABLE}
+
+
+REMOVALS = {
+    "python fleettrio:connect": ("src/fleettrio/__init__.py", '    "connect",\n', ""),
+    "command fleettrio-bridge push --again": ("src/fleettrio/bridge/cli/courier.py", '"--again"', '"--anew"'),
+    "config bridge.toml.poll_s": ("src/fleettrio/bridge/settings.py", "    poll_s:", "    pause_s:"),
+    "http dashboard GET /api/events": ("src/fleettrio/dashboard/app.py", '"/api/events"', '"/api/stream"'),
+    "metric fleettrio_pauses{}": ("docs/reference/metrics.md", "`fleettrio_pauses`", "`fleettrio_holds`"),
+    "module fleettrio.bridge": ("src/fleettrio/bridge/__main__.py", '__name__ == "__main__"', "False"),
+}
+"""An item, with the file and the replacement that remove it."""
+
+
+@pytest.mark.slow
+def test_removals_are_detected(tmp_path):
+    before = interface(unpack("0.2", tmp_path))
+    shutil.rmtree(tmp_path / "src/fleettrio/local")
+    for name, old, new in REMOVALS.values():
+        (tmp_path / name).write_text((tmp_path / name).read_text().replace(old, new))
+    assert before - interface(tmp_path) >= {*REMOVALS, "python fleettrio.local.typist:Typist"}

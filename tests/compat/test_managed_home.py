@@ -1,0 +1,45 @@
+"""The managed broker's folder, the invitations and the backups of release 0.2.0 work after an upgrade."""
+
+import pytest
+
+from fleettrio import __version__
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.joining import attach, send, take, wait_state
+from tests.support.e2e.machines import free_port, invite, machine
+
+pytestmark = pytest.mark.slow
+
+
+def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(release_0_2, current, tmp_path):
+    def assert_reaches_desk(host):
+        wait_until("the reader is known", lambda: host.agent("reader@desk") and host.status().broker == "connected")
+        sent = send(host, None, "reader@desk", host.name)
+        assert take(desk, reader) == {host.name: sent}
+        wait_state(host, None, sent, "drained")
+
+    with machine("desk") as desk, machine("old") as old, machine("new") as new, machine("late") as late:
+        for host in (desk, old, late):
+            host.env["PYTHONPATH"] = str(release_0_2)
+        desk.ok("init", "--host", "desk")
+        desk.ok("up", "--with-broker", "--advertise", "127.0.0.1", "--port", str(free_port()))
+        old.ok("join", invite(desk, "old"))
+        pending = invite(desk, "new")
+        reader, saved = attach(desk, "reader"), attach(desk, "saved")
+        queued = send(desk, None, "saved", "in the backup")
+        desk.ok("backup", str(tmp_path / "backup.db"))
+        assert desk.status().version == "0.1.0"
+
+        desk.env["PYTHONPATH"] = str(current)
+        desk.ok("restart", "--wait-ready")  # the released supervisor keeps running
+        assert desk.status().version == __version__
+        new.ok("join", pending)
+        assert_reaches_desk(new)
+
+        desk.ok("down")
+        desk.ok("restore", str(tmp_path / "backup.db"))
+        desk.ok("up", "--wait-ready")
+        assert take(desk, saved) == {"in the backup": queued}
+        late.ok("join", invite(desk, "late"))
+        for host in (old, late):
+            assert_reaches_desk(host)
+            assert host.status().version == "0.1.0"
