@@ -4,5 +4,5 @@
   in `operations`, which run over the connections in `pool` and yield the `effects` that they need performed.
 - `connection` makes single calls to any socket method, for the CLI. `light` does so for the few methods that must not
   wait for msgspec to load.
-- All of them share `link`, `protocol` and `errors`.
+- All of them share `link`, `protocol`, `forks` and `errors`.
 """

@@ -83,6 +83,7 @@ class _Opening(Generic[R]):
 
     async def __aenter__(self) -> R:
         self._resource = await self._opening
+        await self._resource.__aenter__()
         return self._resource
 
     async def __aexit__(self, *_: object) -> None:
@@ -109,11 +110,13 @@ class AsyncClaim(BaseClaim["AsyncClient"]):
         await self._client.release(self)
 
     async def __aenter__(self) -> Self:
+        self._entered_by.add(os.getpid())
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        with anyio.CancelScope(shield=True):
-            await self.release()
+        if os.getpid() in self._entered_by:
+            with anyio.CancelScope(shield=True):
+                await self.release()
 
 
 _Operations = Operations[AsyncMessage, AsyncClaim]
@@ -122,15 +125,15 @@ _Operations = Operations[AsyncMessage, AsyncClaim]
 class _Inbox:
     """An iterator that, unlike an async generator, survives a cancelled step and needs no clean-up."""
 
-    def __init__(self, operations: _Operations) -> None:
-        self._operations = operations
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> AsyncMessage:
         try:
-            return await _run(self._operations.next_message())
+            return await _run(self._client._operations.next_message())
         except ClientClosed:
             raise StopAsyncIteration from None
 
@@ -160,12 +163,12 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
 
     def inbox(self) -> AsyncIterator[AsyncMessage]:
         """Iterate over incoming messages until the client is closed. Acknowledge or reply to each."""
-        return _Inbox(self._operations)
+        return _Inbox(self)
 
     async def aclose(self) -> None:
         """Disconnect. Unacknowledged messages are delivered again, and calls in other tasks raise `ClientClosed`."""
         with anyio.CancelScope(shield=True):
-            await _run(self._pool.close())
+            await _run(self._operations.pool.close())
 
     async def __aenter__(self) -> Self:
         return self
@@ -185,7 +188,7 @@ def connect_async(
 
     async def connect() -> AsyncClient:
         client = AsyncClient(home, token, reconnect_s, on_failure, anyio.Semaphore)
-        await _run(client._pool.open())
+        await _run(client._operations.pool.open())
         return client
 
     return _Opening(connect())

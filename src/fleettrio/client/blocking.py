@@ -79,17 +79,19 @@ class Claim(BaseClaim["Client"]):
         self._client.release(self)
 
     def __enter__(self) -> Self:
+        self._entered_by.add(os.getpid())
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.release()
+        if os.getpid() in self._entered_by:
+            self.release()
 
 
 _Operations = Operations[Message, Claim]
 
 
 class Client(BaseClient[Message, Claim]):
-    """A blocking client, created by `connect`. Threads can share it."""
+    """A blocking client, created by `connect`. Threads and forked processes can share it."""
 
     _message_type = Message
     _claim_type = Claim
@@ -116,7 +118,7 @@ class Client(BaseClient[Message, Claim]):
 
     def close(self) -> None:
         """Disconnect. Unacknowledged messages are delivered again, and calls in other threads raise `ClientClosed`."""
-        _run(self._pool.close())
+        _run(self._operations.pool.close())
 
     def __enter__(self) -> Self:
         return self
@@ -138,5 +140,5 @@ def connect(
     daemon to return. `on_failure` gets one line for each message that fails after it was sent; the default logs it.
     """
     client = Client(home, token, reconnect_s, on_failure, threading.Semaphore)
-    _run(client._pool.open())
+    _run(client._operations.pool.open())
     return client

@@ -19,7 +19,8 @@ class Client(Link):
         with Client.connect(path, token) as client:
             status = client.call("status", Empty())
 
-    Calls are sequential. Reconnect after `ConnectionLost`, or after a `KeyboardInterrupt` during a call.
+    Calls are sequential, also across threads, and a forked child gets its own connection.
+    Reconnect after `ConnectionLost`, or after a `KeyboardInterrupt` during a call.
     """
 
     codec_type = Codec

@@ -38,6 +38,16 @@ class ClientError(FleetTrioError):
 
     reason = "failed"
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Support pickling, by which a process pool returns errors, although subclasses have required keywords."""
+        return _restore, (type(self), self.args), vars(self)
+
+
+def _restore(kind: type[ClientError], args: tuple[object, ...]) -> ClientError:
+    error = kind.__new__(kind)
+    error.args = args
+    return error
+
 
 class ClientClosed(ClientError):
     """The client was closed before or during the call."""

@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import _socket
 import errno
+import os
 import time
+from _thread import RLock
 
 from fleettrio import __version__
 from fleettrio.client.errors import STATUS_HINT, CallFailed, ConnectionLost, DaemonEnded, DaemonMissing, SocketDenied
+from fleettrio.client.forks import close_in_children
 from fleettrio.errors import USAGE
 from fleettrio.locations import SocketAddress
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    import os
     from types import TracebackType
     from typing import Any, ClassVar, Self, TypeVar
 
@@ -49,13 +51,13 @@ class BaseCodec:
     def __init__(self) -> None:
         self.pending = ""
         """The method of the latest request, until its response has been decoded."""
-        self._last_id = 0
+        self.last_id = 0
         self._buffer = bytearray()
         self._searched = 0
 
     def request(self, method: str, params: Params) -> bytes:
         """Return the line to send. Raise `CallFailed` if it is too large."""
-        line = self._encode({"id": self._last_id + 1, "method": method, "params": params, "jsonrpc": "2.0"}) + b"\n"
+        line = self._encode({"id": self.last_id + 1, "method": method, "params": params, "jsonrpc": "2.0"}) + b"\n"
         if len(line) > REQUEST_LIMIT:
             raise CallFailed(
                 f"the request is too large: {len(line)} bytes (maximum {REQUEST_LIMIT})",
@@ -63,7 +65,7 @@ class BaseCodec:
                 reason="too-large",
                 exit_code=USAGE,
             )
-        self._last_id += 1
+        self.last_id += 1
         self.pending = method
         return line
 
@@ -77,7 +79,7 @@ class BaseCodec:
         """
         while (line := self._next_line()) is not None:
             method, self.pending = self.pending, ""
-            if (result := self._decode(line, self._last_id, method)) is not None:
+            if (result := self._decode(line, self.last_id, method)) is not None:
                 return result
             self.pending = method
         return None
@@ -102,7 +104,10 @@ class BaseCodec:
 
 
 class Link:
-    """A blocking connection to the daemon. A subclass chooses the codec."""
+    """A blocking connection to the daemon. A subclass chooses the codec.
+
+    Threads take turns, and a forked child connects anew at its first call.
+    """
 
     codec_type: ClassVar[type[BaseCodec]]
     socket_type: ClassVar[type[_socket.socket]] = _socket.socket
@@ -110,6 +115,12 @@ class Link:
     def __init__(self, connection: _socket.socket) -> None:
         self._connection = connection
         self._codec = self.codec_type()
+        self._is_closed = False
+        self._pid = os.getpid()
+        """The process that opened the connection."""
+        self._locks = {self._pid: RLock()}
+        """One for each process, because a child inherits the locks that other threads held."""
+        close_in_children(self)
         self._address: tuple[str | os.PathLike[str], str]
         self.welcome: Welcome
         """The daemon's response to `hello`, which identifies the caller."""
@@ -133,10 +144,9 @@ class Link:
         while time.monotonic() < deadline:
             time.sleep(_RETRY_S)
             try:
-                new = self.connect(*self._address)
+                self._reopen()
             except (DaemonMissing, DaemonEnded):
                 continue
-            self._connection, self._codec, self.welcome = new._connection, new._codec, new.welcome
             return
         raise DaemonEnded("the daemon stopped and was not restarted in time", hint=STATUS_HINT)
 
@@ -145,7 +155,20 @@ class Link:
 
         Raise `CallFailed` if the daemon returns an error, or `ConnectionLost` if it does not respond within `limit_s`.
         """
-        line = self._codec.request(method, params)
+        with self._locks.setdefault(pid := os.getpid(), RLock()):
+            if pid != self._pid and not self._is_closed:
+                self._reopen()
+            return self._call(method, params, limit_s)
+
+    def _reopen(self) -> None:
+        self.close_socket()
+        new = self.connect(*self._address)
+        self._connection, self._codec, self.welcome = new._connection, new._codec, new.welcome
+        self._pid, self._is_closed = new._pid, False
+        close_in_children(self)
+
+    def _call(self, method: str, params: Params, limit_s: float) -> Any:
+        line, request_id = self._codec.request(method, params), self._codec.last_id
         if self._connection.fileno() < 0:
             raise DaemonEnded("the connection to the daemon is closed", hint=STATUS_HINT)
         self._connection.settimeout(limit_s)
@@ -158,10 +181,17 @@ class Link:
                 self._codec.feed(self._receive(method))
         except TimeoutError:
             raise timeout_error(method, limit_s) from None
+        if self._codec.last_id != request_id:
+            raise ConnectionLost(f"another call interrupted {method}", hint="give a signal handler its own client")
         return result
 
     def close(self) -> None:
         """Close the connection. Messages that were fetched but not acknowledged will be delivered again."""
+        self._is_closed = True
+        self.close_socket()
+
+    def close_socket(self) -> None:
+        """Close this process's descriptor, which leaves the connection open for a parent that also has it."""
         self._connection.close()
 
     def __enter__(self) -> Self:

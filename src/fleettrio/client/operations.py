@@ -96,7 +96,7 @@ class Operations(Generic[M, K]):
         claim_type: type[K],
         on_failure: Callable[[str], object] | None,
     ) -> None:
-        self._pool = pool
+        self.pool = pool
         self._owner = owner
         self._message_type = message_type
         self._claim_type = claim_type
@@ -108,6 +108,12 @@ class Operations(Generic[M, K]):
         """The ids of the latest replies that waits returned, which the inbox must not return again."""
         self._unclaimed: collections.deque[InboxMessage] = collections.deque()
         """Replies that the inbox passed to a wait which ended without them."""
+
+    def for_child(self) -> Operations[M, K]:
+        """Return the state for a forked process. Calls in progress and fetched messages stay with the parent."""
+        child = Operations(self.pool.for_child(), self._owner, self._message_type, self._claim_type, self._on_failure)
+        child._depth, child._returned = self._depth, self._returned
+        return child
 
     # --- sending
 
@@ -138,7 +144,7 @@ class Operations(Generic[M, K]):
 
     def cancel(self, msg_id: str) -> Operation[Sent]:
         """Recall a sent message. The result's `state` is `recalled` if the recipient will never see it."""
-        shown: schema.Shown = yield from self._pool.call("cancel", schema.Cancel(msg_id))
+        shown: schema.Shown = yield from self.pool.call("cancel", schema.Cancel(msg_id))
         return Sent.of(shown.messages)
 
     def _respond(self, method: str, params: schema.Reply | Answer, msg_id: str) -> Operation[Sent]:
@@ -148,7 +154,7 @@ class Operations(Generic[M, K]):
             if problem.reason in _UNDELIVERABLE:  # nobody is left to respond to, so a redelivery would fail again
                 yield from self.ack(msg_id)
             raise
-        self._pool.settle(msg_id)
+        self.pool.settle(msg_id)
         return Sent.of(views)
 
     def _submit(
@@ -166,7 +172,7 @@ class Operations(Generic[M, K]):
             return result
 
         with _message_errors(params.key):
-            result = yield from self._pool.run(Use.CALL, submit, deadline)
+            result = yield from self.pool.run(Use.CALL, submit, deadline)
         if error := outcome_error(result.messages, params.key):
             raise error
         return result
@@ -198,7 +204,7 @@ class Operations(Generic[M, K]):
     ) -> Operation[M]:
         """Return the reply to a message that the caller sent earlier, like `request`."""
         awaited = _Awaited("", _deadline(timeout_s), on_question)
-        shown: schema.Shown = yield from self._pool.call("show", schema.Show(msg_id))
+        shown: schema.Shown = yield from self.pool.call("show", schema.Show(msg_id))
         awaited.views = shown.messages
         return (yield from self._await_reply(awaited))
 
@@ -221,7 +227,7 @@ class Operations(Generic[M, K]):
             return (yield from self._poll_reply(channel, awaited))
 
         with _message_errors(awaited.key, awaited):
-            return (yield from self._pool.run(Use.WAIT, ask))
+            return (yield from self.pool.run(Use.WAIT, ask))
 
     def _await_reply(self, awaited: _Awaited) -> Operation[M]:
         msg_id = awaited.views[0].msg_id
@@ -230,7 +236,7 @@ class Operations(Generic[M, K]):
         try:
             with _message_errors(awaited.key, awaited):
                 try:
-                    return (yield from self._pool.run(Use.WAIT, poll, deadline, queue_until=deadline))
+                    return (yield from self.pool.run(Use.WAIT, poll, deadline, queue_until=deadline))
                 except (NoChannel, DaemonMissing, DaemonEnded) as problem:
                     if isinstance(problem, NoChannel) or time.monotonic() >= awaited.deadline:
                         raise _timeout(awaited) from None
@@ -252,6 +258,7 @@ class Operations(Generic[M, K]):
             for question in waited.questions:
                 assert on_question is not None
                 yield Invoke(on_question, self._message(question))
+                self.pool.check_process()
             if awaited.from_inbox is not None:
                 continue
             if waited.done:
@@ -263,7 +270,7 @@ class Operations(Generic[M, K]):
     def _take_reply(self, channel: Channel, reply: M) -> M:
         self._returned.append(reply.id)
         channel.post_ack(reply.id)
-        self._pool.settle(reply.id)
+        self.pool.settle(reply.id)
         return reply
 
     def _stored_reply(self, channel: Channel, awaited: _Awaited) -> Operation[M]:
@@ -309,8 +316,8 @@ class Operations(Generic[M, K]):
 
     def ack(self, message: M | str) -> Operation[None]:
         """Acknowledge one message, given as a message or its full id, so that it is not delivered again."""
-        yield from self._pool.call("ack", Ack([_id_of(message)]))
-        self._pool.settle(_id_of(message))
+        yield from self.pool.call("ack", Ack([_id_of(message)]))
+        self.pool.settle(_id_of(message))
 
     def _receive(self, deadline: float, *, listen: bool) -> Operation[M | None]:
         def pull(channel: Channel) -> Operation[schema.Pulled]:
@@ -318,18 +325,19 @@ class Operations(Generic[M, K]):
             call = channel.resume(params.wait_s) if channel.pending else channel.call("pull", params)
             pulled: schema.Pulled = (yield from call) or schema.Pulled([], 0)
             for message in pulled.messages:
-                self._pool.hold(channel, message.msg_id)
+                self.pool.hold(channel, message.msg_id)
             return pulled
 
         while True:
             with contextlib.suppress(IndexError):
                 return self._message(self._unclaimed.popleft())
             try:
-                pulled = yield from self._pool.run(Use.INBOX, pull, queue_until=deadline)
+                pulled = yield from self.pool.run(Use.INBOX, pull, queue_until=deadline)
             except NoChannel:
                 return None
             for line in pulled.failed:
                 self._on_failure(line)
+                self.pool.check_process()
             for message in pulled.messages:
                 awaited = self._awaited.get(message.re or "")
                 if message.msg_id in self._returned:
@@ -361,12 +369,12 @@ class Operations(Generic[M, K]):
 
     def agents(self) -> Operation[list[AgentView]]:
         """List the agents in the fleet."""
-        fleet: schema.Fleet = yield from self._pool.call("list", schema.Empty())
+        fleet: schema.Fleet = yield from self.pool.call("list", schema.Empty())
         return fleet.agents
 
     def claim(self, key: str, *, take_lapsed: bool = False) -> Operation[K]:
         """Claim `key` or `host:key` for this agent. Raise `ClaimHeld` if another agent holds it."""
-        claimed: Claimed = yield from self._pool.call("claim", Claim(key, take_lapsed))
+        claimed: Claimed = yield from self.pool.call("claim", Claim(key, take_lapsed))
         if not claimed.granted:
             hint = "take it over with take_lapsed=True" if claimed.lapsed else "choose other work, or try again later"
             text = f"{key!r} is held by {claimed.holder}"
@@ -387,7 +395,7 @@ class Operations(Generic[M, K]):
                 if attempts == 1 or problem.reason != "refused":  # otherwise an earlier attempt released it
                     raise
 
-        yield from self._pool.run(Use.CALL, release)
+        yield from self.pool.run(Use.CALL, release)
 
 
 class BaseClient(Generic[M, K]):
@@ -409,13 +417,24 @@ class BaseClient(Generic[M, K]):
         if home is not None:
             env["FLEETTRIO_HOME"] = os.path.abspath(os.path.expanduser(home))
         token = env.get("FLEETTRIO_TOKEN", "") if token is None else token
-        self._pool = Pool(resolve_paths(env).socket, token, reconnect_s, semaphore)
-        self._operations = Operations(self._pool, self, self._message_type, self._claim_type, on_failure)
+        pool = Pool(resolve_paths(env).socket, token, reconnect_s, semaphore)
+        self._by_process = {os.getpid(): Operations(pool, self, self._message_type, self._claim_type, on_failure)}
 
     @property
     def address(self) -> str:
         """The caller's own address, `name@host`."""
-        return f"{self._pool.welcome.caller}@{self._pool.welcome.host}"
+        welcome = self._newest.pool.welcome
+        return f"{welcome.caller}@{welcome.host}"
+
+    @property
+    def _operations(self) -> Operations[M, K]:
+        """The state for this process, which a forked child creates at its first call."""
+        pid = os.getpid()
+        return self._by_process.get(pid) or self._by_process.setdefault(pid, self._newest.for_child())
+
+    @property
+    def _newest(self) -> Operations[M, K]:
+        return list(self._by_process.values())[-1]
 
 
 @contextlib.contextmanager

@@ -8,6 +8,7 @@ Invariants:
 2. Closing a connection requeues every unacknowledged message that was fetched through it. Inbox connections are
    therefore separate, and one that is interrupted while it holds messages stays open: the next poll resumes its call.
 3. Clean-up never blocks.
+4. A pool belongs to one process. A forked child uses neither its connections nor its locks, which may be held for ever.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from __future__ import annotations
 import contextlib
 import enum
 import math
+import os
 import pathlib
 import socket
 import threading
@@ -36,6 +38,7 @@ from fleettrio.client.errors import (
     DaemonMissing,
     NoIdentity,
 )
+from fleettrio.client.forks import close_in_children
 from fleettrio.client.link import CALL_TIMEOUT_S, CHUNK, open_socket, timeout_error
 from fleettrio.client.protocol import Codec
 from fleettrio.errors import FAILED
@@ -80,6 +83,7 @@ class Channel:
         """The ids of the unacknowledged messages that were fetched here, and when each lease ends."""
         self.is_spent = False
         """Whether the connection must not be used again."""
+        close_in_children(self)
 
     @property
     def pending(self) -> str:
@@ -134,7 +138,7 @@ class Channel:
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
-    def close(self) -> None:
+    def close_socket(self) -> None:
         self._socket.close()
 
     def _receive(self) -> bool:
@@ -162,6 +166,8 @@ class Pool:
         self._path = path
         self._token = token
         self._reconnect_s = reconnect_s
+        self._semaphore = semaphore
+        self._pid = os.getpid()
         self._slots = {use: semaphore(use.value) for use in Use}
         self._lock = threading.RLock()
         self._idle: list[Channel] = []
@@ -169,6 +175,17 @@ class Pool:
         self._busy: set[Channel] = set()
         self._daemon_pid: int | None = None
         """The daemon that has had time to reach its broker: None at first, and 0 after a lost connection."""
+
+    def for_child(self) -> Pool:
+        """Return the pool, without any connections yet, that takes the place of this one in a forked process."""
+        pool = Pool(self._path, self._token, self._reconnect_s, self._semaphore)
+        pool.welcome, pool.is_closed, pool._daemon_pid = self.welcome, self.is_closed, self._daemon_pid
+        return pool
+
+    def check_process(self) -> None:
+        """End a call that a forked child has inherited, because its result belongs to the parent."""
+        if self._pid != os.getpid():
+            raise ClientClosed("the call was made before this process was forked", hint="let the parent finish it")
 
     def open(self) -> Operation[None]:
         """Make the first connection, without waiting for a daemon to start."""
@@ -236,7 +253,7 @@ class Pool:
                         yield from channel.resume(_DRAIN_S)
         finally:
             for channel in idle:
-                channel.close()
+                channel.close_socket()
 
     def _attempt(
         self, use: Use, work: Callable[[Channel], Operation[T]], deadline: float, queue_until: float
@@ -260,9 +277,11 @@ class Pool:
                 channel.is_spent |= not isinstance(problem, ClientError)
                 raise
             finally:
-                self._give_back(channel, idle)
+                if self._pid == os.getpid():
+                    self._give_back(channel, idle)
         finally:
-            self._slots[use].release()
+            if self._pid == os.getpid():
+                self._slots[use].release()
 
     def _take(self, idle: list[Channel]) -> tuple[Channel, bool]:
         """Return a connection, and whether it is new. An interrupted poll is resumed first."""
@@ -275,7 +294,7 @@ class Pool:
                 if channel.is_usable():
                     self._busy.add(channel)
                     return channel, False
-                channel.close()
+                channel.close_socket()
                 self._daemon_pid = 0
             channel = Channel(self._path)
             self._busy.add(channel)
@@ -304,7 +323,7 @@ class Pool:
         with self._lock:
             self._busy.remove(channel)
             if channel.is_spent or self.is_closed:
-                channel.close()
+                channel.close_socket()
             else:
                 idle.append(channel)
             self._trim()
@@ -317,13 +336,14 @@ class Pool:
                 del channel.leases[oldest]
             if channel.pending and not channel.leases:
                 self._idle_inbox.remove(channel)
-                channel.close()
+                channel.close_socket()
         for channel in self._idle[:-_MAX_IDLE]:
             if not channel.is_usable() or not channel.pending:
                 self._idle.remove(channel)
-                channel.close()
+                channel.close_socket()
 
     def _check_open(self) -> None:
+        self.check_process()
         if self.is_closed:
             raise ClientClosed("the client is closed", hint="connect again") from None
 

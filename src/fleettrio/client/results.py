@@ -74,6 +74,8 @@ class BaseClaim(Generic[C]):
     fence: int
     """The fencing token, which increases with every grant."""
     _client: C = dataclasses.field(repr=False, compare=False)
+    _entered_by: set[int] = dataclasses.field(default_factory=set, init=False, repr=False, compare=False)
+    """The processes that entered its block. A child that was forked inside the block must not release the claim."""
 
 
 def outcome_error(views: Sequence[MessageView], key: str = "") -> MessageError | None:
