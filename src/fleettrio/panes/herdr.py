@@ -8,6 +8,9 @@ Behaviour of herdr that this module and its callers must allow for:
 - An agent's pane id changes when the pane moves to another workspace. Its terminal id does not.
 - Agent methods accept a pane id or a name, but no terminal id. `agent.list` gives a terminal's current pane.
 - `pane.process_info` leaves the tty unset, so it is derived from the shell's pid.
+- A workspace whose directory does not exist starts in the home directory, without an error.
+- A repository's workspace is the parent of the workspaces of its worktrees. Closing the parent, or its last pane if the
+  user has turned `confirm_close` off, closes them all. A pane whose shell exits takes only its own workspace with it.
 - Text is forwarded unchanged, including the sequence that ends a paste, so callers must sanitise it.
 - Older servers will prompt a blocked agent, and Enter would then answer its dialog. Check the status first.
 - An error does not imply that nothing happened. A prompt that was written but had no effect (`agent_prompt_stalled`)
@@ -36,6 +39,7 @@ __all__ = (
     "Herdr",
     "HerdrAgent",
     "HerdrError",
+    "HerdrPaneInfo",
     "HerdrProcess",
     "HerdrSocket",
     "HerdrWorkspace",
@@ -203,8 +207,18 @@ class HerdrProcess(msgspec.Struct):
     tty: str | None = None
 
 
-class _Pane(msgspec.Struct):
+class HerdrPaneInfo(msgspec.Struct):
+    """The fields of herdr's pane record that fleettrio uses."""
+
     pane_id: str
+    terminal_id: str
+    workspace_id: str = ""
+    cwd: str | None = None
+
+
+class _Worktree(msgspec.Struct):
+    repo_key: str
+    is_linked_worktree: bool
 
 
 class HerdrWorkspace(msgspec.Struct):
@@ -212,6 +226,14 @@ class HerdrWorkspace(msgspec.Struct):
 
     workspace_id: str
     label: str = ""
+    pane_count: int = 1
+    worktree: _Worktree | None = None
+
+    def is_parent_of(self, other: HerdrWorkspace) -> bool:
+        """Return whether closing this workspace would close `other` too."""
+        if self.worktree is None or other.worktree is None or self.workspace_id == other.workspace_id:
+            return False
+        return not self.worktree.is_linked_worktree and self.worktree.repo_key == other.worktree.repo_key
 
 
 class _OneAgent(msgspec.Struct):
@@ -239,8 +261,11 @@ class _ProcessInfo(msgspec.Struct):
 
 
 class _Created(msgspec.Struct):
-    workspace: HerdrWorkspace
-    root_pane: _Pane
+    root_pane: HerdrPaneInfo
+
+
+class _Panes(msgspec.Struct):
+    panes: list[HerdrPaneInfo]
 
 
 class _Workspaces(msgspec.Struct):
@@ -313,11 +338,10 @@ class Herdr:
             process.tty = status.tty
         return process
 
-    async def open_workspace(self, label: str, cwd: str, env: Mapping[str, str]) -> tuple[HerdrWorkspace, str]:
-        """Create a workspace with one shell and return it with its pane id. `env` extends the server's environment."""
+    async def open_workspace(self, label: str, cwd: str, env: Mapping[str, str]) -> HerdrPaneInfo:
+        """Create a workspace with one shell and return its pane. `env` extends the server's environment."""
         params = {"label": label, "cwd": cwd, "env": dict(env), "focus": False}
-        created = await self._call("workspace.create", params, _Created)
-        return created.workspace, created.root_pane.pane_id
+        return (await self._call("workspace.create", params, _Created)).root_pane
 
     async def start(self, name: str, kind: str, pane: str, args: list[str], limit_s: float) -> HerdrAgent:
         """Start an agent in the shell of `pane`. `kind` must be one that herdr supports."""
@@ -328,9 +352,12 @@ class Herdr:
     async def workspaces(self) -> list[HerdrWorkspace]:
         return (await self._call("workspace.list", {}, _Workspaces)).workspaces
 
-    async def close_workspace(self, workspace: str) -> None:
-        """Close a workspace, which hangs up the programs in it."""
-        await self._call("workspace.close", {"workspace_id": workspace}, dict[str, Any])
+    async def panes(self) -> list[HerdrPaneInfo]:
+        return (await self._call("pane.list", {}, _Panes)).panes
+
+    async def close_pane(self, pane: str) -> None:
+        """Close a pane, which ends the programs in it. A workspace closes with its last pane."""
+        await self._call("pane.close", {"pane_id": pane}, dict[str, Any])
 
 
 def parse_herdr_target(target: str) -> tuple[str, str]:

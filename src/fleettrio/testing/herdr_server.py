@@ -10,7 +10,10 @@ It enforces these rules of herdr:
 - Moving a pane changes its id, and a request waiting for its agent fails with `agent_not_running`.
 
 From herdr's source: an agent target is a current pane id or an agent name, never a terminal id
-(`resolve_agent_target`); a prompt during start-up is `agent_not_ready`; `pane.process_info` reports no tty.
+(`resolve_agent_target`); a prompt during start-up is `agent_not_ready`; `pane.process_info` reports no tty. Closing a
+group's parent closes the whole group (`close_selected_workspace`), and `pane.close` refuses that only while
+`confirm_close` is set. A pane whose shell exits closes no other workspace (`handle_pane_died`). A shell whose directory
+is missing starts in the home directory (portable-pty's `CommandBuilder`).
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ import os
 import re
 import shutil
 import socketserver
+import subprocess
 import tempfile
 import threading
 import time
@@ -127,6 +131,31 @@ class HerdrAgentStandIn:
         }
 
 
+class Shell:
+    """A real process in its own session and terminal, which stands for the shell of a pane."""
+
+    def __init__(self, pane: str, terminal: str, cwd: str, env: dict[str, str]) -> None:
+        self.pane, self.terminal, self.env = pane, terminal, env
+        self.cwd = cwd if os.path.isdir(cwd) else os.path.expanduser("~")
+        self._master, slave = os.openpty()
+        self.tty = os.ttyname(slave)
+        command = ["sh", "-c", 'exec <>"$0"; echo; exec cat', self.tty]
+        self.process = subprocess.Popen(command, cwd=self.cwd, stdout=subprocess.PIPE, start_new_session=True)
+        assert self.process.stdout is not None
+        with self.process.stdout as output:
+            output.readline()  # it has its terminal now
+        os.close(slave)
+
+    @property
+    def workspace(self) -> str:
+        return self.pane.partition(":")[0]
+
+    def close(self) -> None:
+        self.process.kill()
+        self.process.wait()
+        os.close(self._master)
+
+
 class HerdrServer:
     """A context manager that serves `agents` on `socket` and records all `requests`.
 
@@ -140,8 +169,13 @@ class HerdrServer:
         self.agents: list[HerdrAgentStandIn] = []
         self.requests: list[tuple[str, Params]] = []
         self.workspaces: dict[str, Params] = {}
+        self.shells: list[Shell] = []
+        """The panes of `workspaces`."""
+        self.confirm_close = True
+        self.start_up_cd = ""
+        """The directory to which a start-up file takes each new shell, if any."""
         self.process: tuple[int, str] = (os.getpid(), "/dev/pts/none")
-        """Pid and tty of every pane's shell. Like herdr, the server reports only the pid."""
+        """Pid and tty of the shell of each agent from `add`. Like herdr, the server reports only the pid."""
         self.busy_shells = 0
         """The number of upcoming `agent.start` requests that fail with `agent_pane_busy`."""
         self.garbage: bytes | None = None
@@ -167,6 +201,7 @@ class HerdrServer:
         self._server.shutdown()
         self._server.server_close()
         self._thread.join()
+        self._remove(self.shells)
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def add(self, kind: str = "claude", session: str = "session-1", **changes: object) -> HerdrAgentStandIn:
@@ -183,6 +218,37 @@ class HerdrServer:
         """Move an agent to another workspace, which changes its pane id but not its terminal id."""
         self._count += 1
         agent.pane = f"w{self._count}:p9"
+        for shell in self.shells:
+            if shell.terminal == agent.terminal:
+                shell.pane = agent.pane
+                self.workspaces[shell.workspace] = {"workspace_id": shell.workspace, "label": "moved"}
+
+    def split(self, workspace: str, cwd: str = "/", env: dict[str, str] | None = None) -> Shell:
+        """Add a pane to a workspace. Pane numbers are never reused."""
+        self._count += 1
+        self.workspaces[workspace]["panes"] = number = self.workspaces[workspace].get("panes", 0) + 1
+        self.shells.append(shell := Shell(f"{workspace}:p{number}", f"term-{self._count}", cwd, env or {}))
+        return shell
+
+    def open_worktree(self, parent: str) -> Shell:
+        """Open a workspace for a worktree of the repository in `parent`, which makes the two a group."""
+        child = self._workspace_create({"label": "feature", "cwd": "/"})["workspace"]["workspace_id"]
+        for key in (parent, child):
+            self.workspaces[key]["worktree"] = {"repo_key": parent, "is_linked_worktree": key == child}
+        return self.shells[-1]
+
+    def reap(self) -> None:
+        """Remove the panes whose shells have exited."""
+        self._remove([shell for shell in self.shells if shell.process.poll() is not None])
+
+    def _remove(self, shells: list[Shell]) -> None:
+        with self._lock:
+            for shell in [each for each in shells if each in self.shells]:
+                shell.close()
+                self.shells.remove(shell)
+                self.agents[:] = [agent for agent in self.agents if agent.terminal != shell.terminal]
+                if not self._panes_of(shell.workspace):
+                    del self.workspaces[shell.workspace]
 
     def answer(self, line: bytes) -> bytes:
         if self.garbage is not None:
@@ -192,6 +258,7 @@ class HerdrServer:
             if len(line) > MAX_LINE_BYTES:
                 raise Refused("invalid_request", "the first line is too long")
             request = json.loads(line)
+            self.reap()
             self.requests.append((request["method"], request["params"]))
             method = getattr(self, "_" + request["method"].replace(".", "_"), None)
             if method is None:
@@ -248,25 +315,36 @@ class HerdrServer:
             raise Refused("agent_prompt_stalled", "the prompt had no effect")
 
     def _pane_process_info(self, params: Params) -> Params:
-        info = {"pane_id": params["pane_id"], "shell_pid": self.process[0], "foreground_processes": []}
+        pid = next((shell.process.pid for shell in self.shells if shell.pane == params["pane_id"]), self.process[0])
+        info = {"pane_id": params["pane_id"], "shell_pid": pid, "foreground_processes": []}
         return {"type": "pane_process_info", "process_info": info}
 
+    def _pane_list(self, params: Params) -> Params:
+        return {"type": "pane_list", "panes": [_pane_info(shell) for shell in self.shells]}
+
+    def _pane_close(self, params: Params) -> Params:
+        shell = self._shell(params["pane_id"])
+        closing = self._group_of(shell.workspace) if self._panes_of(shell.workspace) == [shell] else [shell]
+        if len(closing) > 1 and self.confirm_close:
+            raise Refused("confirmation_required", "closing this pane would close a worktree group")
+        self._remove(closing)
+        return {"type": "ok"}
+
     def _workspace_create(self, params: Params) -> Params:
-        self._count += 1
-        workspace = {"workspace_id": f"w{self._count}", "label": params["label"], "number": self._count}
-        self.workspaces[f"w{self._count}"] = {**workspace, "env": params.get("env", {}), "cwd": params["cwd"]}
-        pane = {"pane_id": f"w{self._count}:p1", "terminal_id": f"term-{self._count}"}
-        return {"type": "workspace_created", "workspace": workspace, "tab": {}, "root_pane": pane}
+        with self._lock:
+            key = f"w{self._count + 1}"
+            self.workspaces[key] = {"workspace_id": key, "label": params["label"], "cwd": params["cwd"]}
+            pane = _pane_info(self.split(key, self.start_up_cd or params["cwd"], params.get("env")))
+            return {"type": "workspace_created", "workspace": self._workspace_info(key), "tab": {}, "root_pane": pane}
 
     def _workspace_list(self, params: Params) -> Params:
-        listed = [{"workspace_id": key, "label": value["label"]} for key, value in self.workspaces.items()]
-        return {"type": "workspace_list", "workspaces": listed}
+        with self._lock:
+            return {"type": "workspace_list", "workspaces": [self._workspace_info(key) for key in self.workspaces]}
 
     def _workspace_close(self, params: Params) -> Params:
-        if self.workspaces.pop(params["workspace_id"], None) is None:
+        if params["workspace_id"] not in self.workspaces:
             raise Refused("workspace_not_found")
-        with self._lock:
-            self.agents[:] = [a for a in self.agents if a.pane.partition(":")[0] != params["workspace_id"]]
+        self._remove(self._group_of(params["workspace_id"]))
         return {"type": "ok"}
 
     def _agent_start(self, params: Params) -> Params:
@@ -277,12 +355,31 @@ class HerdrServer:
             raise Refused("agent_pane_busy", "the shell is busy")
         if params["kind"] not in ("claude", "codex", "opencode"):
             raise Refused("unsupported_agent_kind", f"no agent kind {params['kind']}")
-        workspace = self.workspaces[params["pane_id"].partition(":")[0]]
-        number = params["pane_id"].partition(":")[0].removeprefix("w")
-        agent = HerdrAgentStandIn(params["pane_id"], f"term-{number}", params["kind"], f"session-{number}")
-        agent.name, agent.args, agent.env = params["name"], params["args"], workspace["env"]
+        shell = self._shell(params["pane_id"])
+        agent = HerdrAgentStandIn(shell.pane, shell.terminal, params["kind"], f"session-{shell.workspace[1:]}")
+        agent.name, agent.args, agent.env = params["name"], params["args"], shell.env
         self.agents.append(agent)
         return {"type": "agent_started", "agent": agent.info(), "argv": [params["kind"], *params["args"]]}
+
+    def _workspace_info(self, key: str) -> Params:
+        shown = {name: value for name, value in self.workspaces[key].items() if name not in ("cwd", "panes")}
+        return {**shown, "pane_count": len(self._panes_of(key))}
+
+    def _panes_of(self, workspace: str) -> list[Shell]:
+        return [shell for shell in self.shells if shell.workspace == workspace]
+
+    def _group_of(self, workspace: str) -> list[Shell]:
+        """Return the panes that close with a workspace."""
+        children = [
+            key for key, each in self.workspaces.items() if each.get("worktree", {}).get("repo_key") == workspace
+        ]
+        return [shell for shell in self.shells if shell.workspace in (workspace, *children)]
+
+    def _shell(self, pane: str) -> Shell:
+        for shell in self.shells:
+            if shell.pane == pane:
+                return shell
+        raise Refused("pane_not_found", f"pane {pane} not found")
 
     def _find(self, target: str) -> HerdrAgentStandIn:
         found = [agent for agent in self.agents if target in (agent.pane, agent.name)]
@@ -291,3 +388,7 @@ class HerdrServer:
         if len(found) > 1:
             raise Refused("agent_target_ambiguous", f"agent target {target} is ambiguous")
         return found[0]
+
+
+def _pane_info(shell: Shell) -> Params:
+    return {"pane_id": shell.pane, "terminal_id": shell.terminal, "workspace_id": shell.workspace, "cwd": shell.cwd}

@@ -8,16 +8,16 @@ import msgspec
 import pytest
 
 from fleettrio.launch.errors import LaunchError
+from fleettrio.launch.herdr import HerdrRuntime
 from fleettrio.launch.launcher import Launcher
-from fleettrio.testing.agents.room import TmuxRoom
+from fleettrio.panes.processes import process_of
 from fleettrio.testing.herdr_server import HerdrServer
 from tests.integration.launch.conftest import LaunchHost
 
 
 @pytest.fixture
 def server() -> Iterator[HerdrServer]:
-    with HerdrServer() as server, TmuxRoom() as tmux:
-        server.process = (int(tmux.fact("%0", "pane_pid")), tmux.fact("%0", "pane_tty"))
+    with HerdrServer() as server:
         yield server
 
 
@@ -46,7 +46,7 @@ async def test_agent_starts_in_its_own_workspace_with_its_token_in_the_environme
     assert {"FLEETTRIO_TOKEN": "secret", "FLEETTRIO_NAME": "worker", "COLOUR": "blue"}.items() <= agent.env.items()
     assert "PATH" not in agent.env, "herdr provides the base environment"
     assert (launched.transport, launched.target) == ("herdr", server.target(agent))
-    assert (launched.pid, launched.tty) == server.process
+    assert (launched.pid, launched.tty) == (server.shells[0].process.pid, server.shells[0].tty)
     (workspace,) = server.workspaces.values()
     assert (workspace["label"], workspace["cwd"]) == (f"worker-{spec.spawn_id[:8]}", str(host.work))
     await launcher.until_ready(profile, launched, always)
@@ -113,3 +113,69 @@ async def test_stopping_an_agent_closes_only_its_workspace(
     await launcher.launch(second)
     await launcher.end(first.spawn_id)
     assert [workspace["label"] for workspace in server.workspaces.values()] == [f"worker-{second.spawn_id[:8]}"]
+
+
+@pytest.mark.parametrize("change", ["renamed", "moved", "exited", "restarted"])
+async def test_stop_finds_the_agent_and_leaves_the_panes_of_the_user(host, server, launcher, change):
+    spec = host.spec(host.profile("claude", runtime="herdr"))
+    await launcher.launch(spec)
+    (agent,), (shell,) = server.agents, server.shells
+    added = server.split(shell.workspace)
+    match change:
+        case "renamed":
+            server.workspaces[shell.workspace]["label"] = "mine"
+        case "moved":
+            server.move(agent)
+        case "exited":
+            server.agents.clear()
+        case "restarted":
+            agent.name = None
+            agent.terminal = shell.terminal = "term-new"
+    for _ in range(2):
+        await launcher.end(spec.spawn_id)
+        assert (server.agents, server.shells) == ([], [added])
+
+
+@pytest.mark.parametrize("confirm_close", [True, False])
+async def test_stop_in_the_parent_of_a_group_leaves_the_other_workspaces(host, server, launcher, confirm_close):
+    spec = host.spec(host.profile("claude", runtime="herdr"))
+    await launcher.launch(spec)
+    server.confirm_close = confirm_close
+    child = server.open_worktree(server.shells[0].workspace)
+    await launcher.end(spec.spawn_id)
+    server.reap()
+    assert (server.agents, server.shells) == ([], [child])
+
+
+@pytest.mark.parametrize("trouble", ["renamed", "unreachable", "garbled"])
+async def test_recorded_agent_is_ended_without_its_names_or_its_server(host, server, launcher, trouble):
+    spec = host.spec(host.profile("claude", runtime="herdr"))
+    launched = await launcher.launch(spec)
+    (agent,), (shell,) = server.agents, server.shells
+    agent.name = server.workspaces[shell.workspace]["label"] = "mine"
+    server.garbage = b"?\n" if trouble == "garbled" else None
+    target = f"/nowhere#{agent.terminal}" if trouble == "unreachable" else launched.target
+    recorded = None if trouble == "renamed" else process_of(launched.pid)
+    await HerdrRuntime({"HERDR_SOCKET_PATH": "/elsewhere"}).end(f"-{spec.spawn_id[:8]}", target, recorded)
+    assert shell.process.poll() is not None
+
+
+async def test_stop_fails_if_the_agent_can_be_neither_closed_nor_signalled(host, server, launcher):
+    spec = host.spec(host.profile("claude", runtime="herdr"))
+    await launcher.launch(spec)
+    server.garbage = b"?\n"
+    with pytest.raises(LaunchError) as caught:
+        await launcher.end(spec.spawn_id)
+    assert caught.value.reason == "not-stopped"
+
+
+async def test_agent_never_starts_in_another_directory(host, server, launcher):
+    profile = host.profile("claude", runtime="herdr")
+    with pytest.raises(LaunchError) as missing:
+        await HerdrRuntime(host.env).start("worker", profile, str(host.work / "missing"), {})
+    server.start_up_cd = "/"
+    with pytest.raises(LaunchError) as changed:
+        await launcher.launch(host.spec(profile))
+    assert (missing.value.reason, changed.value.reason) == ("cwd", "cwd")
+    assert "agent.start" not in dict(server.requests)
+    assert not server.workspaces
