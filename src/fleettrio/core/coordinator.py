@@ -137,7 +137,8 @@ class LeadDirectory:
 
     def other_leads(self) -> list[str]:
         """Return the coordIds of the remote leads."""
-        return sorted(h.coord_id for h in self.fleet.hosts.values() if h.coord_id and h.coord_id != self.coord_id)
+        trusted = (h for h in self.fleet.hosts.values() if self.fleet.trusts(h.host))
+        return sorted(h.coord_id for h in trusted if h.coord_id and h.coord_id != self.coord_id)
 
     def reporters(self) -> list[str]:
         """Return the coordIds of the leads, including the local one, whose hosts may report dead letters."""
@@ -212,6 +213,7 @@ class Coordination:
         self,
         leads: LeadDirectory,
         link: BrokerLink,
+        links: Links,
         receipts: ReceiptQueue,
         confirms: ConfirmHandler,
         roster: Roster,
@@ -223,6 +225,9 @@ class Coordination:
     ) -> None:
         self._leads = leads
         self.link = link
+        self._links = links
+        if leads.is_configured:
+            links.set_fleet(leads.fleet, leads.me.host, is_coordinator=True)
         self._inbox = inbox
         self._ledger: Ledger = inbox.ledger
         self._outbox = outbox
@@ -412,6 +417,7 @@ class Coordination:
 
     def _trust_changed(self, event: TrustChanged, now: Now) -> list[Action]:
         gone = self._leads.set_fleet(event.fleet)
+        self._links.set_fleet(event.fleet, self._leads.me.host, is_coordinator=True)
         return [action for host in gone for action in self._inbox.revoke(host, now, is_coordinator=True)]
 
 

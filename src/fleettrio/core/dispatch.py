@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from fleettrio.core.control.server import ControlServer
+from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.deduplication import find_existing
 from fleettrio.core.inbound.inbox import Inbox
@@ -24,6 +25,7 @@ from fleettrio.core.state.loader import RowLoader
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, MsgId, Now, Tag
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.fleet import needs_grant
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
 __all__ = ("SUPPORTED_KINDS", "Dispatcher")
@@ -97,6 +99,8 @@ class Dispatcher:
         message, kind, tag = event.message, event.message.envelope.kind, event.tag
         if not self._has_handler(kind):
             raise Refused("unknown-kind", f"{kind} is not supported by this version")
+        if self._roster.is_revoked and needs_grant(kind) and not self._roster.is_local(message.envelope.host):
+            raise Refused(HOST_REVOKED, "the fleet's owner revoked the recipient's host")
         if isinstance(event.owner, InboxQueue) and kind in self.responses:
             return self._response(event, event.owner, now)
         if isinstance(event.owner, InboxQueue):

@@ -152,7 +152,7 @@ class Components:
             gate=Gate(policies=self),
             callbacks=self,
         )
-        self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links.bridge)
+        self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links)
         self.fleet_files = FleetFileCarrier(settings.me, self.link, self.trust, settings.trace_id)
 
     def _build_fleet(self, settings: Settings) -> None:
@@ -349,6 +349,7 @@ class Components:
         self.coordination = Coordination(
             self.leads,
             self.coordinator_link,
+            self.links,
             self.coordinator_receipts,
             self._confirm_handler(self.coordinator_link),
             self.roster,

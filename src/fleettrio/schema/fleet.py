@@ -69,6 +69,8 @@ class HostView(msgspec.Struct, kw_only=True):
     """The revision of the fleet file that the host last announced. Null if it is bridged or was never seen."""
     fleet_updates: str = "unknown"
     """How the host gets a new fleet file: `automatic`, `manual` (`host import`) or `unknown` (never seen)."""
+    fleet_conflict: bool = False
+    """Whether the host's fleet file conflicts with the local one. For this host: it has conflicting revisions."""
 
 
 class LeadView(msgspec.Struct, kw_only=True):

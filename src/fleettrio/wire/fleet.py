@@ -14,7 +14,17 @@ from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.gids import is_name
 from fleettrio.wire.kinds import RECEIPT_KINDS, Kind
 
-__all__ = ("ALL_GRANTS", "DEFAULT_GRANTS", "Fleet", "FleetHost", "HostKey", "grant_for", "is_grant", "solo_fleet")
+__all__ = (
+    "ALL_GRANTS",
+    "DEFAULT_GRANTS",
+    "Fleet",
+    "FleetHost",
+    "HostKey",
+    "grant_for",
+    "is_grant",
+    "needs_grant",
+    "solo_fleet",
+)
 
 DEFAULT_GRANTS = frozenset({"send", "ask", "reply", "broadcast"})
 ALL_GRANTS = DEFAULT_GRANTS | {"stop", "pause", "report"}
@@ -142,6 +152,11 @@ class Fleet(msgspec.Struct, frozen=True):
 def grant_for(kind: str) -> str:
     """Return the grant needed to send `kind`, or `kind` itself if no grant covers it."""
     return _GRANT_OF.get(kind, kind)
+
+
+def needs_grant(kind: str) -> bool:
+    """Return whether `kind` acts on agents, unlike the receipts and presence that every trusted host may send."""
+    return kind in _GRANT_OF
 
 
 def solo_fleet(fleet_id: FleetId, key: HostKey) -> Fleet:

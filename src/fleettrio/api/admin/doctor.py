@@ -11,6 +11,7 @@ from collections.abc import Mapping
 import msgspec
 
 from fleettrio.api.admin.bridge import bridge_checks
+from fleettrio.api.admin.fleet_checks import fleet_file_problems
 from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.admin.link_checks import QUEUE_FIXES, link_problem
 from fleettrio.api.admin.relay import RelayAdmin
@@ -124,6 +125,7 @@ class Diagnostics:
             *self._clock_problems(),
             *disk_problems(self._config.paths.state_dir),
             *self._peer_problems(),
+            *fleet_file_problems(self._gateway, is_owner=self._config.paths.owner_key_file.exists()),
             *self._held_problems(),
             *self._agent_problems(),
             *self._notify_problems(),

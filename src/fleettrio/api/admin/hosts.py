@@ -11,7 +11,8 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.events import FromCoordinator, TrustChanged
 from fleettrio.errors import FAILED
-from fleettrio.identity.host import Identity, load_fleet, load_identity
+from fleettrio.identity.host import Identity, load_fleet, load_identity, update_fleet
+from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private
 from fleettrio.ids import HostId
 from fleettrio.runtime.distribution import Distributor
 from fleettrio.runtime.executor import Executor
@@ -78,6 +79,7 @@ class TrustReloader:
         self.problem = identity.problem
         """The reason other hosts will refuse this one; empty if the local fleet file trusts its key."""
         self._config = config
+        self._applied = read_private(config.paths.fleet_file, FLEET_FILE_LIMIT)
         self._verifier = verifier
         self._executor = executor
         coordinator = executor.gateway.settings.coordinator
@@ -99,7 +101,11 @@ class TrustReloader:
         return fleet
 
     async def _apply(self) -> Fleet:
-        identity = load_identity(self._config.paths, self._config)
+        paths = self._config.paths
+        if self._applied and (on_disk := load_fleet(paths)) and on_disk.owner_key == self._executor.fleet.owner_key:
+            update_fleet(paths, self._applied)  # an older copy may have been put in its place
+        self._applied = read_private(paths.fleet_file, FLEET_FILE_LIMIT)
+        identity = load_identity(paths, self._config)
         leads = load_fleet(self._config.paths.of_coordinator) if self.coordinator else None
         self.problem = identity.problem
         self._verifier.set_fleet(identity.fleet)

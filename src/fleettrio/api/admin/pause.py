@@ -116,7 +116,7 @@ class PauseMethods:
 
     def _all_hosts(self) -> list[HostId]:
         fleet = self._gateway.fleet
-        return [self._me, *sorted(host for host in fleet.hosts if host != self._me)]
+        return [self._me, *sorted(host for host in fleet.hosts if host != self._me and fleet.trusts(host))]
 
     async def _send_to(
         self,

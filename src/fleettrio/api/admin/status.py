@@ -89,6 +89,7 @@ class FleetView:
             profiles=list(gateway.spawns.profiles),
             paused=pause.by if (pause := gateway.pauses.for_host()) else "",
             fleet_rev=gateway.fleet.rev,
+            fleet_conflict=bool(gateway.fleet.conflicts),
             fleet_updates="manual" if gateway.link.is_standalone else "automatic",
         )
 
@@ -115,6 +116,7 @@ class FleetView:
             profiles=list(peer.profiles),
             bridge=bridge_view(gateway, host),
             fleet_rev=peer.trust_rev if peer.heard_at and status != BRIDGED else None,
+            fleet_conflict=gateway.roster.has_conflict(peer),
             fleet_updates="unknown" if status == "never-heard" else "automatic" if is_updated else "manual",
         )
 

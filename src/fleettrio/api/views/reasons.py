@@ -51,6 +51,7 @@ FAILED: Mapping[str, str] = {
     "crashed-mid-spawn": "{host} crashed while starting the agent; spawn it again",
     "damaged": "the message was damaged in the store on {host}; send it again",
     "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
+    "host-revoked": "{host} is no longer trusted; choose an agent on another host with {list}",
     "host-silent": "{host} is unresponsive; check with `fleettrio ping {host}`",
     "inbox-full": "the inbox of {who} is full; try again after it has read some messages",
     "ledger-lost": "the store on {host} was replaced after the message was sent, so it may have been delivered",
@@ -88,6 +89,7 @@ REFUSALS: Mapping[str, str] = {
     "crash-suspect": "the daemon crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",
     "expired": "the message expired before it arrived",
     "future": "the timestamp is in the future, so one of the clocks is wrong; run `fleettrio doctor` on both hosts",
+    "host-revoked": "the fleet's owner revoked {host}",
     "internal-error": "internal error; run `fleettrio logs` on {host}",
     "malformed": "the message is malformed; check that both hosts run the same version",
     "not-an-agent": "only agents can be stopped, not a host's operator or daemon",
@@ -114,7 +116,7 @@ HELD: Mapping[str, str] = {
 
 UNCONFIRMED: Mapping[str, str] = {
     "crashed": "the daemon stopped during delivery",
-    "host-removed": "its host was removed from the fleet before it reported an outcome",
+    "host-removed": "its host was revoked or removed from the fleet before it reported an outcome",
     "ledger-lost": "the recipient's store was restored or recreated, so the message may have been delivered earlier",
     "mid-turn": "it was typed while the agent was working",
     "not-observed": "the agent was not seen to start a turn",

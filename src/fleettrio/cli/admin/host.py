@@ -64,6 +64,8 @@ class HostRow(msgspec.Struct):
     updates: str
     """How it gets a new revision: `automatic`, `manual` or `unknown`."""
     needs_import: bool
+    conflict: bool
+    """Whether its fleet file conflicts with this host's, until the owner has merged them."""
 
 
 class HostTable(msgspec.Struct):
@@ -118,6 +120,7 @@ def list_hosts(as_json: bool) -> None:
         click.echo(f"  grants: {' '.join(row.grants)}")
         if not row.revoked:
             advice = " (needs a manual import)" if row.needs_import else ""
+            advice += " (conflicting; see `fleettrio doctor`)" if row.conflict else ""
             click.echo(f"  revision: {'unknown' if row.rev is None else row.rev}{advice}")
         if row.coord_id:
             click.echo(f"  lead id: {row.coord_id}")
@@ -345,6 +348,7 @@ def _table(me: identity.Identity, updates: Updates, *, is_owner: bool) -> HostTa
             rev=fleet.rev if entry.host == me.host else updates.revision(entry.host),
             updates=updates.method(entry.host),
             needs_import=updates.needs_import(entry.host),
+            conflict=updates.has_conflict(entry.host),
         )
         for entry in sorted(fleet.hosts.values(), key=lambda entry: entry.host)
     ]

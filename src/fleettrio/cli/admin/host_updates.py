@@ -32,6 +32,12 @@ class Updates:
         """Return the revision that another host last announced."""
         return self._views[host].fleet_rev if host in self._views else None
 
+    def has_conflict(self, host: str) -> bool:
+        """Return whether a host's fleet file conflicts with this host's, or this host holds conflicting revisions."""
+        if host == self._own:
+            return bool(self._fleet.conflicts)
+        return host in self._views and self._views[host].fleet_conflict
+
     def method(self, host: str) -> str:
         """Return how another host gets a new revision: `automatic`, `manual` or `unknown`."""
         if self._config.is_standalone or host in self._config.bridge.hosts:

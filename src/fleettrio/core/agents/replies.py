@@ -373,6 +373,9 @@ class AutoReplier:
                 VerifiedEnvelope.of_neighbour(envelope, header, body), task.sender, now
             )
             return [RecordSent(row), *arrived]
+        if revoked := self._links.revocation(row.to_host, row.kind):
+            self._outbox.accept(row, now)
+            return [RecordSent(row), *self._outbox.fail(row.key, *revoked, now)]
         row = msgspec.structs.replace(row, owes=PENDING_REPLY)
         self._outbox.accept(row, now)
         self._pending[msg_id, task.sender] = (row, body)
@@ -394,7 +397,7 @@ class AutoReplier:
                 continue
             row = self._outbox.get(key) or stored
             is_unsent = row.state in _UNCONFIRMED_STATES or (row.state is SentState.FAILED and row.said_by == "own")
-            if row.expires_at <= now.wall or not is_unsent:
+            if row.expires_at <= now.wall or not is_unsent or self._links.revocation(row.to_host, row.kind):
                 actions += self._settle(key, now)
                 continue
             retried = msgspec.structs.replace(

@@ -14,7 +14,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.core.control.server import ControlServer
-from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links
+from fleettrio.core.fleet.links import Links, send_failure
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.actions import Action, Fail, RecordKey, RecordSent
@@ -55,7 +55,7 @@ class ImmediateSender:
         is_bridged = host in self._roster.bridged
         if problem := self._links.link_for(host, kind).send_error():
             hint = "" if is_bridged else "run `fleettrio status` to check the broker connection"
-            return Fail(call, NO_BROKER, *problem, NOT_LIVE_HINT if problem[0] == NOT_LIVE else hint)
+            return send_failure(call, problem, hint)
         if is_live and self._links.knows_presence(host, now) and self._roster.is_offline(host, now.wall):
             text = f"{host} is not responding, and {kind} cannot be queued for an offline host"
             return Fail(call, NO_BROKER, "host-silent", text, f"`fleettrio ping {host}`")

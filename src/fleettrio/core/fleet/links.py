@@ -1,4 +1,7 @@
-"""Select the link that carries a message: the fleet's broker, the coordinator's broker or the bridge."""
+"""Select the link that carries a message: the fleet's broker, the coordinator's broker or the bridge.
+
+No link carries anything but receipts and recalls to a revoked host, or from this host once it is revoked.
+"""
 
 from __future__ import annotations
 
@@ -9,18 +12,29 @@ from typing import Protocol
 import msgspec
 
 from fleettrio.core.fleet.link import BrokerLink, ForSent, Purpose
-from fleettrio.core.model.actions import AtCoordinator, Publish, RecordKey
+from fleettrio.core.model.actions import AtCoordinator, Fail, Publish, RecordKey
 from fleettrio.core.model.events import BridgeStatus
 from fleettrio.core.model.rows import SentRow
+from fleettrio.errors import FAILED, NO_BROKER, ProtocolMisuse
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
+from fleettrio.wire.fleet import Fleet
 
-__all__ = ("NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links")
+__all__ = ("HOST_REVOKED", "NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links", "send_failure")
 
+HOST_REVOKED = "host-revoked"
 NOT_LIVE = "bridge-not-live"
 NOT_LIVE_HINT = "start `fleettrio-bridge run` on both hosts, or read its output; plain messages are queued without it"
 _NEEDS_COURIER = frozenset({Kind.PING, Kind.ASK, Kind.SPAWN, Kind.STOP, Kind.RPC, Kind.TRACE, Kind.QUERY})
 """Requests that are useless unless they are answered promptly."""
+_OUTLASTS_TRUST = RECEIPT_KINDS | {Kind.RECALL}
+
+
+def send_failure(call: int, problem: tuple[str, str], hint: str) -> Fail:
+    """Return the failure for a link's `send_error`. `hint` is the advice for a link that is merely down."""
+    if problem[0] in (HOST_REVOKED, "revoked"):
+        return Fail(call, FAILED, *problem, "`fleettrio host list` shows the trusted hosts")
+    return Fail(call, NO_BROKER, *problem, NOT_LIVE_HINT if problem[0] == NOT_LIVE else hint)
 
 
 class Link(Protocol):
@@ -100,7 +114,7 @@ class _BridgeRoute(msgspec.Struct, frozen=True):
         return self.send_error() is None
 
     def send_error(self) -> tuple[str, str] | None:
-        if self.host in self.bridge.untrusted and self.kind not in RECEIPT_KINDS and self.kind != Kind.RECALL:
+        if self.host in self.bridge.untrusted and self.kind not in _OUTLASTS_TRUST:
             return "bridge-untrusted", f"{self.host} is revoked or not in the fleet file"
         if self.kind in _NEEDS_COURIER and not self.bridge.status.is_live:
             return NOT_LIVE, f"{self.host} is bridged, and no courier is connected to the rendezvous"
@@ -116,6 +130,25 @@ class _BridgeRoute(msgspec.Struct, frozen=True):
         return self.bridge.publish(self.host, purpose, envelope, body, rows, key_record)
 
 
+class _RevokedRoute(msgspec.Struct, frozen=True):
+    """A `Link` that a revocation has closed. It still carries the response to a request that was accepted before."""
+
+    link: Link
+    error: tuple[str, str]
+    is_open: bool = False
+
+    def send_error(self) -> tuple[str, str]:
+        return self.error
+
+    def publish(self, purpose: Purpose, envelope: Envelope, body: bytes) -> Publish | AtCoordinator:
+        return self.link.publish(purpose, envelope, body)
+
+    def publish_sent(
+        self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, key_record: RecordKey | None = None
+    ) -> Publish | AtCoordinator:
+        raise ProtocolMisuse(f"a {envelope.kind} was published although {self.error[1]}")
+
+
 class Links:
     """The links of one realm. Every message for a single host gets its link from `link_for`."""
 
@@ -125,12 +158,31 @@ class Links:
         self.broker = broker
         self.bridge = BridgeLink(bridged)
         self._coordinator = coordinator or broker
+        self._revoked: dict[tuple[HostId, bool], tuple[str, str]] = {}
+        """The send error for each host that a revocation cuts off, in the fleet (False) or the coordinator's (True)."""
+
+    def set_fleet(self, fleet: Fleet, me: HostId, *, is_coordinator: bool = False) -> None:
+        """Apply the revocations of a fleet file."""
+        own = "revoked", f"the fleet's owner revoked {me}, which can rejoin only under a new host id"
+        errors = dict.fromkeys(fleet.hosts, own) if fleet.is_revoked(me) else {}
+        errors |= {host: (HOST_REVOKED, f"the fleet's owner revoked {host}") for host in fleet.revoked_hosts() - {me}}
+        self._revoked = {key: error for key, error in self._revoked.items() if key[1] is not is_coordinator}
+        self._revoked |= {(host, is_coordinator): error for host, error in errors.items() if host != me}
+
+    def revocation(self, host: HostId, kind: str) -> tuple[str, str] | None:
+        """Return the reason code and error text if a revocation keeps `kind` from being sent to `host`."""
+        return None if kind in _OUTLASTS_TRUST else self._revoked.get((host, kind == Kind.COORD))
 
     def link_for(self, host: HostId, kind: str) -> Link:
         """Return the link that carries messages of `kind` to `host`."""
+        link: Link = self.broker
         if kind == Kind.COORD:
-            return self._coordinator
-        return _BridgeRoute(self.bridge, host, kind) if host in self.bridge.hosts else self.broker
+            link = self._coordinator
+        elif host in self.bridge.hosts:
+            link = _BridgeRoute(self.bridge, host, kind)
+            if host in self.bridge.untrusted:
+                return link
+        return _RevokedRoute(link, error) if self._revoked and (error := self.revocation(host, kind)) else link
 
     def knows_presence(self, host: HostId, now: Now) -> bool:
         """Return whether missing heartbeats mean that `host` is offline."""

@@ -11,7 +11,9 @@ Invariants:
    heartbeats.
 4. A removed entity keeps its name for display, because its messages may be delivered later. The name no longer resolves
    to it, and is not shown while another agent on that host uses the name.
-5. The roster is informational. No security decision uses it, because a gid itself proves which host it belongs to.
+5. What peers announce is informational. No security decision uses it, because a gid itself proves which host it belongs
+   to.
+6. Bare names, roles and groups never select an agent on a revoked host.
 """
 
 from __future__ import annotations
@@ -173,6 +175,10 @@ class Roster:
         """The hosts listed in the fleet file, whether or not they have been seen."""
         self.removed_hosts = frozenset[HostId]()
         """The hosts that the owner has removed from the fleet. They are never recorded as peers."""
+        self.revoked_hosts = frozenset[HostId]()
+        """The other hosts that the owner has revoked or removed."""
+        self.is_revoked = False
+        """Whether the owner has revoked this host."""
         self.trust_rev = 0
         """The revision of the fleet file."""
         self.trust_digest = b""
@@ -246,9 +252,9 @@ class Roster:
         return peer.trust_rev < self.trust_rev or self.has_conflict(peer)
 
     def unseen_hosts(self) -> list[HostId]:
-        """Return the other hosts in the fleet file from which no heartbeat has been accepted."""
+        """Return the other trusted hosts from which no heartbeat has been accepted."""
         seen = {peer.host for peer in self.peers.values() if peer.heard_at}
-        return sorted(self.fleet_hosts - seen - {self._me.host})
+        return sorted(self.fleet_hosts - self.revoked_hosts - seen - {self._me.host})
 
     def unseen_peers(self) -> list[HostId]:
         """Return the recorded peers from which no heartbeat has been accepted."""
@@ -269,12 +275,12 @@ class Roster:
         ]
 
     def _fleet_entities(self) -> Iterator[tuple[Entity | PeerEntity, HostId]]:
-        """Yield the local entities and those of hosts that are still in the fleet."""
+        """Yield the local entities and those of trusted hosts."""
         yield from ((entity, self._me.host) for entity in self.entities.values())
         yield from (
             (remote_entity, remote_entity.host)
             for remote_entity in self.remote_entities.values()
-            if remote_entity.host in self.fleet_hosts
+            if remote_entity.host in self.fleet_hosts and remote_entity.host not in self.revoked_hosts
         )
 
     # --- names
@@ -329,12 +335,18 @@ class Roster:
         if len(found) > 1:
             choices = ", ".join(sorted(f"{t.name}@{t.host}" for t in found))
             return UnknownRecipient(f"{address!r} matches more than one agent: {choices}", "choose one as NAME@HOST")
+        hosts = {host} if host else {remote_entity.host for remote_entity in self.remote_entities.named(name)}
+        if revoked := sorted(self.revoked_hosts.intersection(hosts)):
+            text = f"cannot reach {address}: the fleet's owner revoked its host, {revoked[0]}"
+            return UnknownRecipient(
+                text, "`fleettrio list` shows the other agents", "fleet_list shows the other agents"
+            )
         if host in self.unseen_hosts():
             return self._not_seen_yet(address, host)
         suggestions = self._suggest(address, name)
         if host and host not in {self._me.host, *self.fleet_hosts, *self.peers}:
-            hosts = ", ".join(sorted({self._me.host, *self.fleet_hosts, *self.peers}))
-            hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else f"known hosts: {hosts}"
+            known_hosts = ", ".join(sorted({self._me.host, *self.fleet_hosts, *self.peers}))
+            hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else f"known hosts: {known_hosts}"
             return UnknownRecipient(f"unknown host {host!r}", hint)
         text = f"unknown agent {address!r}" + (f" in the latest directory from {host}" if host in self.bridged else "")
         if suggestions:
@@ -394,7 +406,7 @@ class Roster:
         return [
             _remote_target(remote_entity)
             for remote_entity in self.remote_entities.named(name)
-            if host in ("", remote_entity.host)
+            if host == remote_entity.host or not (host or remote_entity.host in self.revoked_hosts)
         ]
 
     def _role(self, gid: Gid) -> str:
@@ -403,7 +415,7 @@ class Roster:
 
     def _all(self) -> Iterator[Target]:
         yield from map(self._local_target, self.entities.values())
-        yield from map(_remote_target, self.remote_entities.values())
+        yield from (_remote_target(e) for e in self.remote_entities.values() if e.host not in self.revoked_hosts)
 
     def _local_target(self, entity: Entity) -> Target:
         return Target(entity.gid, self._me.host, entity.name, entity.takes)
@@ -411,7 +423,9 @@ class Roster:
     def set_fleet(self, fleet: Fleet) -> None:
         """Record the revision and the hosts of the fleet file."""
         self.trust_rev, self.trust_digest, self.fleet_hosts = fleet.rev, fleet.digest, frozenset(fleet.hosts)
-        self.removed_hosts = fleet.revoked_hosts() - self.fleet_hosts - {self._me.host}
+        self.revoked_hosts, self.is_revoked = fleet.revoked_hosts() - {self._me.host}, fleet.is_revoked(self._me.host)
+        self.removed_hosts = self.revoked_hosts - self.fleet_hosts
+        self._resolved = {}
 
     # --- local entities
 

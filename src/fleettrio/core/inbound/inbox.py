@@ -233,7 +233,7 @@ class Inbox:
         self.pull_delivery.forget_client(gid)
         return [*actions, *self._receipts.flush(now)]
 
-    def revoke(self, host: HostId, now: Now, *, is_coordinator: bool = False) -> list[Action]:
+    def revoke(self, host: HostId, now: Now, *, is_coordinator: bool = False, reason: str = "revoked") -> list[Action]:
         """Finish all queued and offered messages from a host whose key is no longer trusted.
 
         `is_coordinator` means that the coordinator's fleet file revoked the key, which affects only COORD messages.
@@ -242,7 +242,7 @@ class Inbox:
         revoked = [row for row in rows if row.from_host == host]
         actions = self.pull_delivery.finish_offered(revoked, now)
         for row in [row for row in revoked if row.state is InboxState.WAITING]:
-            actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, "revoked")
+            actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, reason)
         for gid in {row.gid for row in revoked}:
             actions += self.ledger.check_full(gid, now)
         return actions

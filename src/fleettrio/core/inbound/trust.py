@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fleettrio.core.fleet.links import BridgeLink
+from fleettrio.core.fleet.links import HOST_REVOKED, Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
@@ -21,7 +21,7 @@ __all__ = ("Trust", "revoked_hosts")
 class Trust:
     """Holds the current fleet file, which lists the trusted hosts and their grants."""
 
-    def __init__(self, settings: Settings, roster: Roster, inbox: Inbox, outbox: Outbox, bridge: BridgeLink) -> None:
+    def __init__(self, settings: Settings, roster: Roster, inbox: Inbox, outbox: Outbox, links: Links) -> None:
         fleet = settings.fleet
         self.awaits_fleet_file = settings.awaits_fleet_file
         self._outbox = outbox
@@ -29,10 +29,15 @@ class Trust:
         self.fleet = fleet
         self._roster = roster
         self._inbox = inbox
-        self._bridge = bridge
-        roster.set_fleet(fleet)
-        bridge.set_trusted(self._trusted_hosts())
+        self._links = links
+        self._host = settings.me.host
+        self._apply()
         self.handlers: Handlers = {TrustChanged: self.changed, FleetFileChecked: self._checked}
+
+    def _apply(self) -> None:
+        self._roster.set_fleet(self.fleet)
+        self._links.set_fleet(self.fleet, self._host)
+        self._links.bridge.set_trusted(self._trusted_hosts())
 
     def start(self, now: Now) -> list[Action]:
         """Apply the revocations and removals that were installed while the daemon was stopped."""
@@ -49,16 +54,20 @@ class Trust:
         return self._inbox.intake.release(list(self._roster.entities), now)
 
     def _cut_off(self, revoked: list[HostId], now: Now) -> list[Action]:
-        """Fail the queued messages from `revoked`, and finish all business with removed hosts.
+        """Fail the queued messages from `revoked`, finish those to them, and forget the removed hosts.
 
-        Messages between local agents do not depend on this host's key, so they outlive its revocation.
+        If this host is among them, the messages from all others fail. Those between local agents do not depend on its
+        key, so they outlive its revocation. Messages to a bridged host stay open, because they can still be recalled.
         """
         actions: list[Action] = []
         for host in revoked:
             if not self._roster.is_local(host):
                 actions += self._inbox.revoke(host, now)
-        for host in sorted(self._roster.removed_hosts):
+        for host in sorted(self.fleet.hosts.keys() - {self._host}) if self._host in revoked else ():
+            actions += self._inbox.revoke(host, now, reason=HOST_REVOKED)
+        for host in sorted(self._roster.removed_hosts | (self._roster.revoked_hosts - self._roster.bridged)):
             actions += self._outbox.host_removed(host, now)
+        for host in sorted(self._roster.removed_hosts):
             if host in self._roster.peers:
                 self._roster.forget(host)
                 actions.append(ForgetPeer(host))
@@ -78,8 +87,7 @@ class Trust:
         The fleet id never changes while the daemon is running.
         """
         before, self.fleet = self.fleet, event.fleet
-        self._roster.set_fleet(event.fleet)
-        self._bridge.set_trusted(self._trusted_hosts())
+        self._apply()
         actions = self._cut_off(revoked_hosts(before, self.fleet), now)
         for peer in list(self._roster.peers.values()):
             if peer.we_refuse and self.fleet.trusts(peer.host):

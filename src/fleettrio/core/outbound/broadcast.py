@@ -203,9 +203,10 @@ class Broadcasts:
 
     def _publish(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         """Record the parent and remote rows, in the same transaction as the local rows, and then publish."""
-        bridged = self._roster.bridged
-        actions = self._to_broker(tuple(row for row in rows if row.to_host not in bridged), envelope, body, now)
-        for host in sorted(bridged):
+        revoked = {row.to_host for row in rows if self._links.revocation(row.to_host, row.kind)}
+        apart = self._roster.bridged | revoked
+        actions = self._to_broker(tuple(row for row in rows if row.to_host not in apart), envelope, body, now)
+        for host in sorted(apart):
             members = tuple(row for row in rows if row.to_host == host)
             link = self._links.link_for(host, envelope.kind)
             if error := link.send_error():
@@ -216,10 +217,10 @@ class Broadcasts:
 
     def _to_broker(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         broker = self._links.broker
+        if (broker.is_standalone or self._roster.is_revoked) and len(rows) == 1:  # no member needs the broker
+            done = msgspec.structs.replace(rows[0], state=SentState.DONE, said_by="own", at=now.wall)
+            return [self._record(done, now)]
         if unavailable := broker.send_error():
-            if broker.is_standalone and len(rows) == 1:  # no member needs a broker
-                done = msgspec.structs.replace(rows[0], state=SentState.DONE, said_by="own", at=now.wall)
-                return [self._record(done, now)]
             return [action for row in rows for action in self._fail(row, unavailable[0], now, unavailable[1])]
         return [*(self._record(row, now) for row in rows), broker.publish_sent(rows, envelope, body)]
 

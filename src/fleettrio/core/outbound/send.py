@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from fleettrio.core.control.claims import no_such_arbiter, split_key
-from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links
+from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links, send_failure
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
@@ -94,6 +94,7 @@ class Recipients:
             return Fail(call, NO_BROKER, NOT_LIVE, text, "omit --live to queue the message for the bridge")
         if self._links.broker.is_settling(now):
             return None
+        targets = [target for target in targets if not self._links.revocation(target.host, Kind.SEND)]  # these fail
         host = next((target.host for target in targets if self._roster.is_offline(target.host, now.wall)), None)
         if host is None:
             return None
@@ -284,7 +285,7 @@ class Sender:
             return actions
         link = self._links.link_for(row.to_host, row.kind)
         if problem := link.send_error():
-            return [Fail(event.call, NO_BROKER, problem[0], problem[1], "run `fleettrio status` to check the broker")]
+            return [send_failure(event.call, problem, "run `fleettrio status` to check the broker")]
         self._outbox.accept(reopened, now)
         publish = link.publish_sent((reopened,), envelope, event.body)
         self._calls.add_send(SendCall(event.call, {key: reopened}))

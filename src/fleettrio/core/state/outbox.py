@@ -245,13 +245,13 @@ class Outbox:
         return self._change(row, now, state=SentState.FAILED, reason=reason, detail=detail, said_by="own")
 
     def host_removed(self, host: HostId, now: Now) -> list[Action]:
-        """Finish the open messages to a host that was removed from the fleet, since no receipt can arrive.
+        """Finish the open messages to a host that was revoked or removed, since no receipt can arrive.
 
-        The host may have delivered them before its removal, so they are unconfirmed and not failed.
+        The host may have delivered them before that, so they are unconfirmed and not failed.
         """
         rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in _ENDS_ELSEWHERE]
         rows = [row for row in rows if not row.is_deferred]  # the scheduler fails these when they are due
-        detail = f"{host} was removed from the fleet before it reported an outcome"
+        detail = f"{host} was revoked before it reported an outcome"
         outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": detail, "said_by": ""}
         return [action for row in rows for action in self._change(row, now, recalling=False, **outcome)]
 

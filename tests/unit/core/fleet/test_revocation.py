@@ -1,0 +1,114 @@
+"""Nothing is sent to a revoked host, and a host that knows it is revoked neither sends nor delivers."""
+
+import pytest
+from msgspec.structs import replace
+
+from fleettrio.core.fleet.roster import Target, UnknownRecipient
+from fleettrio.core.model import requests as ask
+from fleettrio.errors import FAILED
+from tests.support.core.builders import TRACE, World, agent, fleet_of, summarise
+from tests.support.core.leads import leads_fleet, two_leads
+from tests.support.core.messages import send_task
+
+NAMES = ("alpha", "beta", "gamma")
+WITHOUT_BETA = fleet_of(NAMES, revoked=("beta",), rev=2)
+
+
+@pytest.fixture
+def world():
+    world = World(*NAMES)
+    for host in world.hosts[1:]:
+        for entity in (agent("worker", host.name, role="coder"), agent(f"only-{host.name}", host.name)):
+            host.run(ask.AttachRequested(host.call(), entity))
+    world.open()
+    return world
+
+
+def test_a_send_to_a_revoked_host_fails_without_a_publish(world):
+    alpha = world.hosts[0]
+    alpha.trust(WITHOUT_BETA)
+    msg_id = alpha.send("worker@beta")
+    assert (alpha.sent_state(msg_id), alpha.pop_publishes()) == ("failed(host-revoked)", [])
+    call = alpha.call()
+    alpha.run(ask.RetryRequested(call, alpha.sent(msg_id), b"task"))
+    assert (alpha.results[call].code, alpha.results[call].reason) == (FAILED, "host-revoked")
+
+
+def test_a_question_to_a_revoked_host_is_refused(world):
+    alpha = world.hosts[0]
+    alpha.trust(WITHOUT_BETA)
+    call = alpha.call()
+    fields = {"body": b"?", "msg_id": alpha.new_id(), "trace_id": TRACE, "turn_id": "t"}
+    alpha.run(ask.AskRequested(call, sender=alpha.gid("human"), to="worker@beta", **fields))
+    assert (alpha.results[call].code, alpha.results[call].reason) == (FAILED, "host-revoked")
+    assert alpha.pop_publishes() == []
+
+
+def test_names_roles_and_groups_exclude_a_revoked_host(world):
+    alpha = world.hosts[0]
+    roster = alpha.gateway.roster
+    assert isinstance(roster.resolve("only-beta"), Target)
+    alpha.trust(WITHOUT_BETA)
+    assert [roster.resolve(address).host for address in ("worker", "role:coder")] == ["gamma", "gamma"]
+    assert isinstance(roster.resolve("only-beta"), UnknownRecipient)
+    assert {target.host for target in roster.members("broadcast.all")} == {"gamma"}
+
+
+def test_open_messages_to_a_revoked_host_are_finished(world):
+    alpha, beta, _ = world.hosts
+    msg_id, _ = send_task(alpha, beta)
+    alpha.trust(WITHOUT_BETA)
+    assert alpha.sent_state(msg_id) == "unconfirmed(host-removed)"
+
+
+def test_a_reply_to_a_revoked_host_is_not_sent(world):
+    alpha, beta, _ = world.hosts
+    msg_id, _ = send_task(alpha, beta)
+    beta.inject(msg_id, "worker")
+    beta.trust(fleet_of(NAMES, revoked=("alpha",), rev=2))
+    beta.pop_publishes()
+    automatic = beta.new_id()
+    beta.perform(
+        beta.gateway.components.auto_replier.send(beta.row(msg_id, "worker"), b"done", automatic, beta.clock.now)
+    )
+    assert [beta.sent_state(reply) for reply in (automatic, beta.reply(msg_id, "worker"))] == 2 * [
+        "failed(host-revoked)"
+    ]
+    assert "REPLY" not in [publish.envelope.kind for publish in beta.pop_publishes()]
+
+
+def test_a_revoked_host_delivers_only_local_messages(world):
+    alpha, beta, _ = world.hosts
+    queued, _ = send_task(alpha, beta)
+    beta.trust(WITHOUT_BETA)
+    assert beta.state(queued, "worker") == "failed(host-revoked)"
+    alpha.broadcast()
+    (publish,) = alpha.pop_publishes()
+    arrivals = [beta.receive(alpha.signed(publish), inbox) for inbox in beta.owners(publish.envelope)]
+    assert [summarise(actions)[-1] for actions in arrivals] == ["reject", "reject"]
+    assert beta.state(beta.send("worker"), "worker") == "waiting"
+
+
+def test_a_revoked_host_sends_nothing(world):
+    _, beta, _ = world.hosts
+    beta.trust(WITHOUT_BETA)
+    beta.pop_publishes()
+    assert beta.sent_state(beta.send("worker@gamma")) == "failed(revoked)"
+    beta.broadcast()
+    assert beta.pop_publishes() == []
+
+
+def test_a_retired_key_does_not_cut_its_host_off(world):
+    alpha = world.hosts[0]
+    entry = WITHOUT_BETA.hosts["beta"]
+    rotated = replace(entry, keys=(*entry.keys, replace(entry.keys[0], gen=2)))
+    alpha.trust(replace(WITHOUT_BETA, hosts={**WITHOUT_BETA.hosts, "beta": rotated}))
+    alpha.send("worker@beta")
+    assert summarise(alpha.pop_publishes()) == ["publish SEND"]
+
+
+def test_a_message_to_a_revoked_lead_fails():
+    alpha, _, _ = two_leads()
+    alpha.trust_leads(leads_fleet({"alpha": "lead-a", "beta": "lead-b"}, revoked=["beta"], rev=2))
+    assert alpha.sent_state(alpha.coord("lead-b")) == "failed(host-revoked)"
+    assert alpha.gateway.leads.other_leads() == []
