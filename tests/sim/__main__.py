@@ -5,13 +5,16 @@ from __future__ import annotations
 import multiprocessing
 import sys
 import time
+from collections.abc import Callable
 
+from tests.sim.membership.run import run_membership
 from tests.sim.regions.run import run_regions
-from tests.sim.run import run_seed
+from tests.sim.run import Run, run_seed
 from tests.sim.seeds import Tally, add_regression_seeds, regression_seeds
 
 PROGRESS_EVERY = 100
-SEEDS_PER_REGION_SEED = 20
+SEEDS_PER_SCENARIO_SEED = 20
+SCENARIOS = {"five regions": run_regions, "membership": run_membership}
 
 
 def main(seeds: int) -> int:
@@ -28,15 +31,15 @@ def main(seeds: int) -> int:
     print()
     print("\n".join(tally.report()))
     add_regression_seeds(tally.failed)
-    regions_failed = _run_regions(seeds // SEEDS_PER_REGION_SEED)
-    return 1 if tally.failed or tally.rare or regions_failed else 0
+    failed = [_run_scenario(name, run, seeds // SEEDS_PER_SCENARIO_SEED) for name, run in SCENARIOS.items()]
+    return 1 if tally.failed or tally.rare or any(failed) else 0
 
 
-def _run_regions(seeds: int) -> bool:
-    """Run the five-region simulation, and return whether any seed failed."""
+def _run_scenario(name: str, simulate: Callable[[int], Run], seeds: int) -> bool:
+    """Run a simulation of its own, and return whether any seed failed."""
     with multiprocessing.Pool() as pool:
-        failed = [run for run in pool.imap(run_regions, range(seeds)) if run.violations]
-    print(f"five regions: {seeds} seeds, {len(failed)} failed")
+        failed = [run for run in pool.imap(simulate, range(seeds)) if run.violations]
+    print(f"{name}: {seeds} seeds, {len(failed)} failed")
     for run in failed:
         print(f"seed {run.seed}: {run.violations[0]}")
     return bool(failed)

@@ -104,8 +104,11 @@ class Host:
         if self.process is not None or self.is_off:
             return
         self._processes += 1
-        process = self.process = Process(self, self._processes)
+        process = self.process = self.new_process(self._processes)
         await process.enter(process.start)
+
+    def new_process(self, number: int) -> Process:
+        return Process(self, number)
 
     def on_process_exit(self) -> None:
         self.process = None

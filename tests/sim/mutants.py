@@ -17,6 +17,7 @@ from unittest import mock
 from fleettrio.core import coordinator
 from fleettrio.core.control.cancels import Cancels
 from fleettrio.core.coordinator import CoordinatorReceiptQueue
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.hook_delivery import HookDelivery
@@ -29,9 +30,12 @@ from fleettrio.core.receipts import incoming
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.runtime import distribution
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.consume import Consumer
+from fleettrio.wire import fleetfile
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
+from tests.sim.membership.run import run_membership
 from tests.sim.run import Run, run_seed
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
@@ -45,6 +49,7 @@ class Mutant:
 
     name: str
     patches: tuple[tuple[Any, str, Callable[[Any], Any]], ...]
+    simulate: Callable[[int], Run] = run_seed
 
     @contextlib.contextmanager
     def applied(self) -> Iterator[None]:
@@ -64,7 +69,7 @@ def first_failing_run(mutant: Mutant) -> Run | None:
     # A mutant may also disorder its writes, but only a violated guarantee counts.
     with mutant.applied(), mock.patch("tests.sim.disk.check_write_order", return_value=None):
         for seed in range(MAX_SEEDS):
-            run = run_seed(seed)
+            run = mutant.simulate(seed)
             if run.violations:
                 return run
     return None
@@ -215,6 +220,18 @@ def _cancel_once(resend: Any) -> Any:
     return broken
 
 
+def _highest_revision_wins(_: Any) -> Any:
+    return lambda newer, older: newer.rev > older.rev
+
+
+def _ignore_equal_revision(_: Any) -> Any:
+    return lambda current, fleet: current.rev >= fleet.rev
+
+
+def _never_revoked(_: Any) -> Any:
+    return lambda *_: None
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),)),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),)),
@@ -245,6 +262,12 @@ MUTANTS = (
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),)),
     Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),)),
     Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),)),
+    Mutant(
+        "higher revision replaces the fleet file",
+        ((fleetfile, "supersedes", _highest_revision_wins), (distribution, "supersedes", _ignore_equal_revision)),
+        run_membership,
+    ),
+    Mutant("sent to a revoked host", ((Links, "revocation", _never_revoked),), run_membership),
 )
 
 

@@ -1,0 +1,166 @@
+"""Run one seed in which the owner revokes hosts and is restored from backups, while hosts rotate their keys.
+
+Invariants:
+R1. A host that has applied a revocation never trusts that key again. Only a restore makes the owner forget.
+R2. In the end the trusted hosts have the same fleet file, with every revocation that succeeded. The exception is one
+    that a restore erased before any of them had it.
+R3. A message is never delivered if, when it was sent, either party's host had applied the revocation of one of them.
+"""
+
+import contextlib
+import functools
+import random
+import tempfile
+from pathlib import Path
+from unittest import mock
+
+from fleettrio.errors import ConfigError
+from fleettrio.identity import owner
+from fleettrio.identity.host import import_fleet, load_identity
+from fleettrio.identity.keys import public_key, read_host_key
+from fleettrio.schema.rotation import Rotate
+from fleettrio.wire.fleet import DEFAULT_GRANTS
+from tests.sim.fault_plan import schedule_host_faults
+from tests.sim.membership.member import OWNER, Member, config_of, forward_rotation_requests
+from tests.sim.run import DISCOVERY_S, HEALING_S, heal, run_world, skip_past_expiry, start_workload
+from tests.sim.world import START, World
+from tests.support.core.builders import FLEET
+
+NAMES = (OWNER, "beta", "gamma", "delta")
+BUSY_S = 60.0
+FAULTS = {"crash", "crash-at-a-commit", "link-loss", "delay", "reorder", "duplicate", "restart", "partition", "freeze"}
+CHANGES = ("grant", "grant", "revocation", "rotation", "backup", "restore", "switch-off")
+CASES = (*CHANGES, "conflict")
+"""What the seeds must cover."""
+KEY_REFUSALS = ("refused: revoked", "refused: key-generation")
+"""The key was retired, or a restore or `--force` left the recipient without it."""
+
+
+def run_membership(seed):
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        mock.patch("secrets.token_bytes", random.Random(f"keys {seed}").randbytes),
+        mock.patch("os.fsync"),
+    ):
+        return run_world(World(seed), functools.partial(_simulate, Path(folder)))
+
+
+async def _simulate(folder, world):
+    rng, fleet = world.rng, _Fleet(folder, world)
+    hosts = list(fleet.hosts.values())
+    sender = start_workload(world, hosts)
+    world.faults.enabled &= FAULTS
+    world.faults.is_healed = True
+    for host in hosts:
+        await host.start()
+    await world.run_until(DISCOVERY_S)
+    world.faults.is_healed = False
+    for _ in range(30):
+        world.after(rng.uniform(0, BUSY_S), sender.send_random)
+    for _ in range(rng.randint(5, 12)):
+        world.after(rng.uniform(0, BUSY_S), functools.partial(fleet.change, rng.choice(CHANGES)))
+    schedule_host_faults(world, hosts, 0, BUSY_S)
+    await world.pass_time(BUSY_S + 10)
+    await heal(world, hosts)
+    await world.pass_time(HEALING_S)
+    world.history.settled_at = world.now
+    fleet.check_agreement()
+    await skip_past_expiry(world, hosts)
+    fleet.check_deliveries()
+    return fleet.violations
+
+
+class _Fleet:
+    """The operators' actions, and what each host knew at which time."""
+
+    def __init__(self, folder, world):
+        self.world, self.violations = world, []
+        configs = [config_of(folder, name) for name in NAMES]
+        self.paths = configs[0].paths
+        for config in configs:
+            load_identity(config.paths, config)
+        owner.create_fleet(self.paths, FLEET, START)
+        for config in configs[1:]:
+            owner.add_host(self.paths, public_key(read_host_key(config.paths)), DEFAULT_GRANTS, START)
+        self.backup = self.paths.fleet_file.read_bytes()
+        for config in configs[1:]:
+            import_fleet(config.paths, self.backup, lambda _: True)
+        self.hosts = {name: Member(world, config, self._applied) for name, config in zip(NAMES, configs, strict=True)}
+        self.known = {name: {} for name in NAMES}
+        """For each host, when it applied the revocation of each host and key."""
+        self.revoked, self.erased = set(), set()
+        """The hosts whose revocation succeeded after the last restore, and before it."""
+        forward_rotation_requests(world, self.hosts[OWNER])
+
+    def _applied(self, host):
+        fleet, known = host.fleet, self.known[host.name]
+        revoked = {*fleet.revoked, *fleet.revoked_hosts()}
+        if undone := sorted(map(str, known.keys() - revoked)):
+            self.violations.append(f"R1 {host.name} trusts {undone[0]} again in revision {fleet.rev}")
+        self.known[host.name] = {item: known.get(item, self.world.now) for item in revoked}
+        self.world.faults.fault_counts["conflict"] += bool(fleet.conflicts)
+        self.world.history.note("fleet", host.name, fleet.digest)
+
+    async def change(self, kind):
+        self.world.faults.fault_counts[kind] += 1
+        rng, desk = self.world.rng, self.hosts[OWNER]
+        host = self.hosts[rng.choice(NAMES)]
+        match kind:
+            case "grant":
+                await self._command(owner.change_grants, host.name, {f"spawn:p{rng.randrange(1000)}"})
+            case "revocation":
+                name = rng.choice(NAMES[2:])
+                await self._command(rng.choice((owner.revoke_host, owner.remove_host)), name, revokes=name)
+            case "rotation" if process := host.process:
+                params = Rotate(start=True, force=rng.random() < 0.5, retire=rng.random() < 0.5)
+                await process.enter(lambda: process.rotate(params))
+            case "backup":
+                self.backup = self.paths.fleet_file.read_bytes()
+            case "restore":
+                if desk.process:
+                    desk.process.die()
+                self.paths.fleet_file.write_bytes(self.backup)
+                self.known[OWNER], self.revoked, self.erased = {}, set(), self.erased | self.revoked
+                for _ in range(rng.randint(0, 3)):  # before it can catch up
+                    await self.change(rng.choice(("grant", "revocation")))
+            case "switch-off" if host.process:
+                host.is_off = True
+                host.process.die()
+
+    async def _command(self, function, *arguments, revokes=None):
+        desk = self.hosts[OWNER]
+        with contextlib.suppress(ConfigError):
+            function(self.paths, *arguments, desk.clock.now().wall)
+            self.revoked |= {revokes} - {None}
+            if desk.process:
+                await desk.process.enter(desk.process.trust.reload)
+
+    def check_agreement(self):
+        owners = self.hosts[OWNER].fleet
+        trusted = [host for host in self.hosts.values() if owners.trusts(host.name)]
+        held = {name for name in self.erased if any(name in self.known[host.name] for host in trusted)}
+        for host in trusted:
+            if host.fleet.digest != owners.digest or host.fleet.conflicts:
+                self.violations.append(f"R2 {host.name} has revision {host.fleet.rev}, not the owner's {owners.rev}")
+            for name in sorted(filter(host.fleet.trusts, self.revoked | held)):
+                self.violations.append(f"R2 {host.name} trusts {name}, whose revocation succeeded")
+
+    def check_deliveries(self):
+        """Check R3, and exempt from the other checks what a revocation or a rotation is allowed to fail."""
+        history = self.world.history
+        reasons = {(status.msg_id, status.gid): status.reason for status in history.statuses}
+        delivered = {(one.number, one.agent.gid) for one in history.injections}
+        delivered |= {(one.number, one.client.gid) for one in history.pulls}
+        for key, message in list(history.messages.items()):
+            parties = {message.sender.host, message.to.host}
+            # The broker copies a broadcast to every bound queue, so only the recipient's host can withhold it.
+            deciders = {message.to.host} if message.kind == "BROADCAST" else parties
+            times = [self.known[host].get(party, message.sent_at) for host in deciders for party in parties]
+            if key in delivered and len(parties) == 2 and min(times) < message.sent_at:
+                self.violations.append(f"R3 {message.name} was delivered despite a revocation")
+            is_refused = reasons.get((message.msg_id, message.to.gid), "").startswith(KEY_REFUSALS)
+            has_rotated = read_host_key(self.hosts[message.sender.host].paths).gen > 1
+            if parties & (self.revoked | self.erased) or (is_refused and has_rotated and key not in delivered):
+                del history.messages[key]
+        history.injections = [one for one in history.injections if (one.number, one.agent.gid) in history.messages]
+        history.pulls = [one for one in history.pulls if (one.number, one.client.gid) in history.messages]
