@@ -31,9 +31,10 @@ def restart_with(host, installation):
 
 
 class ReleasedFleet(Fleet):
-    """Hosts `alpha` and `beta` of one release, which writes their keys and fleet files through its command line."""
+    """`alpha` and other hosts of one release, which writes their keys and fleet files through its command line."""
 
     def _join(self):
         self["alpha"].ok("init", "--new-fleet", "compat")
-        self.add(self["beta"])
-        self.carry(self["beta"])
+        for host in self._initial_hosts[1:]:
+            self.add(host)
+        self.carry(*self._initial_hosts[1:])

@@ -133,7 +133,7 @@ class PeerTracker:
         if update is None:
             return probe
         known, is_first, rev_differs = update
-        self._roster.peer_digests[host] = body.trust_digest
+        self._roster.note_digest(host, body.trust_digest)
         self._timers.set_if_unset(("forget",), Seconds(now.mono + FORGET_AFTER_S))
         actions: list[Action] = [RecordPeer(known), *probe]
         if known.has_left:

@@ -510,6 +510,9 @@ class Roster:
         self.peers[host] = peer
         return peer
 
+    def note_digest(self, host: HostId, digest: bytes) -> None:
+        self.peer_digests[host] = digest
+
     def note_offset(self, host: HostId, offset_ms: int) -> Peer:
         """Record a host's clock offset, which is known even if its heartbeat was refused for clock skew."""
         peer = msgspec.structs.replace(self.peers.get(host, Peer(host=host)), offset_ms=offset_ms)
