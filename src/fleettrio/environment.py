@@ -18,6 +18,7 @@ __all__ = (
     "inheritable",
     "login_environment",
     "session_environment",
+    "without_secrets",
 )
 
 HARNESS_MARKS = ("CLAUDECODE", "CLAUDE_CODE_SESSION_ID", "CODEX_THREAD_ID", "OPENCODE_PID")
@@ -33,6 +34,8 @@ _NOT_INHERITED = frozenset(
         *("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX"),
     }
 )
+_SECRET_PREFIXES = tuple(f"FLEETTRIO_{name}_" for name in ("BROKER", "COORDINATOR", "NOTIFY", "REGIONS", "RENDEZVOUS"))
+"""Settings that can hold a password or a secret URL. Whole sections are dropped, because a part may be invalid."""
 _SESSION = frozenset(
     {
         *("HOME", "USER", "LOGNAME", "SHELL", "LANG", "TZ", "TMPDIR", "TMUX_TMPDIR"),
@@ -49,6 +52,15 @@ _PRINT_ENVIRONMENT = (
 def inheritable(env: Mapping[str, str]) -> dict[str, str]:
     """Return `env` without the variables that describe its process's identity, terminal or directory."""
     return {name: value for name, value in env.items() if name not in _NOT_INHERITED}
+
+
+def without_secrets(env: Mapping[str, str]) -> dict[str, str]:
+    """Return `env` without fleettrio's own secrets, for a program that the daemon starts."""
+    return {
+        name: value
+        for name, value in env.items()
+        if name != "FLEETTRIO_TOKEN" and not name.startswith(_SECRET_PREFIXES)
+    }
 
 
 def session_environment(env: Mapping[str, str]) -> dict[str, str]:

@@ -27,6 +27,7 @@ from collections.abc import Mapping, Sequence
 
 import trio
 
+from fleettrio.environment import without_secrets
 from fleettrio.errors import ConfigError
 from fleettrio.panes.terminal import EnterForm, PaneFacts, Screen, TerminalError
 
@@ -78,7 +79,7 @@ class Tmux:
 
     def __init__(self, socket: str | None = None, env: Mapping[str, str] | None = None) -> None:
         self.socket = socket
-        merged = {**os.environ, **(env or {})}
+        merged = without_secrets({**os.environ, **(env or {})})
         self._env = {key: value for key, value in merged.items() if key not in ("TMUX", "TMUX_PANE")}
         server = [] if socket is None else ["-S" if "/" in socket else "-L", socket]
         self._argv = ["tmux", "-u", *server]

@@ -6,7 +6,7 @@ from collections.abc import Container, Mapping
 
 from fleettrio.config.paths import Paths
 from fleettrio.core.model.rows import Entity
-from fleettrio.environment import decode_environment, inheritable
+from fleettrio.environment import decode_environment, inheritable, without_secrets
 from fleettrio.identity.private_files import write_private
 
 __all__ = ("Environments",)
@@ -19,7 +19,7 @@ class Environments:
 
     def __init__(self, paths: Paths, daemon: Mapping[str, str]) -> None:
         self._folder = paths.state_dir / "environments"
-        self._daemon = daemon
+        self._daemon = without_secrets(daemon)
 
     def save(self, gid: str, encoded: bytes) -> None:
         """Replace the agent's environment; an empty one deletes the file."""
@@ -37,7 +37,7 @@ class Environments:
 
     def resolve(self, transport: str, encoded: bytes) -> dict[str, str]:
         """Build a transport's environment: the caller's variables alone for commands, else on top of the daemon's."""
-        caller = inheritable(decode_environment(encoded))
+        caller = without_secrets(inheritable(decode_environment(encoded)))
         env = caller if caller and transport in _RUN_COMMANDS else {**self._daemon, **caller}
         env.pop("FLEETTRIO_HOME", None)
         if home := self._daemon.get("FLEETTRIO_HOME"):

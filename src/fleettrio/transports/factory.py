@@ -9,7 +9,7 @@ from pathlib import Path
 
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.rows import Entity
-from fleettrio.environment import inheritable
+from fleettrio.environment import inheritable, without_secrets
 from fleettrio.errors import ConfigError
 from fleettrio.observe import get_logger
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
@@ -155,7 +155,7 @@ def _configured_transport(
             return TmuxTransport(entity.target, harness, env=env, born=entity.pid or None, echoes=echoes)
         case "pull":
             return pull_transport()
-    return open_plugin(entity.transport, entity.target, harness, env)
+    return open_plugin(entity.transport, entity.target, harness, without_secrets(env))
 
 
 def _stream_folder(entity: Entity, env: Mapping[str, str]) -> Path:
@@ -178,8 +178,8 @@ async def terminate_orphans(entities: Iterable[Entity], env: Mapping[str, str]) 
 
 
 def _child_env(env: Mapping[str, str], token: str = "") -> dict[str, str]:
-    """Build a child's environment, without the identity of any agent that may have started the daemon."""
-    return inheritable(env) | ({"FLEETTRIO_TOKEN": token} if token else {})
+    """Build a child's environment, without the daemon's secrets or the identity of an agent that started it."""
+    return without_secrets(inheritable(env)) | ({"FLEETTRIO_TOKEN": token} if token else {})
 
 
 def _argv(entity: Entity) -> list[str]:

@@ -23,7 +23,7 @@ from typing import IO
 
 import trio
 
-from fleettrio.environment import inheritable
+from fleettrio.environment import inheritable, without_secrets
 from fleettrio.errors import ConfigError
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
@@ -65,7 +65,7 @@ class ProcessTransport:
         if not argv:
             raise ConfigError(["no command was given for a process agent"], hint="attach it with --command")
         self._argv, assigned = _split_assignments(argv)
-        self._env = {**(inheritable(os.environ) if env is None else env), **assigned}
+        self._env = {**(without_secrets(inheritable(os.environ)) if env is None else env), **assigned}
         self._cwd = cwd or None
         self._output = output
         self._read_bound_s = read_bound_s

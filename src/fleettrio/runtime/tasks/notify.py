@@ -28,7 +28,7 @@ import trio
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import NotifySection
 from fleettrio.core.model.actions import Notify
-from fleettrio.environment import inheritable
+from fleettrio.environment import inheritable, without_secrets
 from fleettrio.errors import StoreError
 from fleettrio.observe import COUNTERS, get_logger
 from fleettrio.runtime.executor import Executor
@@ -55,7 +55,7 @@ class Notifier:
         self.terminal = ""
         self._executor = executor
         self._host = executor.gateway.settings.me.host
-        self._env = inheritable(env)
+        self._env = without_secrets(inheritable(env))
 
     def set_terminal(self, terminal: str) -> None:
         """Set the terminal device for the bell: the one on which the operator last ran a command."""
