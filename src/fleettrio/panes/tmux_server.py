@@ -7,15 +7,18 @@ This module works around the following behaviour of tmux:
 - The server passes its first client's variables to every pane. It is therefore started with a minimal environment,
   which is cleared before each new session. A pane's PATH comes from the client, and its SHELL from `default-shell`.
 - A single-word command is run by a shell, whereas a longer one is executed directly. `#` begins a format string.
+- If the working directory cannot be entered, the program silently starts in another. `env -C` fails instead.
 - Without `remain-on-exit`, the last screen of a program is lost when it exits.
 """
 
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Mapping, Sequence
 
 import msgspec
+import trio
 
 from fleettrio.environment import session_environment
 from fleettrio.panes.processes import process_of
@@ -27,6 +30,7 @@ WIDTH, HEIGHT = 160, 50
 """Initial pane size. Once a user attaches, their terminal sets the size."""
 MARK = "@fleettrio"
 """The session option that holds the tag identifying a session's agent."""
+_ENV = "/usr/bin/env"
 _DEAD = "Pane is dead"
 _FORMAT = f"#{{pane_id}}|#{{pane_pid}}|#{{pane_dead}}|#{{pane_tty}}|#{{session_id}}|#{{{MARK}}}"
 
@@ -74,7 +78,11 @@ class PrivateTmuxServer(Tmux):
 
         Raises `TmuxError`. After cancellation, use `find` to check whether the session was created.
         """
+        if not await trio.Path(cwd).is_dir() or not os.access(cwd, os.X_OK):
+            raise TmuxError(f"cannot enter the working directory {cwd}", hint="check that it exists, and its mode")
         words = [*argv] if len(argv) > 1 else ["env", *argv]
+        if "=" not in argv[0] and await _env_changes_directory():
+            words = [_ENV, "-C", cwd, "--", *argv]
         client = session_environment(self._env) | {"PATH": env.get("PATH", os.defpath)}
         listed = os.fsdecode((await self._run("show-environment", "-g")).stdout).split("\n")
         inherited = {*client, "PWD", "INVOCATION_ID", *(line.partition("=")[0] for line in listed)} - {""}
@@ -153,6 +161,15 @@ class PrivateTmuxServer(Tmux):
     async def end(self, pane: Pane) -> None:
         """Kill the pane's session, which hangs up the programs in it."""
         await self._run("kill-session", "-t", pane.session)
+
+
+async def _env_changes_directory() -> bool:
+    """Return whether `env` has the option `-C`, which BusyBox and older BSD systems lack."""
+    try:
+        probe = await trio.run_process([_ENV, "-C", "/", _ENV], env={}, stderr=subprocess.DEVNULL, check=False)
+    except OSError:
+        return False
+    return probe.returncode == 0
 
 
 def _quote(*words: str) -> str:
