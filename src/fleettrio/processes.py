@@ -36,11 +36,14 @@ __all__ = (
     "descendants_of",
     "environment_of",
     "has_open",
+    "has_own_mounts",
+    "is_hidden_from",
     "is_running",
     "session_members",
     "status_of",
     "suspend",
     "user_of",
+    "working_in",
 )
 
 T = TypeVar("T")
@@ -111,6 +114,38 @@ def has_open(pid: int, path: str) -> bool:
     return _ask_psutil(pid, lambda process: any(file.path == path for file in process.open_files()), False)
 
 
+def working_in(folder: str) -> list[int]:
+    """Return the processes whose working directory is known to be the resolved `folder`, or below it."""
+    import psutil
+
+    folders = {pid: _ask_psutil(pid, lambda process: process.cwd(), "") for pid in psutil.pids()}
+    return [pid for pid, cwd in folders.items() if f"{cwd}/".startswith(f"{folder}/")]
+
+
+def has_own_mounts(pid: int) -> bool:
+    """Return whether a process may be in another mount namespace than this one, as in a sandbox."""
+    try:
+        return sys.platform == "linux" and os.readlink(f"/proc/{pid}/ns/mnt") != os.readlink("/proc/self/ns/mnt")
+    except OSError:
+        return True
+
+
+def is_hidden_from(pid: int, path: str) -> bool:
+    """Return whether a process is in a nested PID namespace and is not known to see the file at the resolved `path`."""
+    if sys.platform != "linux" or _namespace_depth(pid) == _namespace_depth(os.getpid()):
+        return False
+    try:
+        with contextlib.ExitStack() as opened:
+            fd = os.open(f"/proc/{pid}/root", os.O_PATH)
+            opened.callback(os.close, fd)
+            for name in path.split("/")[1:]:  # a symlink would be resolved in this process's root
+                fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=fd)
+                opened.callback(os.close, fd)
+            return not os.path.samestat(os.fstat(fd), os.stat(path))
+    except OSError:
+        return True
+
+
 def descendants_of(pid: int) -> list[int]:
     """Return the pids of a process's children, their children and so on."""
     return _ask_psutil(pid, lambda process: [child.pid for child in process.children(recursive=True)], [])
@@ -170,6 +205,11 @@ def _read_proc(pid: int, name: str) -> bytes:
             return file.readall()
     except OSError:
         return b""
+
+
+def _namespace_depth(pid: int) -> int:
+    """Return the number of PID namespaces that a process is in, or 0 if that is unknown."""
+    return len(_read_proc(pid, "status").partition(b"\nNSpid:")[2].partition(b"\n")[0].split())
 
 
 def _linux_status(pid: int) -> Status | None:

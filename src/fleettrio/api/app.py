@@ -36,6 +36,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher
+from fleettrio.processes import is_hidden_from
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.rotation import KeyRotator
 from fleettrio.runtime.tasks.notify import Notifier
@@ -97,7 +98,7 @@ async def run_local_socket(
     await serve(
         config.paths.socket,
         methods,
-        _callers(executor.gateway, executor.store.former_gids, uses, operator_token),
+        _callers(config, executor.gateway, executor.store.former_gids, uses, operator_token),
         batch_handlers=messages.sending.batch_handlers(),
         streams={"mcp": mcp.serve},
         on_close=on_disconnect,
@@ -106,7 +107,7 @@ async def run_local_socket(
     )
 
 
-def _callers(gateway: Gateway, former: FormerGids, uses: TokenUse, operator_token: str) -> CallerRules:
+def _callers(config: Config, gateway: Gateway, former: FormerGids, uses: TokenUse, operator_token: str) -> CallerRules:
     """Build the rules that identify the operator and the local agents, including agents that are still starting."""
     roster, started = gateway.roster, gateway.spawns.active_row
 
@@ -121,6 +122,8 @@ def _callers(gateway: Gateway, former: FormerGids, uses: TokenUse, operator_toke
             if (token := worker_token(operator_token, entity, started=started(entity.gid) is not None, gid=gid))
         }
 
+    has_sandboxes = any(profile.sandbox for profile in config.profiles)
+    token_file = os.path.realpath(config.paths.token_file)
     read_process(os.getpid())  # on macOS the first look-up imports psutil, which a hook has no time for
     return CallerRules(
         uid=os.getuid(),
@@ -130,4 +133,5 @@ def _callers(gateway: Gateway, former: FormerGids, uses: TokenUse, operator_toke
         operator_hash=hash_token(operator_token) if operator_token else b"",
         extra_tokens=extra_tokens,
         uses=uses,
+        is_sandboxed=lambda pid: has_sandboxes and is_hidden_from(pid, token_file),
     )

@@ -11,8 +11,9 @@ from pathlib import Path
 import trio
 
 from fleettrio.core.model.rows import Entity
+from fleettrio.environment import without_secrets
 from fleettrio.panes.foreground import unwrapped
-from fleettrio.processes import arguments_of, environment_of, status_of
+from fleettrio.processes import arguments_of, environment_of, has_own_mounts, status_of
 
 __all__ = ("client_environment", "client_version")
 
@@ -22,15 +23,15 @@ _VERSION_S = 4.0
 def client_environment(entity: Entity, fallback: Mapping[str, str]) -> dict[str, str]:
     """Return the client's own environment, with the directory it was run from first on PATH.
 
-    If that environment cannot be read, return `fallback`.
+    Return `fallback` if that environment cannot be read, or is a sandboxed program's: it selects what the daemon runs.
     """
     pid = entity.program or (pane.foreground_group if (pane := status_of(entity.pid)) else 0)
     env = environment_of(pid)
-    if not env:
-        return dict(fallback)
     paths = map(Path, arguments_of(pid)[:2])
+    if not env or has_own_mounts(pid):
+        return without_secrets(fallback)
     own = [str(path.parent) for path in paths if path.is_absolute() and unwrapped(path.name) == entity.harness]
-    return env | {"PATH": os.pathsep.join([*own, env.get("PATH", os.defpath)])}
+    return without_secrets(env) | {"PATH": os.pathsep.join([*own, env.get("PATH", os.defpath)])}
 
 
 async def client_version(entity: Entity, fallback: Mapping[str, str]) -> str:

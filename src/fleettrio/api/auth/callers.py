@@ -17,6 +17,8 @@ A process of another user is always refused. Otherwise the first matching rule a
 4. A process with a controlling terminal is the operator.
 5. Any other process needs a token.
 
+A sandboxed process can create terminals and imitate any harness, so only its ancestors or a token identify it.
+
 This module does not read process information itself; `api.auth.processes` does.
 """
 
@@ -120,6 +122,8 @@ class Process(msgspec.Struct, frozen=True):
     """Whether it serves several harness sessions, so that its inherited state identifies none of them."""
     token: bytes = b""
     """For a shared server, the hash of the token that it inherited from the session that started it."""
+    is_sandboxed: bool = False
+    """Whether a sandbox hides the operator's token from it. Known only for the caller itself."""
 
 
 ProcessTable = Callable[[int], Process | None]
@@ -149,6 +153,11 @@ _UNKNOWN_THREAD = Caller(
     problem="this Codex session runs in a shared background server and is not linked to an agent",
     hint="restart it with `fleettrio codex --name NAME`, or attach its pane and run `codex --no-daemon`",
     rule="mark",
+)
+_UNKNOWN_SANDBOX = Caller(
+    problem="cannot identify the caller: it runs in a sandbox or container and has no token",
+    hint="pass FLEETTRIO_TOKEN into it; outside, `fleettrio token create --name NAME` prints one",
+    rule="nobody",
 )
 
 
@@ -192,7 +201,7 @@ class CallerRules:
     `uid` is the daemon's user and `human` is the operator's gid. `entities` returns the current local entities, and
     `read` looks up a process. `operator_hash` is the hash of the operator's token, or empty if there is none.
     `extra_tokens` returns the hashes of tokens that are not stored with their agents. `uses` records every use of an
-    agent's token.
+    agent's token. `is_sandboxed` tells whether a sandbox hides the operator's token from a process.
     """
 
     def __init__(
@@ -205,7 +214,9 @@ class CallerRules:
         operator_hash: bytes = b"",
         extra_tokens: Callable[[], Mapping[bytes, Gid]] = dict,
         uses: TokenUse | None = None,
+        is_sandboxed: Callable[[int], bool] = lambda _pid: False,
     ) -> None:
+        self._is_sandboxed = is_sandboxed
         self._uses = TokenUse() if uses is None else uses
         self._uid = uid
         self._human = human
@@ -217,7 +228,10 @@ class CallerRules:
 
     def lineage(self, pid: int) -> tuple[Process, ...]:
         """Return the caller's process and its ancestors. May block, so call it in a thread."""
-        return lineage(pid, self._read)
+        found = lineage(pid, self._read)
+        if found and self._is_sandboxed(pid):
+            return (msgspec.structs.replace(found[0], is_sandboxed=True), *found[1:])
+        return found
 
     def decide(self, ancestors: tuple[Process, ...], uid: int, token: str) -> Caller:
         """Apply the rules to one request."""
@@ -227,6 +241,8 @@ class CallerRules:
                 hint="run the command as the user who started the daemon",
             )
         agents = self._agents()
+        if ancestors and ancestors[0].is_sandboxed:
+            return _by_process(ancestors, agents) or self._by_token(token, agents) or _UNKNOWN_SANDBOX
         own = below_server(ancestors)
         is_inherited = len(own) < len(ancestors) and hash_token(token) == ancestors[len(own)].token
         return (
