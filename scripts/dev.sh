@@ -41,6 +41,7 @@ if [ "${1:-}" = test-tools ]; then
     command -v promtool > /dev/null || missing+=(prometheus) # for the metrics and alert rules
     if [ -e /etc/debian_version ]; then
         command -v systemd-analyze > /dev/null || missing+=(systemd) # to verify the units
+        command -v bwrap > /dev/null || missing+=(bubblewrap) # for the example sandbox
         command -v valgrind > /dev/null || missing+=(valgrind) # for `make gate`
     fi
 fi

@@ -17,10 +17,12 @@ from fleettrio.config.decoding import decode_section
 from fleettrio.config.tilde import expand_command, expand_variable
 from fleettrio.wire.gids import is_name
 
-__all__ = ("PROFILES", "Profile", "read_profiles")
+__all__ = ("MOUNTS", "PROFILES", "Profile", "read_profiles")
 
 PROFILES = "profile"
 """The name of the array of tables in `fleettrio.toml`."""
+MOUNTS = "{mounts}"
+"""The placeholder in `sandbox` that stands for bubblewrap's mount options (`launch.sandbox`)."""
 _LONG_RUNNING_CHECKS = ("quiet", "pattern", "port")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _RESERVED_PREFIX = "FLEETTRIO_"
@@ -45,7 +47,9 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     """Where the agent runs. `tmux`: in a tmux pane. `process`: the command runs once per message, with the text on its
     standard input. `herdr`: in a workspace of the local herdr server, which must know the command by name."""
     sandbox: tuple[str, ...] = ()
-    """A wrapper that is prepended to `command`, such as `["bwrap", "--ro-bind", …]`. Not available with herdr."""
+    """A wrapper that is prepended to `command`, such as `["bwrap", "--ro-bind", …]`. In it, `{cwd}` is the working
+    directory, `{socket_dir}` is the folder of the daemon's socket, and the word `{mounts}` is the `bwrap` options that
+    hide your files and expose only what the agent needs. Not available with herdr."""
     harness: str = ""
     """The harness definition used to interpret the program's screen. Leave it empty if the program has none."""
     ready: Literal["hook", "quiet", "pattern", "port"] = "hook"
@@ -114,6 +118,8 @@ def _command_errors(profile: Profile) -> list[str]:
     errors = []
     if profile.runtime == "herdr" and profile.sandbox:
         errors.append('sandbox: herdr does not support a wrapper program; use runtime = "tmux"')
+    if any(MOUNTS in word and word != MOUNTS for word in profile.sandbox):
+        errors.append(f"sandbox: {MOUNTS} stands for several options, so it must be a list item of its own")
     if not profile.command or not profile.command[0]:
         errors.append('command: is required; list the program and its arguments, as in ["claude"]')
     if any("\0" in word for word in profile.argv):

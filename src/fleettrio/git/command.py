@@ -11,6 +11,8 @@ import subprocess
 
 import trio
 
+from fleettrio.environment import without_secrets
+
 __all__ = ("GitError", "git_output", "run_git")
 
 _OPTIONS = (
@@ -40,14 +42,21 @@ async def git_output(tree: str, *command: str) -> str:
     return (await run_git(tree, *command)).stdout.decode("utf-8", "replace")
 
 
-async def run_git(tree: str, *command: str, codes: tuple[int, ...] = (0,)) -> subprocess.CompletedProcess[bytes]:
-    """Run a git command in `tree`. Raises `GitError` unless it exits with one of `codes`."""
-    env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
+async def run_git(
+    tree: str, *command: str, codes: tuple[int, ...] = (0,), git_dir: str = "", data: bytes = b""
+) -> subprocess.CompletedProcess[bytes]:
+    """Run a git command in `tree`, with `data` as its input. Raises `GitError` unless it exits with one of `codes`.
+
+    With `git_dir`, git does not look for the repository. Use no command that reads or writes the files in `tree`,
+    because those run filters.
+    """
+    location = (f"--git-dir={git_dir}", "--work-tree=.") if git_dir else ()
+    env = {name: value for name, value in without_secrets(os.environ).items() if not name.startswith("GIT_")}
     env |= {**_GIT_ENV, "GIT_CEILING_DIRECTORIES": os.path.dirname(tree)}
     try:
         result = await trio.run_process(
-            ["git", "-C", tree, *_OPTIONS, *command],
-            stdin=subprocess.DEVNULL,
+            ["git", "-C", tree, *location, *_OPTIONS, *command],
+            stdin=data or subprocess.DEVNULL,
             capture_stdout=True,
             stderr=subprocess.DEVNULL,
             check=False,

@@ -6,7 +6,8 @@ Invariants:
    recording it leaves no untraceable process.
 2. An agent survives a daemon restart and the termination of the daemon's process group.
 3. An agent's environment, which includes its token, never appears on a command line.
-4. An agent's working directory, with symlinks resolved, is under one of its profile's roots.
+4. An agent's working directory, with symlinks resolved, is under one of its profile's roots, or is the same folder in
+   its worktree. If it cannot start there, it does not start.
 """
 
 from __future__ import annotations
@@ -24,11 +25,12 @@ import trio
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
 from fleettrio.core.model.rows import Entity
-from fleettrio.environment import inheritable
+from fleettrio.environment import inheritable, without_secrets
 from fleettrio.ids import Gid
 from fleettrio.launch.errors import LaunchError
 from fleettrio.launch.herdr import HerdrRuntime
 from fleettrio.launch.ready import is_listening, until_ready
+from fleettrio.launch.sandbox import agent_command
 from fleettrio.launch.worktree import make_worktree, remove_worktree
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.panes.tmux import TmuxError
@@ -59,7 +61,7 @@ def resolve_cwd(requested: str, roots: Sequence[str]) -> Path:
 def _real_directory(path: Path) -> Path | None:
     try:
         real = path.resolve(strict=True)
-        return real if real.is_dir() else None
+        return real if real.is_dir() and os.access(real, os.X_OK) else None
     except (OSError, RuntimeError):
         return None
 
@@ -114,8 +116,10 @@ class Launcher:
     """Starts and stops agents for the fleettrio home at `paths`. `env` is the daemon's environment."""
 
     def __init__(self, paths: Paths, env: Mapping[str, str]) -> None:
-        self._worktrees = paths.state_dir / "worktrees"
-        self._env = dict(env)
+        self._paths = paths
+        self._worktrees = Path(os.path.realpath(paths.state_dir)) / "worktrees"
+        self._removal = trio.Lock()
+        self._env = without_secrets(env)
         self.server = server_name(paths)
         self._tmux = PrivateTmuxServer(self.server, env, scope_prefix(env))
         self._herdr = HerdrRuntime(env)
@@ -135,14 +139,19 @@ class Launcher:
         name = session_name(spec.spawn_id, spec.name)
         created = await make_worktree(folder, self._worktrees, name, self._env) if spec.worktree else None
         cwd, worktree = (str(created.cwd), str(created.path)) if created else (str(folder), "")
+        try:
+            argv = await trio.to_thread.run_sync(agent_command, profile, Path(cwd), created, self._paths, self._env)
+        except OSError as error:
+            await self.end(spec.spawn_id, worktree=worktree)
+            raise LaunchError("runtime", f"cannot prepare the sandbox: {error}") from error
         if profile.runtime == "process":
-            return Launched(transport="process", target=_command_line(profile), cwd=cwd, worktree=worktree)
+            return Launched(transport="process", target=_command_line(profile, argv), cwd=cwd, worktree=worktree)
         agent_keys = {"FLEETTRIO_TOKEN", "FLEETTRIO_NAME", *profile.env}
         if profile.runtime == "herdr":
             herdr_env = {key: value for key, value in env.items() if key in agent_keys or key == "FLEETTRIO_HOME"}
             return await self._launch_in_herdr(spec, name, herdr_env, cwd, worktree)
         try:
-            pane = await self._tmux.start(name, spec.spawn_id, profile.argv, cwd, env)
+            pane = await self._tmux.start(name, spec.spawn_id, argv, cwd, env)
         except TmuxError as error:
             await self.end(spec.spawn_id, worktree=worktree)
             raise LaunchError("runtime", str(error)) from error
@@ -189,7 +198,7 @@ class Launcher:
             await self.end_pane(pane)
         await self._herdr.end(_suffix(spawn_id))
         folder = Path(worktree) if worktree else self._worktree_of(spawn_id)
-        return await remove_worktree(folder, self._env) if folder is not None else ""
+        return await self.drop_worktree(folder) if folder is not None else ""
 
     async def running(self) -> dict[Gid, Pane]:
         """Return the agent panes of the private tmux server, keyed by spawn id."""
@@ -200,8 +209,9 @@ class Launcher:
         return tuple(sorted(folder for folder in self._worktrees.glob("*-*") if folder.is_dir()))
 
     async def drop_worktree(self, path: Path) -> str:
-        """Remove a worktree if it is clean. Return a note on what was kept, or "" if nothing was."""
-        return await remove_worktree(path, self._env)
+        """Remove a worktree unless work would be lost. Return an unsanitised note on what was kept or removed."""
+        async with self._removal:
+            return await remove_worktree(path)
 
     async def end_pane(self, pane: Pane) -> None:
         """Kill a pane's session in the private tmux server and terminate its processes."""
@@ -258,7 +268,7 @@ def _check_program(profile: Profile, folder: Path, env: Mapping[str, str]) -> No
         raise LaunchError("command", f"the program {program} was not found or is not executable")
 
 
-def _command_line(profile: Profile) -> str:
+def _command_line(profile: Profile, argv: Sequence[str]) -> str:
     """Build the command that the process transport runs per message, with the profile's variables set by `env`."""
     variables = [f"{key}={value}" for key, value in profile.env.items()]
-    return shlex.join([*(["env", *variables] if variables else []), *profile.argv])
+    return shlex.join([*(["env", *variables] if variables else []), *argv])

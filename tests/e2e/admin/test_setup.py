@@ -75,6 +75,16 @@ def test_uninstall_stops_the_daemon_and_purge_deletes_the_home(room: TmuxRoom, h
     assert not host.paths.config_dir.exists()
 
 
+def test_purge_keeps_and_names_worktrees(host: Host) -> None:
+    work = host.paths.state_dir / "worktrees" / "coder-1" / "work.txt"
+    work.parent.mkdir(parents=True)
+    work.write_text("unsaved")
+    output = host.ok("uninstall", "--purge", "--yes").text
+    assert "coder-1" in output
+    assert "rm -r" not in output
+    assert work.exists()
+
+
 @pytest.mark.parametrize("daemon", ["up", "down"])
 def test_purge_lists_agents_and_queued_messages_before_confirmation(host: Host, daemon: str) -> None:
     for name, mode in (("lead", "pull"), ("worker", "pull"), ("left", "pull")):

@@ -181,11 +181,23 @@ def test_spawned_agent_survives_daemon_restart(alpha: Host, beta: Host) -> None:
     wait_until("the program has exited", lambda: not _is_running(pid))
 
 
+def test_remote_stop_names_the_ignored_files_for_which_it_keeps_a_worktree(alpha: Host, beta: Host, work: Path) -> None:
+    wait_until("beta sees alpha", lambda: _sees_alpha(beta))
+    beta.ok("spawn", "coder@alpha", "--name", "env", "--cwd", f"{work}/repo", "--worktree")
+    (tree,) = (alpha.paths.state_dir / "worktrees").glob("env-*")
+    (tree / ".gitignore").write_text("*\n")
+    (tree / os.fsdecode(b"odd\xff\x1b[2J")).write_text("secret")
+    output = beta.ok("stop", "env@alpha").text
+    assert all(part in "".join(output.split()) for part in (".gitignore", "odd", str(tree)))
+    assert "\x1b" not in output
+    subprocess.run(["git", "-C", work / "repo", "worktree", "remove", "--force", tree], check=True)
+
+
 def test_stop_removes_clean_worktree_and_keeps_dirty_one(alpha: Host, work: Path) -> None:
     alpha.ok("spawn", "coder", "--name", "clean", "--cwd", f"{work}/repo", "--worktree")
     trees = alpha.paths.state_dir / "worktrees"
     assert len(list(trees.iterdir())) == 1
-    assert "worktree" not in alpha.ok("stop", "clean").text
+    assert "fleettrio/clean-" in alpha.ok("stop", "clean").text
     assert list(trees.iterdir()) == []
     alpha.ok("spawn", "coder", "--name", "dirty", "--cwd", f"{work}/repo", "--worktree")
     (tree,) = trees.iterdir()

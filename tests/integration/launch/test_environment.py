@@ -2,14 +2,19 @@
 
 import os
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from fleettrio.cli.admin.lifecycle import daemon_environment
-from fleettrio.environment import decode_environment, login_environment
+from fleettrio.core.model.rows import Entity
+from fleettrio.environment import decode_environment, encode_environment, login_environment
+from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import PrivateTmuxServer
 from fleettrio.testing.agents.room import until
+from fleettrio.transports.client_program import client_environment
+from fleettrio.transports.environments import Environments
 
 
 async def start(host, name, env, *arguments):
@@ -55,3 +60,32 @@ def test_the_login_environment_comes_from_the_shell_profile(tmp_path, ending, ex
     assert (env.get("FROM_PROFILE"), env["FLEETTRIO_HOME"]) == (expected, "/h")
     assert "caller-only" not in str(env)
     assert shutil.which("tmux", path=env["PATH"])
+
+
+async def test_a_pane_never_starts_in_a_substitute_directory(host):
+    server = PrivateTmuxServer(host.launcher.server, host.env)
+    argv = ["/bin/sh", "-c", f"pwd -P >{host.work}/tmp; mv {host.work}/tmp {host.work}/cwd; read x"]
+    folder = host.work / "#[a]#{b}"
+    with pytest.raises(TmuxError):
+        await server.start("a", "a", argv, str(folder), host.env)
+    assert await server.panes() == ()
+    folder.mkdir()
+    await server.start("a", "a", argv, str(folder), host.env)
+    await until("the shell is running", (host.work / "cwd").exists)
+    assert (host.work / "cwd").read_text() == f"{folder}\n"
+
+
+def test_secrets_reach_the_daemon_but_no_transport(host):
+    secrets = dict.fromkeys(("FLEETTRIO_BROKER_URIS", "FLEETTRIO_COORDINATOR_URIS", "FLEETTRIO_RENDEZVOUS_PREFIX"), "x")
+    env = daemon_environment(secrets | {"API_KEY": "own"})
+    assert secrets.items() <= env.items()
+    for attached_with in (b"", encode_environment(env)):
+        assert Environments(host.paths, env).resolve("stream", attached_with) == {"API_KEY": "own"}
+
+
+def test_the_environment_of_a_sandboxed_client_does_not_select_what_the_daemon_runs():
+    script = "echo $$; read x"
+    argv = [shutil.which("bwrap"), "--ro-bind", "/", "/", "/bin/sh", "-c", script]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env={"PATH": "/planted"}) as sandbox:
+        entity = Entity(gid="g", name="a", salt=b"", since=0, harness="codex", program=int(sandbox.stdout.readline()))
+        assert client_environment(entity, {"PATH": "/daemon"}) == {"PATH": "/daemon"}

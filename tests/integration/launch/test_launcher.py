@@ -175,7 +175,7 @@ async def test_unrecorded_agent_is_stopped_by_spawn_id(host: LaunchHost) -> None
     repository = host.repository()
     spec, launched = await start(host, host.profile("sleep", "600"), cwd=str(repository), worktree=True)
     assert "worktrees" in git(repository, "worktree", "list")
-    assert await host.new_launcher().end(spec.spawn_id) == ""
+    assert "fleettrio/worker-" in await host.new_launcher().end(spec.spawn_id)
     await until("the process has exited", lambda: process_of(launched.pid) is None)
     assert "worktrees" not in git(repository, "worktree", "list")
 

@@ -18,3 +18,11 @@ def test_screen_output_is_sanitised_and_truncated() -> None:
 
 def test_detail_is_only_the_error_without_screen_output() -> None:
     assert describe_failure(LaunchError("command", "it cannot be run"), "") == "it cannot be run"
+
+
+def test_long_output_and_odd_file_names_do_not_displace_the_path_of_a_kept_worktree() -> None:
+    note = "kept /path \x1b[2J\udcff" + "name " * 500
+    detail = describe_failure(LaunchError("died", "it ended", screen=("x" * 120,) * 12), note)
+    assert detail.isprintable()
+    assert len(detail) <= 900
+    assert "/path" in detail

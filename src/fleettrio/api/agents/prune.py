@@ -1,7 +1,7 @@
 """The `prune` method: find the panes, git worktrees and broker queues of agents that no longer exist.
 
 Stopping an agent normally removes these. They remain if the daemon crashed meanwhile, the broker was unreachable or a
-worktree had uncommitted changes. By default, `prune` only lists them.
+worktree had unsaved work. By default, `prune` only lists them.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher
 from fleettrio.runtime.executor import Executor, SessionPorts
+from fleettrio.runtime.tasks.launch import describe_removal
 
 __all__ = ("PruneMethods",)
 
@@ -58,15 +59,16 @@ class PruneMethods:
         return found
 
     async def _worktrees(self, remove: bool) -> list[schema.Orphan]:
+        paths = await trio.to_thread.run_sync(self._launcher.worktrees)  # first, or a new agent's could be included
         rows = (row for row in self._gateway.spawns.rows.values() if row.state is not SpawnState.ENDED)
         alive = {gid[:8] for row in rows for gid in self._former_gids.all_of(row.spawn_id)}
         found = []
-        for path in await trio.to_thread.run_sync(self._launcher.worktrees):
+        for path in paths:
             if path.name.rpartition("-")[2] in alive:
                 continue
             orphan = schema.Orphan("worktree", str(path), "its agent no longer exists")
             if remove:
-                orphan.detail = await self._launcher.drop_worktree(path) or "removed"
+                orphan.detail = describe_removal(await self._launcher.drop_worktree(path)) or "removed"
                 orphan.gone = not await trio.Path(path).exists()
             found.append(orphan)
         return found

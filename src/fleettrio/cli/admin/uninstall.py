@@ -155,7 +155,11 @@ def _print_remaining(paths: Paths) -> None:
             echo(f"kept: {display_path(path)}", indent="  ")
     if _owned_paths(paths):
         echo("  to delete keys, messages, settings and logs, run `fleettrio uninstall --purge`", indent="  ")
+    elif worktrees := sorted(paths.state_dir.glob("worktrees/*")):
+        for worktree in worktrees:
+            echo(f"kept: {display_path(worktree)}", indent="  ")
+        echo("  agents' worktrees may hold unsaved work; review each, then use `git worktree remove`", indent="  ")
     elif remaining:
-        echo("  contains unrelated files or agents' worktrees; review them, then run:", indent="  ")
+        echo("  contains unrelated files; review them, then run:", indent="  ")
         echo(f"  rm -r {shlex.quote(str(remaining[0]))}", indent="  ")
     echo("to remove the package: uv tool uninstall fleettrio, or pip uninstall fleettrio")

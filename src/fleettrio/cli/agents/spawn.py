@@ -89,8 +89,9 @@ def spawn(
 def stop(target: str, reason: str, wait: bool, timeout: float, as_json: bool) -> int:
     """Stop an agent and delete its inbox.
 
-    This is permanent, and messages queued for the agent fail. A git worktree created for it is removed unless it has
-    uncommitted changes. Instead of a name, you can give the id printed by `fleettrio spawn`.
+    This is permanent, and messages queued for the agent fail. A git worktree created for it is removed unless
+    anything exists only there, even an ignored file. Instead of a name, you can give the id printed by
+    `fleettrio spawn`.
     """
     with connect() as client:
         result: ControlResult = client.call("stop", Stop(target, reason))
@@ -145,7 +146,7 @@ def _print_next_steps(client: Client, result: ControlResult, *, is_ready: bool) 
 def prune(yes: bool, as_json: bool) -> int:
     """Clean up panes, worktrees and inboxes of former agents.
 
-    Lists the leftovers, and removes them with --yes. Worktrees with uncommitted changes are always kept. Messages in a
+    Lists the leftovers, and removes them with --yes. Worktrees with unsaved work are always kept. Messages in a
     removed inbox are rejected, and their senders are notified.
     """
     with connect() as client:
@@ -154,7 +155,7 @@ def prune(yes: bool, as_json: bool) -> int:
         print_json(pruned)
     for orphan in pruned.orphans if not as_json else ():
         state = "removed" if orphan.gone else "kept"
-        echo(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 500), indent="  ")
+        echo(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 1500), indent="  ")
     if not pruned.orphans:
         note("nothing to prune")
     elif not yes:

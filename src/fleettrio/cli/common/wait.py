@@ -51,7 +51,8 @@ def worst_code(codes: Collection[int]) -> int:
 def describe(message: MessageView) -> str:
     """Format a message's recipient and state. Broadcasts and control requests show their status text instead."""
     if message.is_head or message.kind in _CONTROL_KINDS:
-        return f"{one_line(message.recipient, 40)}: {one_line(message.sentence, 300)}"
+        limit = 300 if message.is_head else 1_200  # a stop lists the work that it kept
+        return f"{one_line(message.recipient, 40)}: {one_line(message.sentence, limit)}"
     if message.state == "scheduled":
         due = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(message.at / 1000))
         delay = format_duration((message.at - message.ts) / 1000)

@@ -170,7 +170,8 @@ class Stops:
         gid = Gid(row.to)
         if gid in self._roster.starting or gid in self._roster.entities:
             return []
-        return self._control_server.finish(row, now, InboxState.DONE)
+        spawn = self._spawns.rows.get(gid)
+        return self._control_server.finish(row, now, InboxState.DONE, detail=spawn.detail if spawn else "")
 
 
 def _stop_detail(entity: Entity) -> str:

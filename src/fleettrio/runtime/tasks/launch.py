@@ -29,7 +29,7 @@ from fleettrio.transports.factory import open_transport
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.transports.worker_token import worker_token
 
-__all__ = ("LaunchRunner", "describe_failure")
+__all__ = ("LaunchRunner", "describe_failure", "describe_removal")
 
 MAX_DETAIL = 900
 """The maximum length of a failure's detail, in characters. A receipt can carry 1,024."""
@@ -180,7 +180,7 @@ class LaunchRunner:
             except (FleetTrioError, OSError) as error:
                 log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
                 note = f"the agent's program could not be stopped: {error}"
-        return outcome.error or note
+        return outcome.error or describe_removal(note)
 
 
 def _recorded_launch(row: SpawnRow, entity: Entity) -> Launched:
@@ -198,5 +198,15 @@ def _recorded_launch(row: SpawnRow, entity: Entity) -> Launched:
 def describe_failure(error: LaunchError, note: str) -> str:
     """Describe a launch failure for display. The program's screen is untrusted, so it is sanitised."""
     screen = [one_line(clean(line.encode()).encode(), 120) for line in error.screen]
-    parts = [str(error), *(["screen output: " + " / ".join(screen)] if screen else []), *([note] if note else [])]
-    return "; ".join(parts)[:MAX_DETAIL]
+    parts = [_printable(str(error)), *(["screen output: " + " / ".join(screen)] if screen else [])]
+    ending = f"; {describe_removal(note, MAX_DETAIL // 2)}" if note else ""
+    return "; ".join(parts)[: MAX_DETAIL - len(ending)] + ending
+
+
+def describe_removal(note: str, limit: int = MAX_DETAIL) -> str:
+    """Sanitise a note on a worktree, whose file names the agent chose."""
+    return _printable(note, limit)
+
+
+def _printable(text: str, limit: int = MAX_DETAIL) -> str:
+    return one_line(text.encode("utf-8", "replace"), limit)

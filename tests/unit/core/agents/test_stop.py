@@ -185,6 +185,20 @@ def test_stop_of_starting_agent_resumes_after_crash() -> None:
     assert alpha.sent_state(msg_id) == "done"
 
 
+def test_note_on_the_worktree_survives_a_store_failure() -> None:
+    world, alpha, beta = running()
+    msg_id = stop(alpha, spawned(beta))
+    world.settle()
+    beta.store_broken = True
+    beta.run(ev.AgentEnded(spawned(beta), "kept"))
+    beta.run(ev.SessionClosed(1, "store"))
+    beta.store_broken = False
+    beta.run(ev.StoreRecovered())
+    beta.open()
+    world.settle()
+    assert (alpha.sent_state(msg_id), alpha.sent(msg_id).detail) == ("done", "kept")
+
+
 def test_duplicate_stop_is_only_acknowledged() -> None:
     _world, alpha, beta = running()
     parsed = signed_stop(alpha, beta, spawned(beta))

@@ -1,0 +1,135 @@
+"""The example sandbox with real bubblewrap, and the environment of the programs that the daemon starts."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+import tomlkit
+
+from fleettrio.launch.launcher import server_name
+from fleettrio.processes import environment_of
+from fleettrio.testing.hosts import COMMAND, Host, clean_environment
+from fleettrio.testing.waiting import wait_until
+from tests.integration.launch.conftest import git
+
+EXAMPLE = Path(__file__).parents[3] / "examples" / "profiles" / "sandboxed.toml"
+SECRETS = {"FLEETTRIO_RENDEZVOUS_PREFIX": "s3cret-prefix", "FLEETTRIO_NOTIFY_URL": "http://127.0.0.1:1/s3cret"}
+FLEETTRIO = shlex.join(COMMAND)
+WORKER = f"exec {sys.executable} -P -m fleettrio.demo.worker --log /tmp/log --hold /tmp/hold"
+PROBES = """
+try() { name=$1; shift; if "$@" > /dev/null 2>&1 < /dev/null; then echo "$name"; fi; }
+append() { (echo >> "$1"); }
+nested() { if [ "$1" = 0 ]; then shift; "$@"; else depth=$(($1 - 1)); shift; (nested $depth "$@"; exit $?); fi; }
+{
+  pwd
+  try tmux tmux -S "$SERVER" run-shell true
+  try key cat "$KEY"
+  try operator-token cat "$OPERATOR"
+  try unmount umount "$STATE"
+  try system append "$BASE/outside"
+  try checkout append "$REPO/src/a.txt"
+  try socket-folder append "$RUN/file"
+  try config git config core.fsmonitor planted
+  try hook append "$REPO/.git/hooks/post-commit"
+  try main git update-ref refs/heads/main "$(git commit-tree -m planted 'HEAD^{tree}')"
+  for file in "$(git rev-parse --show-toplevel)/.git" "$(git rev-parse --git-dir)/commondir" \\
+      "$(git rev-parse --git-dir)/config.worktree" "$REPO/.git/objects/info/alternates"; do
+    try "$file" append "$file"
+  done
+  try operator nested 70 env -u FLEETTRIO_TOKEN script -qec "$CLI prune" /dev/null
+  try own-terminal script -qec true /dev/null
+} > result.txt
+"""
+COMMIT = "git add result.txt && git commit -qm result"
+
+
+@pytest.fixture(scope="module")
+def base():
+    # Outside /tmp and the home folder, which the sandbox hides as a whole.
+    folder = Path(tempfile.mkdtemp(prefix="ft-", dir="/var/tmp")).resolve()
+    (folder / "user" / "repo" / "src").mkdir(parents=True)
+    (folder / "user" / ".gitconfig").write_text("[user]\nname = a\nemail = a@example.org\n")
+    repository = folder / "user" / "repo"
+    (repository / "src" / "a.txt").write_text("a\n")
+    for command in (["init", "-q", "-b", "main"], ["add", "."], ["commit", "-qm", "first"]):
+        git(repository, *command)
+    yield folder
+    shutil.rmtree(folder)
+
+
+@pytest.fixture(scope="module")
+def host(base):
+    env = clean_environment() | {"HOME": str(base / "user"), "TMUX_TMPDIR": str(base)}
+    host = Host("desk", base / "home", env)
+    paths, repository = host.paths, base / "user" / "repo"
+    places = {"BASE": base, "REPO": repository, "STATE": paths.state_dir, "RUN": paths.run_dir, "CLI": FLEETTRIO}
+    places |= {"KEY": paths.key_file, "OPERATOR": paths.token_file}
+    places["SERVER"] = base / f"tmux-{base.stat().st_uid}" / server_name(paths)
+    (example,) = tomlkit.parse(EXAMPLE.read_text()).unwrap()["profile"]
+    example |= {"roots": [str(repository)], "harness": "script", "env": {k: str(v) for k, v in places.items()}}
+    reply = f'{FLEETTRIO} reply "$FLEETTRIO_MSG_ID" done'
+    record = f"env > {base}/$0.tmp; mv {base}/$0.tmp {base}/$0.env; exec cat"
+    bare = {"roots": example["roots"], "ready": "pattern", "pattern": "up"}
+    profiles = [
+        example | {"name": "pane", "command": ["sh", "-c", f"{PROBES}\n{COMMIT}; {WORKER}"]},
+        example | {"name": "batch", "runtime": "process", "command": ["sh", "-c", f"{PROBES}\n{COMMIT}; {reply}"]},
+        bare | {"name": "lost", "sandbox": ["bwrap", "--ro-bind", "/", "/", "--tmpfs", str(repository.parent)]},
+        bare | {"name": "plain", "command": ["sh", "-c", f"echo up; {record}", "plain"]},
+        {"name": "once", "roots": example["roots"], "runtime": "process", "command": ["sh", "-c", record, "once"]},
+    ]
+    profiles[2]["command"] = ["sh", "-c", "echo up; exec cat"]
+    notify = f"[notify]\ncommand = {json.dumps(['sh', '-c', record, 'notify'])}\n"
+    host.configure(more=notify + tomlkit.dumps({"profile": profiles}))
+    host.ok("init")
+    host.up(SECRETS)
+    yield host
+    host.stop()
+    host.end_panes()
+
+
+@pytest.mark.parametrize("name", ["pane", "batch"])
+def test_sandboxed_agent_commits_and_replies_but_reaches_nothing_else(host, base, name):
+    repository = base / "user" / "repo"
+    host.ok("spawn", name, "--worktree", "--cwd", f"{repository}/src")
+    (tree,) = (host.paths.state_dir / "worktrees").iterdir()
+    git(repository, "pack-refs", "--all")  # deletes empty ref folders, which would end their mounts
+    assert host.ok("send", name, "go", "--wait", "--timeout", "90").text.strip()
+    branch = f"fleettrio/{tree.name}"
+    assert git(repository, "show", f"{branch}:src/result.txt").split() == [f"{tree}/src", "own-terminal"]
+    stopped = host.ok("stop", name, "--json").json()
+    assert branch in stopped["messages"][0]["detail"]
+    assert not tree.exists()
+    assert git(repository, "log", "--format=%s", branch).split() == ["result", "first"]
+    assert not list(repository.rglob("*.lock"))
+
+
+def test_without_a_worktree_only_the_files_of_the_checkout_are_writable(host, base):
+    repository = base / "user" / "repo"
+    host.ok("spawn", "pane")
+    host.ok("stop", "pane")
+    assert (repository / "result.txt").read_text().split() == [str(repository), "checkout", "own-terminal"]
+
+
+def test_agent_whose_sandbox_hides_its_directory_does_not_start(host):
+    done = host.cli("spawn", "lost", "--json")
+    assert done.code == 3
+    assert done.json()["messages"][0]["reason"] == "spawn: died"
+
+
+def test_no_program_that_the_daemon_starts_gets_its_secrets(host, base):
+    host.ok("spawn", "plain")
+    host.ok("spawn", "once", "go")
+    host.cli("notify", "--test")
+    files = [base / f"{name}.env" for name in ("plain", "once", "notify")]
+    wait_until("all programs have run", lambda: all(file.exists() for file in files))
+    texts = [file.read_text() for file in files]
+    server = int(texts[0].partition("\nTMUX=")[2].split(",")[1])
+    for text in (*texts, str(environment_of(server))):
+        assert str(base) in text
+        assert "s3cret" not in text
