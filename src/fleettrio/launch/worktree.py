@@ -206,19 +206,20 @@ async def remove_worktree(path: Path) -> str:
             # Without --force, git would run `git status`, and refuse a worktree that has submodules.
             await shared.git("worktree", "remove", "--force", str(path))
     except (GitError, trio.TooSlowError) as error:
-        return f"the worktree {path} has no unsaved work, but could not be removed ({str(error) or 'timed out'})"
+        return f"worktree {path.name} has no unsaved work, but its removal failed ({str(error) or 'timed out'}): {path}"
     _forget(path)
     own = BRANCH_PREFIX + path.name
-    notes = ["the worktree had no unsaved work or ignored files and was removed", await _drop_branch(shared, own)]
+    notes = ["worktree removed (no unsaved or ignored files)", await _drop_branch(shared, own)]
     if current.startswith("refs/heads/") and current != f"refs/heads/{own}":
-        notes.append(f"the agent's work is on the branch {current.removeprefix('refs/heads/')}")
+        notes.insert(1, f"the agent's work is on the branch {current.removeprefix('refs/heads/')}")
     if abandoned:
         notes.append(f"commits that the agent amended or abandoned are saved under {SAVED_PREFIX}{path.name}/")
     return "; ".join(filter(None, notes))
 
 
 def _kept(reason: str, path: Path) -> str:
-    return f"the worktree {path} and its branch were kept because {reason}"
+    """Put the name and the reason first, because some displays and receipts shorten the note."""
+    return f"worktree {path.name} kept because {reason}: {path}"
 
 
 def _some(names: Sequence[str]) -> str:
@@ -263,10 +264,10 @@ async def _drop_branch(shared: Checkout, branch: str) -> str:
         others = await shared.git("for-each-ref", "--contains", tip, direct, "refs/heads", "refs/tags", "refs/remotes")
         checkouts = await shared.git("worktree", "list", "--porcelain")
         if not set(others.split()) - {ref} and f"\nHEAD {tip}\ndetached\n" not in checkouts:
-            return f"the agent's commits are on the branch {branch}"
+            return f"commits kept on the branch {branch}"
         await shared.git("branch", "--quiet", "-D", branch)
-        return f"the branch {branch} had no commits of its own and was deleted"
-    return f"the branch {branch} could not be deleted and was kept"
+        return f"branch {branch} deleted (no commits of its own)"
+    return f"branch {branch} kept because it could not be deleted"
 
 
 def _forget(path: Path) -> None:

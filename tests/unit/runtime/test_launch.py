@@ -21,7 +21,7 @@ def test_detail_is_only_the_error_without_screen_output() -> None:
 
 
 def test_long_output_and_odd_file_names_do_not_displace_the_path_of_a_kept_worktree() -> None:
-    note = "kept /path \x1b[2J\udcff" + "name " * 500
+    note = "kept \x1b[2J\udcff" + "name " * 500 + "/path"
     detail = describe_failure(LaunchError("died", "it ended", screen=("x" * 120,) * 12), note)
     assert detail.isprintable()
     assert len(detail) <= 900

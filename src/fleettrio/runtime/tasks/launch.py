@@ -204,8 +204,9 @@ def describe_failure(error: LaunchError, note: str) -> str:
 
 
 def describe_removal(note: str, limit: int = MAX_DETAIL) -> str:
-    """Sanitise a note on a worktree, whose file names the agent chose."""
-    return _printable(note, limit)
+    """Sanitise a note on a worktree, whose file names the agent chose. A long one keeps its end, which has the path."""
+    text = _printable(note, 2 * len(note))
+    return text if len(text) <= limit else f"{text[: limit // 2 - 1]}…{text[-(limit // 2) :]}"
 
 
 def _printable(text: str, limit: int = MAX_DETAIL) -> str:
