@@ -152,7 +152,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         _apply_problems(identity, gateway, store)
         token = read_operator_token(config.paths) or ""
         bridge = _add_bridge(config, rotator.signer(identity.fleet_id), executor, verifier)
-        relay = _relay(config, rotator.signer(identity.fleet_id), executor, verifier, contents.settings)
+        relay = _relay(config, rotator.signer(identity.fleet_id), executor, verifier, contents.settings, trust)
         relay_admin = RelayAdmin(relay, gateway, config.paths, env) if relay else None
         await executor.start()
         environments = Environments(config.paths, env)
@@ -226,7 +226,12 @@ def _add_bridge(config: Config, signer: Signer, executor: Executor, verifier: Ve
 
 
 def _relay(
-    config: Config, signer: Signer, executor: Executor, verifier: Verifier, stored: Mapping[str, str]
+    config: Config,
+    signer: Signer,
+    executor: Executor,
+    verifier: Verifier,
+    stored: Mapping[str, str],
+    trust: TrustReloader,
 ) -> RelayService | None:
     """Create the relay if this host is one."""
     home = config.broker()
@@ -234,7 +239,9 @@ def _relay(
         return None
     from fleettrio.broker.amqp import open_session  # a standalone daemon never loads the AMQP libraries
 
-    return RelayService(config.regions, home, open_session, executor, signer, verifier, stored)
+    return RelayService(
+        config.regions, home, open_session, executor, signer, verifier, stored, config.paths, trust.distributor
+    )
 
 
 def _tune_memory() -> None:

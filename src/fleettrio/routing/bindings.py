@@ -7,6 +7,8 @@ Invariants:
    gateway has forgotten the entity or its host.
 4. Only the region of each host is stored. The entities come from the gateway's roster, so one that leaves it around
    a restart stays bound. Nobody addresses it, and a message to it would fail as unroutable.
+5. The entities of a revoked host are stored as well. A gid does not reveal its host, and queued messages for it can
+   outlast the roster's entry.
 """
 
 from __future__ import annotations
@@ -37,6 +39,7 @@ __all__ = ("KEEP_S", "RemoteBindings")
 KEEP_S = 60.0
 DECLARE_SLICE = 16
 _SETTING = "relay.host."
+_REVOKED_SETTING = "relay.revoked."
 _LOCAL = "."
 """The stored region of a local host, which stays valid if this region is renamed."""
 
@@ -60,14 +63,23 @@ class RemoteBindings:
         """Entities from the roster. An earlier run has bound them, unless the broker has lost the queue."""
         self.host_counts: Counter[str] = Counter()
         """The number of hosts in each region that has any."""
-        for key, region in stored.items():
-            if key.startswith(_SETTING) and region:
-                self._place(HostId(key.removeprefix(_SETTING)), context.region if region == _LOCAL else region)
+        self._revoked: dict[str, HostId] = {}
+        """The host of each entity whose host is revoked."""
+        for key, value in stored.items():
+            if key.startswith(_SETTING) and value:
+                self._place(HostId(key.removeprefix(_SETTING)), context.region if value == _LOCAL else value)
+            elif key.startswith(_REVOKED_SETTING):
+                self._revoked.update(dict.fromkeys(value.split(), HostId(key.removeprefix(_REVOKED_SETTING))))
         self._place(context.host, context.region)
 
     def region_of(self, address: str) -> str:
         """Return the region of a host or gid, or an empty string if it is unknown."""
         return known.region if (known := self._hosts.get(self._host_of.get(address, HostId(address)))) else ""
+
+    def is_revoked(self, address: str) -> bool:
+        """Return whether a host, or the host of a gid, is revoked."""
+        host = self._host_of.get(address) or self._revoked.get(address) or address
+        return self._context.fleet.is_revoked(host)
 
     def remote_hosts(self) -> set[HostId]:
         return {host for host, known in self._hosts.items() if known.region != self._context.region}
@@ -100,6 +112,10 @@ class RemoteBindings:
             if host in roster or host == self._context.host:
                 known.keep_until = now + KEEP_S
                 self._remember(host, roster.get(host, ()), KEEP_S)
+            if self._context.fleet.is_revoked(host) and known.gids.keys() - self._revoked.keys():
+                self._revoked.update(dict.fromkeys(known.gids, host))
+                gids = (gid for gid, owner in self._revoked.items() if owner == host)
+                self._context.emit(RecordSetting(_REVOKED_SETTING + host, " ".join(gids)))
             if known.keep_until < now:
                 self._leave(host, self._hosts.pop(host))
                 self._context.emit(RecordSetting(_SETTING + host, ""))

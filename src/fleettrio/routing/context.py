@@ -5,12 +5,14 @@ from __future__ import annotations
 import hashlib
 import itertools
 
+from fleettrio._accel import leaf_of
 from fleettrio.config.regions import RegionsSection
 from fleettrio.core.model.envelopes import gateway_of
 from fleettrio.ids import MsgId, Now, TraceId, WallMs
 from fleettrio.routing.model import Action
 from fleettrio.schema.regions import RelayProblem
 from fleettrio.wire.envelope import Envelope, encode_envelope
+from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import GATEWAY_SALT, new_msg_id
 from fleettrio.wire.relay import MAX_REGIONS
 from fleettrio.wire.signing import Signer, Verifier
@@ -35,11 +37,22 @@ class Context:
         self._actions: list[Action] = []
         self._problems: dict[str, tuple[RelayProblem, float]] = {}
 
+    @property
+    def fleet(self) -> Fleet:
+        return self.verifier.fleet
+
+    @property
+    def key_gen(self) -> int:
+        return self._signer.key_gen
+
     def set_time(self, now: Now) -> None:
         self.now = now
 
     def set_settings(self, settings: RegionsSection) -> None:
         self.settings = settings
+        self.clear_problems()
+
+    def clear_problems(self) -> None:
         self._problems.clear()
 
     def emit(self, *actions: Action) -> None:
@@ -53,9 +66,19 @@ class Context:
         return next(self._serials)
 
     def sign(
-        self, kind: str, to: str, body: bytes, lifetime_ms: int, trace_id: TraceId, re: MsgId | None = None
+        self,
+        kind: str,
+        to: str,
+        body: bytes,
+        lifetime_ms: int,
+        trace_id: TraceId,
+        re: MsgId | None = None,
+        key_gen: int = 0,
     ) -> tuple[Envelope, bytes, bytes]:
-        """Sign a message from this host's gateway, and return its envelope, header and signature."""
+        """Sign a message from this host's gateway, and return its envelope, header and signature.
+
+        `key_gen` defaults to the current key.
+        """
         entropy = hashlib.blake2b(f"{self.nonce} {self.next_serial()}".encode(), digest_size=10).digest()
         envelope = Envelope(
             kind=kind,
@@ -65,13 +88,13 @@ class Context:
             sender_salt=GATEWAY_SALT,
             to=to,
             host=self.host,
-            key_gen=self._signer.key_gen,
+            key_gen=key_gen or self.key_gen,
             ts=self.now.wall,
             expires_at=WallMs(self.now.wall + lifetime_ms),
             re=re,
         )
         header = encode_envelope(envelope)
-        [(sig, _)] = self._signer.sign([(header, body)])
+        [(sig, _)] = self._signer.sign_leaves([leaf_of(header, body)], envelope.key_gen)
         return envelope, header, sig
 
     def note_problem(self, reason: str, text: str, hint: str) -> None:

@@ -9,6 +9,7 @@ import msgspec
 from fleettrio.broker.port import CONTENT_TYPE, PublishResult, PublishStatus, RawPublish
 from fleettrio.core.model.envelopes import exchange_for, expiration_ms, header_hints
 from fleettrio.core.model.tiers import Lane, is_persistent
+from fleettrio.core.model.topology import CONTROL, fleet_file_key
 from fleettrio.routing.context import Context
 from fleettrio.routing.model import HOME, Connection, Publish
 from fleettrio.wire.envelope import Envelope, Kind
@@ -52,6 +53,20 @@ class HomePublisher:
                 group.results[result.id] = result.status
                 if len(group.results) == group.size:
                     group.on_settled([status for _, status in sorted(group.results.items())])
+
+    def prepare_fleet_file(self, file: bytes) -> RawPublish:
+        """Address a fleet file to the queue of every host."""
+        return RawPublish(
+            id=self._context.next_serial(),
+            exchange=CONTROL,
+            routing_key=fleet_file_key(),
+            mandatory=False,
+            persistent=True,
+            expiration_ms=0,
+            content_type=CONTENT_TYPE,
+            headers={},
+            body=file,
+        )
 
     def prepare(self, envelope: Envelope, message: InnerMessage, hop: bytes = b"") -> RawPublish:
         """Address a message to its recipient."""

@@ -7,6 +7,7 @@ Invariants:
    neither an answer nor traffic for three probe intervals. On a slow link, answers can queue behind traffic.
 2. Packets with the same lane and stripe keep their order on a link, unless its connections change.
 3. A link may lose any packet. Streams retransmit, and everything else is periodic.
+4. A link is down while the fleet file does not allow its neighbour to relay.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.core.model.tiers import Lane
 from fleettrio.routing.context import Context
 from fleettrio.routing.model import HOME, Connection, Publish
-from fleettrio.routing.packets import SignedPacket, sign_packet
+from fleettrio.routing.packets import SignedPacket, relay_trust_error, sign_packet
 from fleettrio.routing.routes import Graph, Path
 from fleettrio.routing.topology import RELAY, home_key, link_key
 from fleettrio.wire.headers import table_for
@@ -57,10 +58,22 @@ class Link(msgspec.Struct):
     received_at: float = -math.inf
     last_answered: int = -1
     """`Probe.sent` of the latest probe that was answered."""
+    trust_error: str = ""
+    """Why the fleet file does not allow the neighbour to relay."""
+    probe: SignedPacket | None = None
+    """The neighbour's latest probe, trusted or not."""
+    probed_at: float = -math.inf
+    unanswered_since: float = math.inf
+    """When the neighbour's probes began to arrive without any answer to this relay's."""
+
+    @property
+    def is_legacy(self) -> bool:
+        """Whether the neighbour runs release 0.2.0."""
+        return self.probe is not None and isinstance(self.probe.packet, Probe) and not self.probe.packet.fleet
 
     @property
     def is_up(self) -> bool:
-        return self.rtt_s is not None and bool(self.connections)
+        return self.rtt_s is not None and bool(self.connections) and not self.trust_error
 
     @property
     def cost(self) -> int:
@@ -88,6 +101,25 @@ class Links:
             link.settings = settings
             self.by_region[settings.region] = link
         self.set_connections(self._open)
+        self.apply_fleet()
+
+    def apply_fleet(self) -> None:
+        """Apply the current fleet file, and schedule the probes that announce it."""
+        for link in self.by_region.values():
+            link.trust_error = relay_trust_error(self._context.fleet, link.settings.relay)
+        self._probe_due.update(self.by_region)
+
+    def failure(self, region: str) -> tuple[str, str]:
+        """Return a code for why a link is down and the reason for a refusal, as far as they are known."""
+        link = self.by_region[region]
+        if link.is_up:
+            return "", ""
+        probe = link.probe if self._context.now.mono - link.probed_at <= self.timeout_s else None
+        if error := link.trust_error or (probe.trust_error if probe else ""):
+            return "neighbour-refused", error
+        if probe and isinstance(probe.packet, Probe) and probe.packet.refuses:
+            return "refused-by-neighbour", probe.packet.refuses
+        return "unanswered" if probe and link.probed_at - link.unanswered_since >= MIN_TIMEOUT_S else "", ""
 
     def set_connections(self, connections: frozenset[Connection]) -> None:
         """Record the open sessions, and schedule a probe to tell each neighbour that is affected."""
@@ -106,10 +138,10 @@ class Links:
 
     # --- sending
 
-    def send_along(self, packet: Packet, path: Path) -> None:
+    def send_along(self, packet: Packet, path: Path, key_gen: int = 0) -> None:
         """Sign a packet and send it along `path`, which starts at this region."""
         hop = Hop(path=path[:1], ttl=len(path) - 2, via=path[2:])
-        self.send(path[1], sign_packet(self._context, packet, path[-1]), hop)
+        self.send(path[1], sign_packet(self._context, packet, path[-1], key_gen), hop)
 
     def forward(self, signed: SignedPacket, hop: Hop) -> bool:
         """Send a packet in transit to its next waypoint, and return whether that was possible."""
@@ -153,13 +185,13 @@ class Links:
     # --- probing
 
     @property
-    def _timeout_s(self) -> float:
+    def timeout_s(self) -> float:
         return max(MIN_TIMEOUT_S, MISSED_PROBES * self._context.settings.probe_s)
 
     def start_probe_round(self) -> None:
         """Take down the links that have fallen silent, and schedule a probe on every link."""
         for link in self.by_region.values():
-            if self._context.now.mono - link.received_at > self._timeout_s:
+            if self._context.now.mono - link.received_at > self.timeout_s:
                 link.rtt_s = None
         self._probe_due.update(self.by_region)
 
@@ -169,18 +201,28 @@ class Links:
         due, self._probe_due = self._probe_due, set()
         for region in sorted(due & self.by_region.keys()):
             link = self.by_region[region]
+            failure, reason = self.failure(region)
             probe = Probe(
                 region=context.region,
                 nonce=context.nonce,
                 sent=int(context.now.mono * 1e6),
                 connections=link.connections if link.settings.uris else (),
                 known=known,
+                fleet=context.fleet.digest,
+                refuses=reason if failure == "neighbour-refused" else "",
             )
             self.send_along(probe, (context.region, region))
 
     def note_activity(self, region: str) -> None:
         if link := self.by_region.get(region):
             link.received_at = self._context.now.mono
+
+    def note_probe(self, signed: SignedPacket) -> None:
+        """Record a neighbour's probe for diagnosis, whether or not it is trusted."""
+        link, now = self.by_region[signed.packet.region], self._context.now.mono
+        if now - link.probed_at > self.timeout_s or link.unanswered_since > now:
+            link.unanswered_since = now
+        link.probe, link.probed_at = signed, now
 
     def on_probe(self, probe: Probe) -> None:
         region, link = self._context.region, self.by_region[probe.region]
@@ -194,5 +236,5 @@ class Links:
         link, now = self.by_region[ack.region], self._context.now.mono
         sample = now - ack.sent / 1e6
         if ack.nonce == self._context.nonce and ack.sent > link.last_answered and sample >= 0:
-            link.last_answered = ack.sent
+            link.last_answered, link.unanswered_since = ack.sent, math.inf
             link.rtt_s = sample if link.rtt_s is None else RTT_WEIGHT * sample + (1 - RTT_WEIGHT) * link.rtt_s

@@ -7,6 +7,7 @@ Invariants:
 3. Each probe lists the versions that its sender holds, and the neighbour sends any newer ones. A lost advertisement
    is therefore repaired within one probe interval.
 4. A relay that receives its own advertisement with a higher version continues above it. Its clock has gone back.
+5. An advertisement is removed as soon as the fleet file no longer allows its signer to relay.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import msgspec
 
 from fleettrio.routing.context import Context
 from fleettrio.routing.links import Links
-from fleettrio.routing.packets import SignedPacket, is_expired, sign_packet
+from fleettrio.routing.packets import SignedPacket, is_expired, relay_trust_error, sign_packet
 from fleettrio.routing.routes import Graph
 from fleettrio.wire.relay import MAX_REGIONS, Adjacency, Hop, LinkState, Probe, Version
 
@@ -51,6 +52,10 @@ class LinkStateDatabase:
     def epoch_of(self, region: str) -> int | None:
         return entry.state.epoch if (entry := self._entries.get(region)) else None
 
+    def digest_of(self, region: str) -> bytes:
+        """Return the digest of the fleet file that `region` advertises, if any."""
+        return entry.state.fleet if (entry := self._entries.get(region)) else b""
+
     def on_link_state(self, state: LinkState, signed: SignedPacket, hop: Hop) -> None:
         """Store and flood an advertisement if it is new."""
         context, host, known = self._context, signed.envelope.host, self._entries.get(state.region)
@@ -79,14 +84,17 @@ class LinkStateDatabase:
                 self._links.send(probe.region, entry.signed, Hop(path=(self._context.region,)))
 
     def expire(self) -> None:
+        """Remove the advertisements that are too old, or whose signer is no longer trusted."""
+        context = self._context
         for region, entry in list(self._entries.items()):
-            if self._context.now.mono - entry.stored_at > EXPIRY_S:
+            is_refused = region != context.region and relay_trust_error(context.fleet, entry.signed.envelope.host)
+            if is_refused or context.now.mono - entry.stored_at > EXPIRY_S:
                 del self._entries[region]
                 self._has_changed = True
 
-    def refresh(self) -> bool:
+    def refresh(self, digest: bytes) -> bool:
         """Advertise this region if that is due, and update `graph`. Return whether any advertisement has changed."""
-        self._advertise()
+        self._advertise(digest)
         if not self._has_changed:
             return False
         self._has_changed = False
@@ -100,14 +108,15 @@ class LinkStateDatabase:
         self.versions = tuple(Version(region=state.region, epoch=state.epoch, seq=state.seq) for state in states)
         return True
 
-    def _advertise(self) -> None:
+    def _advertise(self, digest: bytes) -> None:
         context, settings = self._context, self._context.settings
         costs = {region: cost if settings.cost_aware else 0 for region, cost in self._links.costs().items()}
         own = self._entries.get(context.region)
         if (
             own is not None
             and context.now.mono - own.stored_at < REFRESH_S
-            and (own.state.epoch, own.state.parent) == (self.epoch, settings.parent)
+            and (own.state.epoch, own.state.parent, own.state.fleet) == (self.epoch, settings.parent, digest)
+            and own.signed.envelope.key_gen == context.key_gen
             and {link.region for link in own.state.neighbours} == costs.keys()
             and all(_is_similar(link.cost, costs[link.region]) for link in own.state.neighbours)
         ):
@@ -118,6 +127,7 @@ class LinkStateDatabase:
             seq=context.next_serial(),
             parent=settings.parent,
             neighbours=tuple(Adjacency(region=region, cost=cost) for region, cost in costs.items()),
+            fleet=digest,
         )
         signed = sign_packet(context, state, context.region)
         self._store(state, signed)

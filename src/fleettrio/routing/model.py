@@ -23,6 +23,8 @@ __all__ = (
     "DeadLettersArrived",
     "Declare",
     "Event",
+    "FetchFleetFile",
+    "FleetFileRead",
     "MessagesArrived",
     "PacketsArrived",
     "PresenceArrived",
@@ -72,6 +74,14 @@ class RosterRead(msgspec.Struct, frozen=True):
         return cls({host: [entity.gid for entity in roster.of_host(host)] for host in hosts})
 
 
+class FleetFileRead(msgspec.Struct, frozen=True):
+    """This host's fleet file. It precedes all deliveries at the start, after a fetch and after any change."""
+
+    file: bytes
+    is_fetched: bool
+    """Whether this answers `FetchFleetFile`."""
+
+
 class PacketsArrived(msgspec.Struct, frozen=True):
     """Deliveries from a link."""
 
@@ -107,6 +117,7 @@ Event = (
     Reconfigured
     | ConnectionsChanged
     | RosterRead
+    | FleetFileRead
     | PacketsArrived
     | PresenceArrived
     | DeadLettersArrived
@@ -154,5 +165,9 @@ class Release(msgspec.Struct, frozen=True):
     lane: Lane
 
 
-Action = Publish | Declare | Unbind | Consume | Release | Ack | Reject | AppendJournal | RecordSetting
+class FetchFleetFile(msgspec.Struct, frozen=True):
+    """Install the fleet files that are queued for this host."""
+
+
+Action = Publish | Declare | Unbind | Consume | Release | FetchFleetFile | Ack | Reject | AppendJournal | RecordSetting
 """Each action must complete before the next starts, except that publishes and store writes need only be queued."""

@@ -11,6 +11,7 @@ from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.routing.context import Context
 from fleettrio.wire.envelope import Envelope
+from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.relay import MAX_INNER_BODY, MAX_MESSAGES, PACKET_TYPES, Hop, InnerMessage, Packet
 from fleettrio.wire.signing import SKEW_MS, Parsed, Refusal, parse_delivery, parse_many
 
@@ -19,8 +20,10 @@ __all__ = (
     "batch_length",
     "encapsulate",
     "is_expired",
+    "needs_newer_fleet_file",
     "read_hop",
     "read_packet",
+    "relay_trust_error",
     "sign_packet",
     "verify_deliveries",
     "verify_inner",
@@ -41,10 +44,11 @@ class SignedPacket(msgspec.Struct, frozen=True):
     """Why the signer is not trusted as a relay. Empty if it is."""
 
 
-def sign_packet(context: Context, packet: Packet, to: str) -> SignedPacket:
+def sign_packet(context: Context, packet: Packet, to: str, key_gen: int = 0) -> SignedPacket:
     """Sign a packet for the region `to`. A flooded packet is addressed to its own region."""
     body = packet.to_bytes()
-    return SignedPacket(packet, *context.sign(packet.kind, to, body, packet.lifetime_ms, context.nonce), body)
+    signed = context.sign(packet.kind, to, body, packet.lifetime_ms, context.nonce, key_gen=key_gen)
+    return SignedPacket(packet, *signed, body)
 
 
 def read_packet(context: Context, delivery: RawDelivery) -> SignedPacket | None:
@@ -56,9 +60,20 @@ def read_packet(context: Context, delivery: RawDelivery) -> SignedPacket | None:
         packet = PACKET_TYPES[item.envelope.kind].from_bytes(item.body)
     except MalformedEnvelope:
         return None
-    is_relay = REPORT in context.verifier.fleet.grants(item.envelope.host)
-    trust_error = context.verifier.distrust(item) or ("" if is_relay else "no report grant")
+    trust_error = context.verifier.distrust(item) or relay_trust_error(context.fleet, item.envelope.host)
     return SignedPacket(packet, item.envelope, item.header, item.sig, item.body, trust_error)
+
+
+def relay_trust_error(fleet: Fleet, host: str) -> str:
+    """Return why `host` may not act as a relay with any of its keys, or an empty string."""
+    if not fleet.trusts(host):
+        return "revoked" if fleet.is_revoked(host) else "unknown-host"
+    return "" if REPORT in fleet.grants(host) else "no report grant"
+
+
+def needs_newer_fleet_file(items: Iterable[Parsed | Refusal]) -> bool:
+    """Return whether a message was refused for a host or key that a newer fleet file may list."""
+    return any(isinstance(item, Refusal) and item.reason in ("unknown-host", "key-generation") for item in items)
 
 
 def read_hop(delivery: RawDelivery) -> Hop | None:

@@ -74,11 +74,11 @@ class PresenceFlood:
             batch = PresenceBatch(region=context.region, epoch=epoch, seq=context.next_serial(), messages=first)
             self._links.flood(sign_packet(context, batch, context.region), self._link_state.graph)
 
-    def on_batch(self, batch: PresenceBatch, signed: SignedPacket, hop: Hop) -> None:
-        """Flood and publish another region's batch, unless a later one has arrived."""
+    def on_batch(self, batch: PresenceBatch, signed: SignedPacket, hop: Hop) -> list[Parsed]:
+        """Flood and publish another region's batch, unless a later one has arrived. Return what was published."""
         epoch, seq = self._latest.get(batch.region, (0, 0))
         if batch.epoch != self._link_state.epoch_of(batch.region) or (batch.epoch == epoch and batch.seq <= seq):
-            return
+            return []
         self._latest[batch.region] = batch.version
         self._links.flood(signed, self._link_state.graph, hop.path)
         header = Hop(path=(*hop.path, self._context.region)).to_bytes()
@@ -86,13 +86,14 @@ class PresenceFlood:
         self._home.publish(
             Lane.CONTROL, [self._home.prepare(item.envelope, encapsulate(item), header) for item in items]
         )
+        return items
 
     def _accept(self, items: Sequence[Parsed | Refusal], region: str) -> list[Parsed]:
         """Return the valid presence messages, after learning their addresses."""
         context, accepted = self._context, []
         for item in items:
             if isinstance(item, Refusal):
-                if item.envelope is not None:
+                if item.envelope is not None and item.reason != "revoked":
                     text = f"{item.host} in region {region} is not relayed: {item.reason} at {context.host}"
                     context.note_problem("untrusted-host", text, f"import the current fleet file on {context.host}")
             elif item.envelope.kind == Kind.PRESENCE and not is_expired(context, item.envelope):

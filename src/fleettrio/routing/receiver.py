@@ -5,6 +5,8 @@ Invariants:
 2. A batch is acknowledged once the broker has settled all its messages. The response retraces the batch's route.
 3. A stream's state can be discarded at any time, because each packet names the oldest unacknowledged batch. Messages
    may then be published again, but their first copies keep their order, and recipients ignore duplicates.
+4. A relay of release 0.2.0 sends messages ahead of the fleet file that lists their key. Its data stream then waits for
+   that file, which follows on the control lane, for at most `HOLD_S`.
 """
 
 from __future__ import annotations
@@ -12,14 +14,17 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.broker.port import PublishStatus
+from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG
 from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
+from fleettrio.routing.fleet_sync import HOLD_S
 from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
-from fleettrio.routing.packets import verify_inner
+from fleettrio.routing.linkstate import LinkStateDatabase
+from fleettrio.routing.packets import needs_newer_fleet_file, verify_inner
 from fleettrio.routing.reports import BROKER_FAILURES, Reports
 from fleettrio.routing.routes import Path
 from fleettrio.routing.sender import POLL_S, PREFETCH
@@ -40,16 +45,25 @@ class _Stream(msgspec.Struct):
     """Acknowledgements that the sender may not have received."""
     repeat_at: float = 0
     """When `acks` may be repeated again. Polls that were held up arrive together."""
+    hold_until: float | None = None
+    """When the stream stops waiting for a newer fleet file."""
 
 
 class Receiver:
     """Receives the streams from all other regions."""
 
     def __init__(
-        self, context: Context, links: Links, bindings: RemoteBindings, home: HomePublisher, reports: Reports
+        self,
+        context: Context,
+        links: Links,
+        link_state: LinkStateDatabase,
+        bindings: RemoteBindings,
+        home: HomePublisher,
+        reports: Reports,
     ) -> None:
         self._context = context
         self._links = links
+        self._link_state = link_state
         self._bindings = bindings
         self._home = home
         self._reports = reports
@@ -66,7 +80,7 @@ class Receiver:
     def on_poll(self, poll: BatchPoll, path: Path) -> None:
         stream = self._stream_of(poll, poll.seq)
         self._publish_ready(stream)
-        if poll.seq == stream.next_seq:
+        if poll.seq == stream.next_seq and poll.seq not in stream.reorder_buffer:
             region = self._context.region
             missing = BatchMissing(
                 region=region, lane=poll.lane, stream=poll.stream, seq=poll.seq, attempt=poll.attempt
@@ -89,9 +103,26 @@ class Receiver:
         return stream
 
     def _publish_ready(self, stream: _Stream) -> None:
-        while entry := stream.reorder_buffer.pop(stream.next_seq, None):
+        while (entry := stream.reorder_buffer.get(stream.next_seq)) and not self._must_wait(stream, entry[0]):
+            del stream.reorder_buffer[stream.next_seq]
             stream.next_seq += 1
             self._publish(stream, *entry)
+
+    def _must_wait(self, stream: _Stream, batch: Batch) -> bool:
+        context = self._context
+        if batch.lane != Lane.DATA or self._link_state.digest_of(batch.region):
+            return False
+        if not needs_newer_fleet_file(verify_inner(context, batch.messages)):
+            return False
+        stream.hold_until = stream.hold_until or context.now.mono + HOLD_S
+        return context.now.mono < stream.hold_until
+
+    def apply_fleet(self) -> None:
+        """Publish the batches that were waiting for a newer fleet file."""
+        for streams in self._streams.values():
+            for stream in streams.values():
+                stream.hold_until = None
+                self._publish_ready(stream)
 
     def _publish(self, stream: _Stream, batch: Batch, path: Path) -> None:
         context = self._context
@@ -104,6 +135,8 @@ class Receiver:
                 failures[index] = self._reports.refusal(item.reason)
             elif exchange_for(item.envelope.kind) not in (MSG, CONTROL):
                 failures[index] = self._reports.refusal("wrong-recipient")
+            elif self._bindings.is_revoked(item.envelope.to):
+                failures[index] = HOST_REVOKED
             else:
                 if not message.trail:
                     self._bindings.learn(item, batch.region)

@@ -22,6 +22,7 @@ from fleettrio.ids import Now
 from fleettrio.routing import model
 from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
+from fleettrio.routing.fleet_sync import FleetFileSync
 from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
 from fleettrio.routing.linkstate import LinkStateDatabase
@@ -50,7 +51,9 @@ class Relay:
         self._home = HomePublisher(context)
         self._reports = Reports(context, self._home)
         self._presence = PresenceFlood(context, self.links, self.link_state, self.bindings, self._home)
-        self._receiver = Receiver(context, self.links, self.bindings, self._home, self._reports)
+        self._receiver = Receiver(context, self.links, self.link_state, self.bindings, self._home, self._reports)
+        self.fleet_sync = FleetFileSync(context, self.links, self.link_state, self._home)
+        self._fleet = context.fleet
         self._senders: dict[tuple[str, Lane], Sender] = {}
         self._probe_at: float = context.now.mono
 
@@ -70,6 +73,7 @@ class Relay:
         for event in events:
             self._apply(event)
         self._update_routes()
+        self.fleet_sync.compare(self.table)
         self._presence.flush()
         self.bindings.declare_some()
         for region in self.bindings.host_counts:
@@ -80,7 +84,8 @@ class Relay:
                     )
         busy = sum(sender.is_busy for (_, lane), sender in self._senders.items() if lane is Lane.CONTROL)
         for (region, _), sender in self._senders.items():
-            sender.advance(self.table.path_to(region), CONTROL_WINDOW // max(1, busy))
+            path = () if self.fleet_sync.must_wait(region) else self.table.path_to(region)
+            sender.advance(path, CONTROL_WINDOW // max(1, busy))
         return context.take_actions()
 
     def _apply(self, event: model.Event) -> None:
@@ -99,6 +104,10 @@ class Relay:
                 self._reports.on_dead_letters(deliveries)
             case model.RosterRead(hosts):
                 self.bindings.reconcile(hosts)
+            case model.FleetFileRead(file, is_fetched):
+                self._apply_fleet(file)
+                for sender in self._senders.values() if is_fetched else ():
+                    sender.on_fetched()
             case model.ConnectionsChanged(connections):
                 self.links.set_connections(connections)
             case model.Reconfigured(settings):
@@ -106,13 +115,26 @@ class Relay:
                 self.links.reconfigure()
                 self._probe_at = self.context.now.mono
 
+    def _apply_fleet(self, file: bytes) -> None:
+        before, self._fleet = self._fleet, self.context.fleet
+        self.fleet_sync.on_installed(file)
+        if self._fleet != before:
+            self.context.clear_problems()
+            self.links.apply_fleet()
+            self.link_state.expire()
+            self._receiver.apply_fleet()
+        if self._fleet.revoked != before.revoked:
+            for sender in self._senders.values():
+                sender.on_revocation()
+
     def _update_routes(self) -> None:
         settings, now = self.context.settings, self.context.now.mono
         if is_probe_round := now >= self._probe_at:
             self._probe_at = now + settings.probe_s
             self.links.start_probe_round()
             self.link_state.expire()
-        if self.link_state.refresh() or is_probe_round:
+        self.fleet_sync.settle()
+        if self.link_state.refresh(self.fleet_sync.digest) or is_probe_round:
             graph = self.link_state.graph
             self.table.update(graph, cost_aware=settings.cost_aware, ttl=settings.ttl, is_probe_round=is_probe_round)
         self.links.send_probes(self.link_state.versions)
@@ -122,14 +144,23 @@ class Relay:
         signed, hop = read_packet(context, delivery), read_hop(delivery)
         if signed is None or hop is None or context.region in hop.path or len(hop.path) == wire.MAX_REGIONS:
             return
-        if hop.via:
-            self._on_transit(signed, hop)
-        elif problem := self._problem_with(signed, hop):
+        packet = signed.packet
+        if isinstance(packet, wire.Probe | wire.FleetSync) and packet.region in self.links.by_region and not hop.via:
+            if isinstance(packet, wire.FleetSync):
+                self.fleet_sync.on_file(packet)
+                return
+            self.links.note_probe(signed)
+            self.fleet_sync.on_probe(packet)
+        if not hop.via and (problem := self._problem_with(signed, hop)):
             context.note_problem(*problem)
             return
+        if (link := self.links.by_region.get(hop.path[-1])) and link.trust_error:
+            return
+        if hop.via:
+            self._on_transit(signed, hop)
         else:
             self._dispatch(signed, hop)
-        if not isinstance(signed.packet, wire.Probe):  # a neighbour also probes while it hears nothing from here
+        if not isinstance(packet, wire.Probe):  # a neighbour also probes while it hears nothing from here
             self.links.note_activity(hop.path[-1])
 
     def _on_transit(self, signed: SignedPacket, hop: wire.Hop) -> None:
@@ -148,7 +179,9 @@ class Relay:
         neighbour = region if isinstance(signed.packet, wire.Probe | wire.ProbeAck) else hop.path[-1]
         link = self.links.by_region.get(region)
         if signed.trust_error:
-            hint = f"add {host} to the fleet with the report grant, and import the fleet file on {me}"
+            hint = (
+                f"check `fleettrio host list`: a relay needs a valid key and the report grant in the fleet file on {me}"
+            )
             return (
                 "untrusted-relay",
                 f"{me} does not accept {host} as the relay of {region}: {signed.trust_error}",
@@ -178,7 +211,7 @@ class Relay:
             case _ if packet.region != path[0] or signed.envelope.host != self.link_state.relay_of(packet.region):
                 pass  # the region's link state has not arrived yet
             case wire.PresenceBatch():
-                self._presence.on_batch(packet, signed, hop)
+                self.fleet_sync.on_presence(packet.region, self._presence.on_batch(packet, signed, hop))
             case wire.Batch():
                 self._receiver.on_batch(packet, path)
             case wire.BatchPoll():

@@ -6,17 +6,22 @@ Invariants:
 2. No timeout decides that a batch is lost, because a slow link looks the same as a broken one. After a second without
    progress, a poll follows the oldest batch over the same connections. If the poll arrives first, the batch was lost
    or its route has been replaced, and all unacknowledged batches are sent again.
-3. The queue is consumed only while its region is reachable, so a backlog stays on the broker and expires there.
+3. The queue is consumed only while its region is reachable, so a backlog stays on the broker and expires there. The
+   exception is a revocation, after which the backlog is checked at once.
+4. A message is refused for an unknown host or key only after this host has fetched its queued fleet files.
+5. Nothing from a revoked key or to a revoked host is sent, even again. A stream that holds such a message is replaced.
 """
 
 from __future__ import annotations
 
 import collections
+import itertools
 from collections.abc import Sequence
 
 import msgspec
 
 from fleettrio.broker.port import PublishStatus, RawDelivery
+from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.actions import Ack, Reject
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.tiers import Lane
@@ -24,8 +29,15 @@ from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
 from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
-from fleettrio.routing.model import Consume, Release
-from fleettrio.routing.packets import batch_length, encapsulate, is_expired, read_hop, verify_deliveries
+from fleettrio.routing.model import Consume, FetchFleetFile, Release
+from fleettrio.routing.packets import (
+    batch_length,
+    encapsulate,
+    is_expired,
+    needs_newer_fleet_file,
+    read_hop,
+    verify_deliveries,
+)
 from fleettrio.routing.reports import BROKER_FAILURES, Reports
 from fleettrio.routing.routes import Path
 from fleettrio.wire.envelope import Envelope, Kind
@@ -53,6 +65,8 @@ class _Message(msgspec.Struct, frozen=True, gc=False):
 
 class _Stream(msgspec.Struct):
     id: str
+    unverified: list[RawDelivery] = msgspec.field(default_factory=list)
+    """Deliveries that wait for a fetch of the fleet file."""
     queued: collections.deque[_Message] = msgspec.field(default_factory=collections.deque)
     in_flight: dict[int, list[_Message]] = msgspec.field(default_factory=dict)
     """The unacknowledged batches, oldest first."""
@@ -98,10 +112,36 @@ class Sender:
 
     def on_messages(self, stream_id: str, deliveries: Sequence[RawDelivery]) -> None:
         """Verify deliveries from the outbound queue, and queue them for sending."""
-        context, stream = self._context, self._stream
+        stream = self._stream
         if stream is None or stream.id != stream_id:
             return  # the broker has requeued them
-        for delivery, item in zip(deliveries, verify_deliveries(context, deliveries), strict=True):
+        if stream.unverified:
+            stream.unverified += deliveries
+        elif needs_newer_fleet_file(items := verify_deliveries(self._context, deliveries)):
+            stream.unverified += deliveries
+            self._context.emit(FetchFleetFile())
+        else:
+            self._enqueue(stream, deliveries, items)
+
+    def on_fetched(self) -> None:
+        """Verify the deliveries that were waiting for a fetch of the fleet file."""
+        if stream := self._stream:
+            deliveries, stream.unverified = stream.unverified, []
+            self._enqueue(stream, deliveries, verify_deliveries(self._context, deliveries))
+
+    def on_revocation(self) -> None:
+        """Fail the messages that a revocation affects, even if the region is unreachable."""
+        if stream := self._stream:
+            held = [message.item for message in itertools.chain(stream.queued, *stream.in_flight.values())]
+            distrust, is_revoked = self._context.verifier.distrust, self._bindings.is_revoked
+            if not any(distrust(item) or is_revoked(item.envelope.to) for item in held):
+                return
+            self._release(stream)
+        self._consume()
+
+    def _enqueue(self, stream: _Stream, deliveries: Sequence[RawDelivery], items: Sequence[Parsed | Refusal]) -> None:
+        context = self._context
+        for delivery, item in zip(deliveries, items, strict=True):
             envelope, tag = item.envelope, delivery.tag
             if envelope is None or item.leaf is None or not _is_as_addressed(delivery, envelope):
                 context.emit(Reject(tag))  # a misrouted copy says nothing about the original
@@ -109,6 +149,8 @@ class Sender:
                 context.emit(Ack(tag))  # its own region sends it to every other
             elif isinstance(item, Refusal):
                 self._reports.refuse(delivery, envelope, item.leaf, item.reason)
+            elif self._bindings.is_revoked(envelope.to):
+                self._reports.fail(delivery, item, HOST_REVOKED, f"in region {self._region}")
             else:
                 if envelope.kind == Kind.SPAWN:
                     self._bindings.expect_spawn(item)
@@ -133,14 +175,12 @@ class Sender:
                 self._context.emit(Ack(message.delivery.tag))
 
     def advance(self, path: Path, control_window: int) -> None:
-        """Send whatever is due along `path`, which is empty if the region is unreachable."""
+        """Send whatever is due along `path`, which is empty if the region is unreachable or must wait."""
         context, stream = self._context, self._stream
         is_retired = self._region not in self._bindings.host_counts
         if stream is None:
             if path or is_retired:
-                stream_id = f"{context.nonce[:16]}.{context.next_serial()}"
-                self._stream = _Stream(stream_id, release_at=context.now.mono + RELEASE_S)
-                context.emit(Consume(self._region, self._lane, stream_id))
+                self._consume()
             return
         if path:
             stream.release_at = context.now.mono + RELEASE_S
@@ -151,10 +191,19 @@ class Sender:
                 if not self._redirect(message := stream.queued.popleft()):
                     self._fail(message, "no-route", f"region {self._region} no longer has any hosts")
         elif context.now.mono >= stream.release_at:
-            self._abandon_copies(stream)
-            self._stream = None
-            context.emit(Release(self._region, self._lane))
+            self._release(stream)
         stream.path = path
+
+    def _consume(self) -> None:
+        context = self._context
+        stream_id = f"{context.nonce[:16]}.{context.next_serial()}"
+        self._stream = _Stream(stream_id, release_at=context.now.mono + RELEASE_S)
+        context.emit(Consume(self._region, self._lane, stream_id))
+
+    def _release(self, stream: _Stream) -> None:
+        self._abandon_copies(stream)
+        self._stream = None
+        self._context.emit(Release(self._region, self._lane))
 
     def _recover(self, stream: _Stream, path: Path) -> None:
         now = self._context.now.mono

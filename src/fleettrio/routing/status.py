@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.receipts.incoming import REPORT
-from fleettrio.routing.links import Link
 from fleettrio.routing.relay import Relay
 from fleettrio.schema.regions import RegionBacklog, RegionLink, RegionRoute, Regions, RegionView, RelayProblem
 
@@ -22,7 +21,7 @@ def describe_relay(relay: Relay, backlogs: Mapping[tuple[str, Lane], int], error
         region=context.region,
         relay=context.host,
         cost_aware=context.settings.cost_aware,
-        links=[_describe_link(link, errors.get(region, "")) for region, link in relay.links.by_region.items()],
+        links=[_describe_link(relay, region, errors.get(region, "")) for region in relay.links.by_region],
         regions=[
             RegionView(
                 region=name,
@@ -63,9 +62,15 @@ def describe_route(relay: Relay, host: str) -> RegionRoute:
     )
 
 
-def _describe_link(link: Link, error: str) -> RegionLink:
-    settings = link.settings
+def _describe_link(relay: Relay, region: str, error: str) -> RegionLink:
+    link, me = relay.links.by_region[region], relay.context.host
+    settings, (reason, refusal) = link.settings, relay.links.failure(region)
     silence = "does not answer probes" if settings.uris else "is not connected to this region's broker"
+    causes = {
+        "neighbour-refused": f"{me} refuses {settings.relay}: {refusal}",
+        "refused-by-neighbour": f"{settings.relay} refuses {me}: {refusal}",
+        "unanswered": f"{settings.relay} is connected but does not answer; it may refuse the key of {me}",
+    }
     return RegionLink(
         region=settings.region,
         relay=settings.relay,
@@ -73,7 +78,8 @@ def _describe_link(link: Link, error: str) -> RegionLink:
         dials=bool(settings.uris),
         connections=len(link.connections) if link.is_up else 0,
         rtt_ms=link.cost,
-        detail="" if link.is_up else error or f"{settings.relay} {silence}",
+        detail="" if link.is_up else causes.get(reason) or error or f"{settings.relay} {silence}",
+        reason=reason,
     )
 
 
@@ -82,6 +88,9 @@ def _problems(relay: Relay) -> Iterator[RelayProblem]:
     if REPORT not in context.verifier.fleet.grants(context.host):
         text = f"{context.host} lacks the report grant, so other relays ignore it"
         yield RelayProblem("no-grant", text, "add the grant on the fleet's owner, and import the fleet file everywhere")
+    for region in relay.fleet_sync.overdue:
+        text = f"{relay.link_state.relay_of(region)}, the relay of {region}, has another fleet file than {context.host}"
+        yield RelayProblem("fleet-file-differs", text, "run `fleettrio doctor` on both, and import the owner's file")
     ancestry = graph.ancestry(context.region)
     if parent := graph.parents.get(ancestry[-1]):
         text = f"the parents of the regions form a cycle: {' > '.join((*ancestry, parent))}"

@@ -37,6 +37,9 @@ class RegionLink(msgspec.Struct, kw_only=True):
     """The moving average of the round-trip time, or 0 if the link is down."""
     detail: str = ""
     """Why the link is down."""
+    reason: str = ""
+    """A code for the cause, if known: this relay refuses the neighbour's key (`neighbour-refused`), the neighbour
+    refuses this relay's (`refused-by-neighbour`), or it sends probes but answers none (`unanswered`)."""
 
 
 class RegionView(msgspec.Struct, kw_only=True):

@@ -25,6 +25,7 @@ __all__ = (
     "BatchFailure",
     "BatchMissing",
     "BatchPoll",
+    "FleetSync",
     "Flooded",
     "Hop",
     "InnerMessage",
@@ -48,6 +49,7 @@ Region = Annotated[str, form("a region's name", is_name)]
 Parent = Annotated[str, form("a region's name", lambda name: not name or is_name(name))]
 Path = Annotated[tuple[Region, ...], list_of(MAX_REGIONS)]
 Number = Annotated[int, a_number]
+Digest = Annotated[bytes, bytes_up_to(64)]
 
 
 class Hop(Body, frozen=True, kw_only=True):
@@ -107,6 +109,10 @@ class Probe(Packet, frozen=True, kw_only=True):
     connections: Annotated[tuple[Number, ...], list_of(MAX_CONNECTIONS)] = ()
     """The indexes of the data connections that the sender has open to the receiver's broker."""
     known: Annotated[tuple[Version, ...], list_of(MAX_REGIONS)] = ()
+    fleet: Digest = b""
+    """The digest of the sender's fleet file. Release 0.2.0 sends none."""
+    refuses: Annotated[str, a_word] = ""
+    """Why the sender refuses the receiver's probes, if it does."""
 
 
 class ProbeAck(Packet, frozen=True, kw_only=True):
@@ -115,6 +121,13 @@ class ProbeAck(Packet, frozen=True, kw_only=True):
     kind = "PROBE_ACK"
     nonce: Annotated[str, a_word]
     sent: Number
+
+
+class FleetSync(Packet, frozen=True, kw_only=True):
+    """The sender's fleet file. The owner's signature in it counts, whichever key signed the packet."""
+
+    kind = "FLEET_SYNC"
+    file: Annotated[bytes, bytes_up_to(MAX_INNER_BODY)]
 
 
 # --- to every region ----------------------------------------------------------------------------
@@ -144,6 +157,8 @@ class LinkState(Flooded, frozen=True, kw_only=True):
     kind = "LINKSTATE"
     parent: Parent = ""
     neighbours: Annotated[tuple[Adjacency, ...], list_of(MAX_REGIONS)] = ()
+    fleet: Digest = b""
+    """The digest of the fleet file that every host of the region has, or has queued. Release 0.2.0 sends none."""
 
 
 class PresenceBatch(Flooded, frozen=True, kw_only=True):
@@ -203,5 +218,15 @@ class BatchMissing(StreamPacket, frozen=True, kw_only=True):
     attempt: Number
 
 
-_TYPES: tuple[type[Packet], ...] = (Probe, ProbeAck, LinkState, PresenceBatch, Batch, BatchAck, BatchPoll, BatchMissing)
+_TYPES: tuple[type[Packet], ...] = (
+    Probe,
+    ProbeAck,
+    FleetSync,
+    LinkState,
+    PresenceBatch,
+    Batch,
+    BatchAck,
+    BatchPoll,
+    BatchMissing,
+)
 PACKET_TYPES: Mapping[str, type[Packet]] = {packet_type.kind: packet_type for packet_type in _TYPES}

@@ -19,8 +19,7 @@ from fleettrio.routing.sender import PREFETCH
 from fleettrio.testing.broker_model.broker import ModelConnection
 from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
 from fleettrio.testing.broker_model.message import Message
-from fleettrio.wire.signing import Signer, Verifier
-from tests.support.core.builders import FLEET, seed_of
+from fleettrio.wire.signing import Verifier
 
 HEARTBEAT_TIMEOUT_S = 20.0
 
@@ -129,10 +128,11 @@ class RelayProcess:
         self.region, self.world = region, region.world
         self.is_dead = False
         self.sessions, self.all_sessions, self.awaited, self._events = {}, [], set(), []
-        signer = Signer(FLEET, region.name, 1, seed_of(region.name))
-        context = Context(region.section, signer, Verifier(region.fleet), self._nonce(), region.clock.now())
+        context = Context(region.section, region.signer, Verifier(region.fleet), self._nonce(), region.clock.now())
         self.relay = Relay(context, region.stored)
         self._roster_due = 0.0
+        self._file = region.file
+        self._read_fleet_file(is_fetched=True)
         self.home = {
             lane: self._open(model.Connection(model.HOME, lane), region.broker, Wire(0.0002), topology.home_key(lane))
             for lane in Lane
@@ -150,6 +150,16 @@ class RelayProcess:
         if not self._events:
             self.world.after(0.0001, self._handle)
         self._events.append(event)
+
+    async def notice_fleet_file(self):
+        self._read_fleet_file(is_fetched=False)
+
+    def _read_fleet_file(self, *, is_fetched):
+        if self.region.can_install:
+            self.relay.context.verifier.set_fleet(self.region.fleet)
+            self._file = self.region.file
+        self.post(model.FleetFileRead(self._file, is_fetched))
+        self._events.insert(0, self._events.pop())
 
     def _nonce(self):
         return self.world.rng.randbytes(16).hex()
@@ -212,5 +222,7 @@ class RelayProcess:
                 self.home[lane].consume(topology.outbound_queue(region, lane).name, to_event)
             case model.Release(region, lane):
                 self.home[lane].consumers.pop(topology.outbound_queue(region, lane).name).close()
+            case model.FetchFleetFile():
+                self._read_fleet_file(is_fetched=True)
             case do.RecordSetting(key, value):
                 self.region.stored[key] = value

@@ -13,7 +13,17 @@ RTTS_MS = (4, 10, 12, 30, 35, 80, 200, 600)
 BUSY_S = 45.0
 HOST_FAULTS = {"crash", "crash-at-a-commit", "link-loss", "delay", "reorder", "restart", "partition", "freeze"}
 """The faults of the single-broker simulation that weaken none of its checks."""
-LINK_FAULTS = ("cost-change", "cut", "silent", "packet-loss", "slow-data", "connections", "relay-crash", "full-queue")
+LINK_FAULTS = (
+    "cost-change",
+    "cut",
+    "silent",
+    "packet-loss",
+    "slow-data",
+    "connections",
+    "relay-crash",
+    "full-queue",
+    "rotation",
+)
 
 
 def run_regions(seed):
@@ -94,6 +104,8 @@ async def _inject(network, fault):
             region.configure_links(connections=rng.randint(1, 8))
         case "relay-crash":
             temporarily(region, "crash_chance", 0.01, 0)
+        case "rotation":
+            await region.rotate()
         case "full-queue":
             inboxes = [queue for name, queue in region.broker.queues.items() if name.startswith(("agent.", "control."))]
             temporarily(rng.choice(inboxes), "force_full", True, False)

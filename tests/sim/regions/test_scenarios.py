@@ -6,6 +6,7 @@ import itertools
 
 import msgspec
 import pytest
+import trio
 
 from fleettrio.config.regions import LinkSection
 from fleettrio.core.model.requests import ForgetRequested
@@ -14,7 +15,8 @@ from fleettrio.core.model.topology import CONTROL, MSG
 from fleettrio.routing.model import Connection
 from fleettrio.routing.status import describe_route
 from fleettrio.testing.broker_model.message import Message
-from tests.sim.host import Host
+from fleettrio.wire.fleetfile import read_fleet
+from tests.sim.regions.member import Member, signed
 from tests.sim.regions.network import Network
 from tests.sim.regions.relay import Wire
 from tests.sim.run import run_world, start_workload
@@ -33,10 +35,12 @@ class Scenario(Network):
 
     def __init__(self, world, *topology, **settings):
         super().__init__(world, *topology, others=["laptop"], **settings)
-        self.laptop = Host(world, "laptop", self.fleet)
+        self.laptop = Member(self, "laptop")
+        self.laptop.broker = None
         self.sender = start_workload(world, [*self.values(), self.laptop])
         self.sender.cancel_chance = 0
         self.wait = world.pass_time
+        world.ask_question = trio.lowlevel.checkpoint  # a full inbox would trigger a question
 
     async def send(self, source, target, lifetime_s=3_600):
         """Send from one host's operator to another's pull client."""
@@ -95,6 +99,12 @@ def scenario(topology, **settings):
     return decorate
 
 
+def pin_fleet(region, fleet):
+    """Give a relay a fleet file that it cannot replace."""
+    region.can_install = False
+    region.relay.context.verifier.set_fleet(read_fleet(signed(fleet), pinned_owner=None))
+
+
 def bound_queues(region, gid):
     return sorted(queue for queue, exchange, key in region.broker.bindings if (exchange, key) == (MSG, gid))
 
@@ -127,7 +137,7 @@ async def test_a_dead_transit_relay_strands_nothing_and_no_host_goes_offline(net
 
 @scenario(PAIR)
 async def test_a_slow_data_connection_causes_no_retransmission(net):
-    net.wire("eu", "us").data_delay_s = 60
+    net.stall(Lane.DATA, "out", 60)
     assert await net.delivers(net["eu"], net["us"])
     assert net.count("eu", "BATCH_POLL") > 3
     assert (net.count("us", "BATCH_MISSING"), net.count("us", "SEND")) == (0, 1)
@@ -214,11 +224,11 @@ async def test_messages_for_a_forgotten_region_fail_with_no_route(net):
 async def test_only_the_ends_of_a_route_must_trust_the_sender(net, stale):
     await net.move_laptop(net["eu"])
     net.world.history.has_forgery = True  # so that the checker allows a refusal
-    net[stale].relay.context.verifier.set_fleet(fleet_of(net, reporters=net))
+    pin_fleet(net[stale], fleet_of(net, reporters=net))
     expected = ("drained", "") if stale == "world" else ("failed", f"refused: unknown-host at {stale}")
     assert await net.outcome(await net.send(net.laptop, net["us"])) == expected
     await net.wait(12)
-    assert net[stale].problems == ["untrusted-host"]
+    assert "untrusted-host" in net[stale].problems
 
 
 @scenario(PAIR)
@@ -255,7 +265,7 @@ def rename(region):
         ("unknown-neighbour", lambda us: us.configure(link=())),
         ("wrong-neighbour", lambda us: us.configure(link=(LinkSection(region="eu", relay="laptop"),))),
         ("wrong-region", rename),
-        ("untrusted-relay", lambda us: us.relay.context.verifier.set_fleet(fleet_of(["eu", "us"], reporters=["us"]))),
+        ("untrusted-relay", lambda us: pin_fleet(us, fleet_of(["eu", "us"], reporters=["us"]))),
     ],
 )
 @scenario(PAIR)

@@ -6,6 +6,7 @@ import pytest
 
 from fleettrio.core.model.actions import Ack
 from fleettrio.routing import routes
+from fleettrio.routing.fleet_sync import FleetFileSync
 from fleettrio.routing.links import Links
 from fleettrio.routing.receiver import Receiver
 from fleettrio.routing.sender import Sender
@@ -59,6 +60,7 @@ def send_back_without_a_trail(forward):
         ("P1", (Sender, "_send_batch", ack_when_sent)),
         ("P7", (Receiver, "on_batch", publish_on_arrival)),
         ("loop", (Links, "forward", send_back_without_a_trail)),
+        ("P1", (FleetFileSync, "on_file", lambda _: lambda *_: None)),
         ("route", (routes, "MARGIN", lambda _: 0.9)),
     ],
 )

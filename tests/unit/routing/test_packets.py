@@ -22,7 +22,9 @@ from fleettrio.wire.signing import Signer, Verifier
 from tests.support.core.builders import FLEET, TRACE, fleet_of, seed_of
 
 NOW, TAG = Now(1_800_000_000_000, 100.0), Tag(1, 1, 1)
-TRUSTED = fleet_of(["eu", "us", "world", "plain"], reporters=["eu", "us", "world"])
+TRUSTED = msgspec.structs.replace(
+    fleet_of(["eu", "us", "world", "plain"], reporters=["eu", "us", "world"]), digest=b"digest"
+)
 
 
 def context(host, *neighbours):
@@ -78,7 +80,9 @@ def relay():
         packets = (
             wire.Probe(region=name, nonce="n", sent=0, connections=(0,)),
             wire.ProbeAck(region=name, nonce=TRACE, sent=99_990_000),
-            wire.LinkState(region=name, epoch=1, seq=1, neighbours=(wire.Adjacency(region="world"),)),
+            wire.LinkState(
+                region=name, epoch=1, seq=1, neighbours=(wire.Adjacency(region="world"),), fleet=TRUSTED.digest
+            ),
         )
         receive(relay, *map(delivery, packets))
     assert relay.links.costs() == {"eu": 10, "us": 10}

@@ -42,7 +42,7 @@ class RelayAdmin:
     def checks(self) -> list[Check]:
         """Return a failing check for each of the relay's problems, and a check for each link."""
         status = self._service.status()
-        problems = [Check("relay", False, problem.text, problem.hint) for problem in status.problems]
+        problems = [Check("relay", False, problem.text, problem.hint, problem.reason) for problem in status.problems]
         return [*problems, *(_link_check(link, status.region) for link in status.links)]
 
     def reload(self) -> RegionsReloaded:
@@ -80,4 +80,9 @@ def _link_check(link: RegionLink, own_region: str) -> Check:
         return Check(name, True, f"up, {link.rtt_ms} ms to {link.relay}")
     fix = f"check that {link.relay} is running and has a [[regions.link]] to {own_region}"
     fix += ", and this link's uris and login" if link.dials else " with uris"
-    return Check(name, False, f"the link to region {link.region} is down ({link.detail})", fix)
+    if link.reason:
+        fix = (
+            "compare `fleettrio host list` on both relays, and run `fleettrio host import` on one that is behind; "
+            "replace a revoked relay in [[regions.link]]"
+        )
+    return Check(name, False, f"the link to region {link.region} is down ({link.detail})", fix, link.reason)

@@ -13,13 +13,15 @@ from collections.abc import Mapping
 
 import trio
 
-from fleettrio.broker.port import OpenSession
+from fleettrio.broker.port import BrokerSession, OpenSession
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.config.paths import Paths
 from fleettrio.config.regions import RegionsSection
 from fleettrio.core.model.actions import Ack, AppendJournal, RecordSetting, Reject, StoreAction
 from fleettrio.core.model.tiers import Lane
-from fleettrio.core.model.topology import EXCHANGES
+from fleettrio.core.model.topology import EXCHANGES, fleet_file_queues
 from fleettrio.errors import ConfigError, StoreError, first_of
+from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private
 from fleettrio.observe import get_logger
 from fleettrio.routing import model, topology
 from fleettrio.routing.bindings import KEEP_S
@@ -27,14 +29,18 @@ from fleettrio.routing.context import Context
 from fleettrio.routing.relay import Relay
 from fleettrio.routing.status import describe_relay, describe_route
 from fleettrio.runtime.backoff import MAX_RETRY_S, SESSION_ERRORS, Backoff
+from fleettrio.runtime.distribution import Distributor
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.relay.monitor import QueueMonitor
 from fleettrio.runtime.relay.sessions import RelaySession, RelaySessions
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.schema.regions import RegionRoute, Regions, RelayProblem
+from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Signer, Verifier
 
 __all__ = ("RelayService",)
+
+GATEWAY_POLL_S = 0.05
 
 log = get_logger("relay")
 
@@ -51,6 +57,8 @@ class RelayService:
         signer: Signer,
         verifier: Verifier,
         stored: Mapping[str, str],
+        paths: Paths,
+        distributor: Distributor,
     ) -> None:
         self._section = section
         self._home = home
@@ -59,6 +67,8 @@ class RelayService:
         self._signer = signer
         self._verifier = verifier
         self._stored = dict(stored)
+        self._paths = paths
+        self._distributor = distributor
         self._error = "it is still connecting"
         self._reset()
 
@@ -70,6 +80,8 @@ class RelayService:
         """Bounded by the consumers' prefetch, because only the relay acknowledges deliveries."""
         self._has_events = trio.Event()
         self._monitor = QueueMonitor(self._relay.bindings)
+        self._applied: Fleet | None = None
+        self._has_fetched = False
 
     def status(self) -> Regions:
         errors = {connection.region: error for connection, error in self._sessions.errors.items()}
@@ -126,11 +138,41 @@ class RelayService:
             # The consumer is exclusive, so a second relay on this broker stops here.
             await home[Lane.DATA].subscribe(*topology.dead_letter_queue(), model.DeadLettersArrived)
             await control.subscribe(*topology.presence_queue(secrets.token_hex(4)), model.PresenceArrived)
+            await self._wait_for_gateway(control.broker)
+            await self._fetch_fleet_file(control.broker)
             self._error = ""
             log.info("relay started", region=self._section.name)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._monitor.run, {lane: session.broker for lane, session in home.items()})
                 await self._run_relay(home, nursery)
+
+    async def _wait_for_gateway(self, broker: BrokerSession) -> None:
+        """Give the gateway time to connect if fleet files are queued, since only it installs them."""
+        (queue, _), _ = fleet_file_queues(self._signer.host, "")
+        deadline = trio.current_time() + 2 * MAX_RETRY_S
+        while self._executor.session is None and trio.current_time() < deadline:
+            if not await broker.message_count(queue.name):
+                return
+            await trio.sleep(GATEWAY_POLL_S)
+
+    async def _fetch_fleet_file(self, broker: BrokerSession) -> None:
+        (queue, _), _ = fleet_file_queues(self._signer.host, "")
+        if self._executor.session is not None and await broker.message_count(queue.name) is not None:
+            await self._distributor.fetch(broker)
+        self._has_fetched = True
+        self._has_events.set()
+
+    def _fleet_file_events(self) -> list[model.Event]:
+        """Return the event for a fetch or a change of the fleet file, if there was one."""
+        if self._applied is self._verifier.fleet and not self._has_fetched:
+            return []
+        try:
+            file = read_private(self._paths.fleet_file, FLEET_FILE_LIMIT) or b""
+        except ConfigError as error:
+            log.error("fleet file not relayed", problem=str(error))
+            file = b""
+        self._applied, is_fetched, self._has_fetched = self._verifier.fleet, self._has_fetched, False
+        return [model.FleetFileRead(file, is_fetched)]
 
     async def _run_relay(self, home: Mapping[Lane, RelaySession], nursery: trio.Nursery) -> None:
         dialled, roster_due, paths = None, 0.0, dict[str, str]()
@@ -139,7 +181,7 @@ class RelayService:
                 dialled = self._section
                 self._sessions.dial(dialled, nursery)
             now = self._executor.clock.now()
-            events, self._events, self._has_events = self._events, [], trio.Event()
+            events, self._events, self._has_events = [*self._fleet_file_events(), *self._events], [], trio.Event()
             if now.mono >= roster_due:
                 roster_due = now.mono + KEEP_S / 4
                 events.insert(0, model.RosterRead.of(self._executor.gateway.roster))
@@ -177,6 +219,8 @@ class RelayService:
                     await home[lane].consume(topology.outbound_queue(region, lane).name, to_event)
                 case model.Release(region, lane):
                     await home[lane].release(topology.outbound_queue(region, lane).name)
+                case model.FetchFleetFile():
+                    await self._fetch_fleet_file(home[Lane.CONTROL].broker)
                 case RecordSetting(key, value):
                     self._stored[key] = value
                     records.append(action)
