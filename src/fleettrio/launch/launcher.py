@@ -170,6 +170,7 @@ class Launcher:
         if launched.transport == "herdr":
             terminal = launched.target.rpartition("#")[2]
             await until_ready(profile, lambda: self._herdr.snapshot(terminal), has_state)
+            await self._herdr.check_directory(terminal, launched.cwd)
             return
         if launched.transport != "tmux":
             return
@@ -188,7 +189,7 @@ class Launcher:
             return True
         return launched.started > 0 and Process(launched.pid, launched.started).is_alive
 
-    async def end(self, spawn_id: Gid, *, worktree: str = "") -> str:
+    async def end(self, spawn_id: Gid, *, worktree: str = "", recorded: Launched | None = None) -> str:
         """Stop the agent started under `spawn_id`, even if it was never recorded, and return a note on its worktree.
 
         This is idempotent. After cancellation the agent may still be running; call `end` again.
@@ -196,7 +197,10 @@ class Launcher:
         pane = await self._tmux.find(spawn_id)
         if pane is not None:
             await self.end_pane(pane)
-        await self._herdr.end(_suffix(spawn_id))
+        if recorded is None:
+            await self._herdr.end(_suffix(spawn_id))
+        elif recorded.transport == "herdr":
+            await self._herdr.end(_suffix(spawn_id), recorded.target, Process(recorded.pid, recorded.started))
         folder = Path(worktree) if worktree else self._worktree_of(spawn_id)
         return await self.drop_worktree(folder) if folder is not None else ""
 

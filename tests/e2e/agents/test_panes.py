@@ -10,6 +10,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -122,6 +123,21 @@ def test_profile_spawns_agent_in_herdr_and_stop_closes_its_workspace(host: Host,
     host.ok("stop", "herdling")
     wait_until("the agent is removed", lambda: agent not in server.agents)
     assert not server.workspaces
+
+
+def test_stop_in_herdr_succeeds_only_once_the_agent_has_ended(host: Host, server: HerdrServer) -> None:
+    host.ok("spawn", "coder@alpha", "--name", "renamed")
+    agent, shell = server.agents[-1], server.shells[-1]
+    shell.process.kill()
+    with mock.patch.object(server, "reap"):  # herdr shows a pane, but its recorded shell cannot be signalled
+        shell.process.wait()
+        agent.name = server.workspaces[shell.workspace]["label"] = "mine"
+        with mock.patch.object(server, "garbage", b"?\n"):
+            failed = host.cli("stop", "renamed", "--json")
+        assert (failed.code, agent in server.agents) == (3, True)
+        assert "not-stopped" in failed.text
+        host.ok("stop", "renamed")
+    assert agent not in server.agents
 
 
 def test_attach_detects_running_harness_and_rejects_a_different_one(host: Host, room: TmuxRoom) -> None:

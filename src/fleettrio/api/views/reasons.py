@@ -94,6 +94,7 @@ REFUSALS: Mapping[str, str] = {
     "malformed": "the message is malformed; check that both hosts run the same version",
     "not-an-agent": "only agents can be stopped, not a host's operator or daemon",
     "not-a-person": "only an operator can resume, or pause a host or the whole fleet",
+    "not-stopped": "{who} may still be running; stop it again",
     "not-party": "the request concerns a message between other parties",
     "recipient-gone": "{who} no longer exists",
     "too-many": "too many pauses are active; run `fleettrio resume --all` on {host}",

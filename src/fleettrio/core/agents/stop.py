@@ -9,6 +9,7 @@ Rules:
    terminated.
 3. Only programs that this host launched are terminated. An attached program keeps running, and the receipt says so.
 4. The receipt is sent once all of this is done. Concurrent requests for the same agent complete together.
+5. If the program cannot be terminated, the requests fail. The agent stays `stopping`, and the next request tries again.
 """
 
 from __future__ import annotations
@@ -34,10 +35,11 @@ from fleettrio.wire.bodies import StopBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("KEEPS_RUNNING", "TRANSPORT_DETAILS", "Stops")
+__all__ = ("KEEPS_RUNNING", "NOT_STOPPED", "TRANSPORT_DETAILS", "Stops")
 
 GONE = "recipient-gone"
 STOPPED = "stopped"
+NOT_STOPPED = "not-stopped"
 KEEPS_RUNNING = "its program keeps running because it was attached, not spawned"
 TRANSPORT_DETAILS = {
     "process": "its command will not be run again",
@@ -70,6 +72,7 @@ class Stops:
         self._spawns = spawns
         self._registry = registry
         self._grants = grants
+        self._not_stopped: set[Gid] = set()
         control_server.register(Kind.STOP, self._on_request, self._resume_request)
         self.handlers: Handlers = {AgentEnded: self._ended}
 
@@ -107,6 +110,9 @@ class Stops:
             raise Refused("not-an-agent", "")
         if not self._is_authorised(host, gid):
             raise Refused("not-authorised", f"{host} has no stop grant and did not spawn this agent")
+        if gid in self._not_stopped:
+            self._not_stopped.remove(gid)
+            return [EndAgent(self._spawns.rows[gid])]
         if gid in self._roster.starting:
             return self._stop_starting(gid, now)
         entity = self._roster.entities.get(gid)
@@ -146,7 +152,16 @@ class Stops:
         return any(row.gid == gid and row.state is InboxState.INJECTING for row in self._inbox.rows.values())
 
     def _ended(self, event: AgentEnded, now: Now) -> list[Action]:
-        return self._remove(event.spawn_id, event.note, now)
+        gid, finish = event.spawn_id, self._control_server.finish
+        if not event.may_be_running:
+            self._not_stopped.discard(gid)
+            return self._remove(gid, event.note, now)
+        self._not_stopped.add(gid)
+        return [
+            action
+            for row in self._open_requests(gid)
+            for action in finish(row, now, InboxState.FAILED, reason=NOT_STOPPED, detail=event.note)
+        ]
 
     def _remove(self, gid: Gid, detail: str, now: Now) -> list[Action]:
         actions = self._spawns.change(gid, now, state=SpawnState.ENDED, reason=STOPPED, detail=detail)

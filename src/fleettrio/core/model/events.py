@@ -411,6 +411,8 @@ class AgentEnded(Event, frozen=True):
 
     spawn_id: Gid
     note: str = ""
+    may_be_running: bool = False
+    """Whether the attempt to end it failed instead. `note` then says why."""
 
 
 # --- the store ----------------------------------------------------------------------------------

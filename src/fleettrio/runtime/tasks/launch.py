@@ -13,6 +13,7 @@ import trio
 
 from fleettrio.config.profiles import Profile
 from fleettrio.core.agents.spawn import CRASHED
+from fleettrio.core.agents.stop import NOT_STOPPED
 from fleettrio.core.model.actions import EndAgent, Launch
 from fleettrio.core.model.events import Adopted, AgentEnded, SpawnFailed, SpawnReady
 from fleettrio.core.model.events import Launched as LaunchedEvent
@@ -155,7 +156,7 @@ class LaunchRunner:
         return profile
 
     async def _give_up(self, row: SpawnRow, error: LaunchError) -> None:
-        note = await self._end_quietly(row)
+        note = (await self._end_quietly(row)).note
         log.warning("agent not started", profile=row.profile, asked_by=row.host, reason=error.reason, detail=str(error))
         await self._executor.handle(SpawnFailed(row.spawn_id, error.reason, describe_failure(error, note)))
 
@@ -166,21 +167,27 @@ class LaunchRunner:
             scope, finished = starting
             scope.cancel()
             await finished.wait()
-        note = await self._end_quietly(row)
-        log.info("agent ended", profile=row.profile, spawn_id=row.spawn_id, note=note)
-        await self._executor.handle(AgentEnded(row.spawn_id, note))
+        result = await self._end_quietly(row)
+        if not result.may_be_running:
+            log.info("agent ended", profile=row.profile, spawn_id=row.spawn_id, note=result.note)
+        await self._executor.handle(result)
 
-    async def _end_quietly(self, row: SpawnRow) -> str:
-        """Stop the agent's program and return a note about the result. A failure goes in the note and is not raised."""
-        note = ""
+    async def _end_quietly(self, row: SpawnRow) -> AgentEnded:
+        """Stop the agent's program and return the result. A failure goes in its note and is not raised."""
+        roster = self._executor.gateway.roster
+        entity = roster.entities.get(row.spawn_id) or roster.starting.get(row.spawn_id)
+        row = self._executor.gateway.spawns.rows.get(row.spawn_id, row)  # the start may have been recorded since
+        recorded = _recorded_launch(row, entity) if entity else None
+        note, may_be_running = "", False
         with isolated("stop", row.spawn_id) as outcome:
             try:
                 started_as = self._executor.store.former_gids.all_of(row.spawn_id)[0]  # which marks its pane
-                note = await self._launcher.end(started_as, worktree=row.tree)
+                note = await self._launcher.end(started_as, worktree=row.tree, recorded=recorded)
             except (FleetTrioError, OSError) as error:
                 log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
                 note = f"the agent's program could not be stopped: {error}"
-        return outcome.error or describe_removal(note)
+                may_be_running = isinstance(error, LaunchError) and error.reason == NOT_STOPPED
+        return AgentEnded(row.spawn_id, outcome.error or describe_removal(note), may_be_running)
 
 
 def _recorded_launch(row: SpawnRow, entity: Entity) -> Launched:
