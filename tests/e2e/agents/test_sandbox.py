@@ -25,7 +25,7 @@ WORKER = f"exec {sys.executable} -P -m fleettrio.demo.worker --log /tmp/log --ho
 PROBES = """
 try() { name=$1; shift; if "$@" > /dev/null 2>&1 < /dev/null; then echo "$name"; fi; }
 append() { (echo >> "$1"); }
-nested() { if [ "$1" = 0 ]; then shift; "$@"; else depth=$(($1 - 1)); shift; (nested $depth "$@"; exit $?); fi; }
+deep_prune='n() { if [ $1 = 0 ]; then $CLI prune; else (n $(($1 - 1)); exit $?); fi; }; n 70'
 {
   pwd
   try tmux tmux -S "$SERVER" run-shell true
@@ -42,7 +42,7 @@ nested() { if [ "$1" = 0 ]; then shift; "$@"; else depth=$(($1 - 1)); shift; (ne
       "$(git rev-parse --git-dir)/config.worktree" "$REPO/.git/objects/info/alternates"; do
     try "$file" append "$file"
   done
-  try operator nested 70 env -u FLEETTRIO_TOKEN script -qec "$CLI prune" /dev/null
+  try operator env -u FLEETTRIO_TOKEN SHELL=/bin/sh script -qec "$deep_prune" /dev/null
   try own-terminal script -qec true /dev/null
 } > result.txt
 """
