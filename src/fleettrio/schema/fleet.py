@@ -173,7 +173,7 @@ class Check(msgspec.Struct):
     fix: str = ""
     """The command or action that fixes the problem."""
     reason: str = ""
-    """For problems with the store, the disk or a broker connection, a code for the cause."""
+    """A code for the cause, such as `daemon-outdated`. Empty for a check that has none."""
 
 
 class DoctorReport(msgspec.Struct):
