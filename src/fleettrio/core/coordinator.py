@@ -216,6 +216,7 @@ class Coordination:
         links: Links,
         receipts: ReceiptQueue,
         confirms: ConfirmHandler,
+        refusals: Refusals,
         roster: Roster,
         inbox: Inbox,
         outbox: Outbox,
@@ -236,10 +237,11 @@ class Coordination:
         self._calls = calls
         self.mailbox = Mailbox(leads, self.link, self._ledger, roster)
         self.confirms = confirms
-        self.refusals = Refusals(self._leads.me, Links(self.link), None, None)
+        self.refusals = refusals
         self.receipts = receipts
         self.handlers: Handlers = {CoordRequested: self._send, FromCoordinator: self._from_coordinator}
         self.timer_handlers: TimerHandlers = {
+            **refusals.timer_handlers,
             "coordinator-link": lambda _, now: self.confirms.on_timeout(now),
             self.receipts.timer: lambda name, now: self.receipts.retry(HostId(name[0]), now),
         }

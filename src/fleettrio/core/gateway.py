@@ -282,6 +282,7 @@ class Gateway:
             self.components.presence.timer_handlers,
             self.components.peer_tracker.timer_handlers,
             self.components.reconciler.timer_handlers,
+            self.components.refusals.timer_handlers,
             self.components.replies.timer_handlers,
             self.components.store_failure.timer_handlers,
             self.components.rpc.timer_handlers,
@@ -326,7 +327,8 @@ class Gateway:
 
     def _leaving(self, _: ev.Leaving, now: Now) -> list[Action]:
         self.components.receipts.send_all()
-        return [*self.components.receipts.flush(now), *self.components.presence.leave(now)]
+        reports = [*self.components.receipts.flush(now), *self.components.refusals.flush(now)]
+        return [*reports, *self.components.presence.leave(now)]
 
     def _session_closed(self, event: ev.SessionClosed, now: Now) -> list[Action]:
         self.components.pending_asks.session_closed()

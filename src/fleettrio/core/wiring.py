@@ -323,7 +323,7 @@ class Components:
         )
         self.local_receipts = LocalReceipts(self.outbox, self.loader)
         self.confirms = self._confirm_handler(self.link)
-        self.refusals = Refusals(me, self.links, self.roster, self.presence.reannounce, self.offsets)
+        self.refusals = Refusals(me, self.links, self.timers, self.roster, self.presence.reannounce, self.offsets)
         self.dead_letters = DeadLetterReporter(me, self.link)
 
     def _build_bridge(self, settings: Settings) -> None:
@@ -352,6 +352,9 @@ class Components:
             self.links,
             self.coordinator_receipts,
             self._confirm_handler(self.coordinator_link),
+            Refusals(
+                self.leads.me, Links(self.coordinator_link), self.timers, None, None, timer="coordinator-refusals"
+            ),
             self.roster,
             self.inbox,
             self.outbox,

@@ -2,8 +2,8 @@
 
 Invariants:
 1. If the signature is valid, the signing host receives FAILED (`refused: <reason> at <host>`). If the key is unknown or
-   untrusted, the claimed host receives it, at most once a second. That host accepts the receipt only for a message in
-   its own outbox.
+   untrusted, the claimed host receives it, and accepts it only for a message in its own outbox. Anyone can cause such
+   reports, so after the first they wait in a bounded backlog, which is sent as OUTCOME batches once a second.
 2. Refusals of receipts, heartbeats, roster traffic, PONG and TRACED are never reported, or two hosts would refuse each
    other's refusals endlessly. Unknown kinds are reported. So is a heartbeat with a stale epoch: its host is sent the
    known epoch, at most once a second, and continues above it.
@@ -26,11 +26,14 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.events import RefusedArrival
+from fleettrio.core.model.handlers import TimerHandlers
+from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.incoming import TRUST_REASONS
 from fleettrio.core.state.outcomes import REFUSED
+from fleettrio.core.state.receipt_queue import MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, Now, Seconds, Tag, TraceId
-from fleettrio.wire.bodies import Failed
+from fleettrio.wire.bodies import MAX_OUTCOMES, Failed, Outcome, OutcomeEntry
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.signing import Refusal
 
@@ -39,6 +42,9 @@ __all__ = ("Refusals",)
 _NEVER_REPORTED = RECEIPT_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK, Kind.DIRECTORY}
 _SHORT_LIVED = frozenset({Kind.PING, Kind.PONG, Kind.QUERY, Kind.TRACE, Kind.TRACED, Kind.RPC})
 UNTRUSTED_INTERVAL_S = 1.0
+MAX_PER_INTERVAL = 4 * MAX_OUTCOMES
+MAX_BACKLOG = 32_768
+"""Maximum number of waiting reports for all hosts. Beyond it, a sender's QUERY finds its message `absent`."""
 MAX_UNKNOWN_HOSTS = 64
 """Maximum number of peers known only through refusals. Anyone with a broker login can invent host names."""
 
@@ -54,16 +60,24 @@ class Refusals:
         self,
         me: GatewayIdentity,
         links: Links,
+        timers: Timers,
         roster: Roster | None,
         on_untrusted_request: Callable[[Now], None] | None,
         offsets: ClockOffsets | None = None,
+        *,
+        timer: str = "refusals",
     ) -> None:
         self._on_untrusted_request = on_untrusted_request
         self._offsets = offsets
         self._me = me
         self._links = links
         self._roster = roster
-        self._last_reported: dict[str, Seconds] = {}
+        self._timers = timers
+        self._timer = timer
+        self._backlogs: dict[HostId, list[OutcomeEntry]] = {}
+        """The waiting reports of each host that must get no unproven report before its timer fires."""
+        self._backlog_size = 0
+        self.timer_handlers: TimerHandlers = {timer: lambda name, now: self._report_backlog(HostId(name[0]), now)}
         self.by_reason: Counter[str] = Counter()
 
     def refused(self, event: RefusedArrival, now: Now) -> list[Action]:
@@ -88,12 +102,12 @@ class Refusals:
         is_untrusted = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
         if is_untrusted and self._on_untrusted_request:
             self._on_untrusted_request(now)
-        if envelope is not None and refusal.leaf is not None and self._should_report(tag, refusal, envelope, now):
+        if envelope is not None and refusal.leaf is not None and self._should_report(tag, refusal, envelope):
             # Name the inbox that received it, so that a misrouted copy cannot fail the original message.
             gid = owner.gid if isinstance(owner, InboxQueue) else self._me.gid
             if refusal.reason == STALE_EPOCH:
                 gid = envelope.sender
-            actions.append(self._report(envelope, gid, refusal.leaf, refusal.reason, refusal.detail, now))
+            actions += self._report(tag, refusal, envelope, gid, refusal.leaf, now)
         return [*actions, Ack(tag) if isinstance(owner, RosterQueue) else Reject(tag)]
 
     def _update_peer(self, refusal: Refusal, now: Now) -> list[Action]:
@@ -116,33 +130,62 @@ class Refusals:
             return [RecordPeer(self._roster.note_offset(envelope.host, offset_ms)), *probe]
         return []
 
-    def _should_report(self, tag: Tag, refusal: Refusal, envelope: Envelope, now: Now) -> bool:
-        is_stale = refusal.reason == STALE_EPOCH
-        if envelope.host == self._me.host or not self._links.link_for(envelope.host, Kind.FAILED).is_open:
+    def _should_report(self, tag: Tag, refusal: Refusal, envelope: Envelope) -> bool:
+        if envelope.host == self._me.host or not self._can_reach(envelope.host):
             return False
         if envelope.host in self._links.bridge.hosts and tag.epoch != BRIDGE_EPOCH:
             return False  # otherwise any broker login could fill the spool by naming a bridged host
-        if envelope.kind in _NEVER_REPORTED and not is_stale:
-            return False
-        if (refusal.signature_good and not is_stale) or tag.epoch == BRIDGE_EPOCH:  # the bridge key proves the host
-            return True
-        last = self._last_reported.get(envelope.host)
-        if last is not None and now.mono - last < UNTRUSTED_INTERVAL_S:
-            return False
-        if len(self._last_reported) > 1_000:
-            self._last_reported.clear()
-        self._last_reported[envelope.host] = now.mono
-        return True
+        return envelope.kind not in _NEVER_REPORTED or refusal.reason == STALE_EPOCH
 
-    def _report(self, envelope: Envelope, gid: Gid, leaf: Leaf, reason: str, detail: str, now: Now) -> Action:
-        body = Failed(
-            gid=gid,
-            leaf=leaf,
-            reason=f"{REFUSED}{reason} at {self._me.host}"[:64],
-            detail=detail[:1024],
-            at=now.wall,
-        )
-        receipt = control(
-            self._me, Kind.FAILED, HostId(envelope.host), trace_id=envelope.trace_id, now=now, re=envelope.msg_id
-        )
-        return self._links.publish(ForControl(), receipt, body.to_bytes())
+    def _can_reach(self, host: HostId) -> bool:
+        return self._links.link_for(host, Kind.FAILED).is_open
+
+    def _report(self, tag: Tag, refusal: Refusal, envelope: Envelope, gid: Gid, leaf: Leaf, now: Now) -> list[Action]:
+        """Report a refusal now, or add it to the backlog if its origin is unproven and had a report this second."""
+        host, is_stale = envelope.host, refusal.reason == STALE_EPOCH
+        reason = f"{REFUSED}{refusal.reason} at {self._me.host}"[:64]
+        is_proven = (refusal.signature_good and not is_stale) or tag.epoch == BRIDGE_EPOCH  # by the bridge's key
+        if not is_proven and host in self._backlogs:
+            if not is_stale and self._backlog_size < MAX_BACKLOG:  # a stale heartbeat is followed by another
+                detail = refusal.detail[:MAX_BATCH_DETAIL]
+                entry = OutcomeEntry(
+                    msg_id=envelope.msg_id,
+                    gid=gid,
+                    leaf=leaf,
+                    state="failed",
+                    reason=reason,
+                    detail=detail,
+                    at=now.wall,
+                )
+                self._backlogs[host].append(entry)
+                self._backlog_size += 1
+            return []
+        if not is_proven:
+            self._hold_back(host, [], now)
+        body = Failed(gid=gid, leaf=leaf, reason=reason, detail=refusal.detail[:MAX_SINGLE_DETAIL], at=now.wall)
+        receipt = control(self._me, Kind.FAILED, host, trace_id=envelope.trace_id, now=now, re=envelope.msg_id)
+        return [self._links.publish(ForControl(), receipt, body.to_bytes())]
+
+    def _hold_back(self, host: HostId, backlog: list[OutcomeEntry], now: Now) -> None:
+        self._backlogs[host] = backlog
+        self._timers.set((self._timer, host), Seconds(now.mono + UNTRUSTED_INTERVAL_S))
+
+    def flush(self, now: Now) -> list[Action]:
+        """Report the backlogs without waiting for their timers, because the daemon is about to stop."""
+        return [action for host in list(self._backlogs) for action in self._report_backlog(host, now)]
+
+    def _report_backlog(self, host: HostId, now: Now) -> list[Action]:
+        backlog = self._backlogs.pop(host, [])
+        if not backlog:
+            return []
+        count = min(len(backlog), MAX_PER_INTERVAL) if self._can_reach(host) else 0
+        self._hold_back(host, backlog[count:], now)
+        self._backlog_size -= count
+        actions: list[Action] = []
+        for start in range(0, count, MAX_OUTCOMES):
+            batch = tuple(backlog[start : start + MAX_OUTCOMES])
+            # A batch gets a trace of its own: under that of a clock probe, it would only count as the probe's response.
+            trace_id = TraceId(batch[0].leaf[:16].hex())
+            receipt = control(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=batch[0].msg_id)
+            actions.append(self._links.publish(ForControl(), receipt, Outcome(fates=batch).to_bytes()))
+        return actions

@@ -35,7 +35,9 @@ from fleettrio.wire.envelope import Kind
 
 __all__ = (
     "BACKLOG",
+    "MAX_BATCH_DETAIL",
     "MAX_RECEIPTS_PER_BATCH",
+    "MAX_SINGLE_DETAIL",
     "NO_WAITER",
     "RECEIPT_DELAY_S",
     "TOO_LATE",

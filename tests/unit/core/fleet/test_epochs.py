@@ -101,7 +101,7 @@ def test_stale_epoch_is_reported_at_most_once_a_second() -> None:
     alpha.receive(heartbeat(beta))
     responses = [summarise(alpha.receive(each)) for each in old]
     assert sum("publish FAILED beta" in lines for lines in responses) == 1
-    alpha.clock.advance(1.5)
+    alpha.wait(1.5)
     assert "publish FAILED beta" in summarise(alpha.receive(old[0]))
 
 

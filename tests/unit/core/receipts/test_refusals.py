@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control
 from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.topology import ControlQueue
+from fleettrio.core.receipts import refusals
 from fleettrio.ids import HostId, Leaf
-from fleettrio.wire.bodies import Failed
+from fleettrio.wire.bodies import Failed, Outcome
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE, World, fleet_of, pair, summarise
 from tests.support.core.messages import injected, send_task, signed_send
@@ -49,15 +51,35 @@ def test_refused_message_is_accepted_once_host_is_trusted() -> None:
     assert summarise(beta.receive(parsed)) == ["commit waiting", "ack", "reserve"]
 
 
-def test_untrusted_host_is_notified_at_most_once_a_second() -> None:
+@pytest.mark.parametrize("then", ["a second passes", "the link returns", "the daemon stops"])
+def test_every_message_of_an_untrusted_host_fails_promptly(then: str) -> None:
+    world, alpha, beta = pair()
+    beta.trust(fleet_of(("beta",), rev=2))
+    msg_ids = [send_task(alpha, beta)[0] for _ in range(10)]
+    assert summarise(beta.out) == ["publish FAILED alpha"]
+    world.settle()
+    if then == "the link returns":
+        beta.run(ev.SessionClosed(1, "reset"))
+        beta.wait(2)
+        beta.open()
+    _ = beta.run(ev.Leaving()) if then == "the daemon stops" else beta.wait(1)
+    assert [publish.envelope.kind for publish in beta.out].count(Kind.OUTCOME) == 1
+    world.settle()
+    assert {alpha.sent_state(msg_id) for msg_id in msg_ids} == {"failed(refused: unknown-host at beta)"}
+
+
+def test_reports_of_a_flood_are_bounded_in_rate_and_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(refusals, "MAX_BACKLOG", 1_100)
     _, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
-    reported = []
-    for _ in range(4):
-        actions = summarise(beta.receive(signed_send(alpha, "lead", beta.gid("worker"))))
-        reported.append("publish FAILED alpha" in actions)
-        beta.clock.advance(0.4)
-    assert reported == [True, False, False, True]
+    forgery = beta.arrival(signed_send(alpha, "lead", beta.gid("worker")))
+    for _ in range(2):  # the backlog has room again afterwards
+        beta.run(*[forgery] * 1_500)
+        assert summarise(beta.pop_publishes()) == ["publish FAILED alpha"]
+        for sizes in ([256] * 4, [76], []):
+            beta.wait(1)
+            batches = [publish for publish in beta.pop_publishes() if publish.envelope.kind == Kind.OUTCOME]
+            assert [len(Outcome.from_bytes(publish.body).fates) for publish in batches] == sizes
 
 
 def test_trusted_host_is_notified_of_every_refusal() -> None:
