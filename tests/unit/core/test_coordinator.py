@@ -186,7 +186,7 @@ def test_overdue_coord_becomes_unknown_without_a_query_or_recall() -> None:
     assert alpha.sent_state(msg_id) == "confirmed"
     alpha.wait(14 * 24 * 3600 + 60)
     assert alpha.sent(msg_id).state == "unknown"
-    assert "beta" in alpha.sent(msg_id).reason
+    assert alpha.sent(msg_id).reason == "no-receipt"
     kinds = {publish.envelope.kind for publish in (*alpha.out, *alpha.coordinator_out)}
     assert not kinds & {Kind.QUERY, Kind.RECALL}
 
@@ -199,7 +199,7 @@ def test_overdue_held_coord_is_unknown_until_its_final_receipt_arrives() -> None
     assert alpha.sent_state(msg_id) == "held"
     alpha.wait(100)
     assert alpha.sent(msg_id).state == "unknown"
-    assert "beta" in alpha.sent(msg_id).reason
+    assert alpha.sent(msg_id).reason == "no-receipt"
     beta.expire()
     route_between(beta, alpha)
     assert alpha.sent_state(msg_id) == "expired"

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import SentRow
 from fleettrio.core.receipts.incoming import REPORT, TRUST_REASONS
-from fleettrio.core.state.outcomes import REFUSED
+from fleettrio.core.state.outcomes import REFUSED, refusal_reason
 from fleettrio.ids import short_id
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleet import grant_for
@@ -118,7 +118,7 @@ HELD: Mapping[str, str] = {
 UNCONFIRMED: Mapping[str, str] = {
     "crashed": "the daemon stopped during delivery",
     "host-removed": "its host was revoked or removed from the fleet before it reported an outcome",
-    "ledger-lost": "the recipient's store was restored or recreated, so the message may have been delivered earlier",
+    "ledger-lost": "a store was restored or recreated, so the message may have been delivered earlier",
     "mid-turn": "it was typed while the agent was working",
     "not-observed": "the agent was not seen to start a turn",
     "offered": "the client fetched it but did not acknowledge it",
@@ -127,9 +127,13 @@ UNCONFIRMED: Mapping[str, str] = {
 
 UNKNOWN: Mapping[str, str] = {
     "gateway-restarted": "the local daemon stopped before the broker confirmed it",
+    "no-confirm": "the broker did not confirm it",
+    "no-receipt": "{host} has not reported on it",
+    "other-copy": "one attempt failed and another may have arrived, so do not send a new message",
     # No tool can retry under the same id, and a new broadcast would reach some recipients twice.
     "partly": f"a broker queue was full, so some recipients may have missed it; resend with {_COMMANDS['retry']}",
     "queue-unavailable": "the queue of {who} is on a broker node that is down, so it was probably not stored",
+    "resend-pending": "it has not reached the broker yet, and is sent again after the next reconnection",
 }
 """Reasons why the outcome is not known yet."""
 
@@ -192,7 +196,7 @@ def refused_by(row: SentRow) -> str:
 
 def refusal_of(row: SentRow) -> str:
     """Return the reason code of a remote refusal, or an empty string if the message was not refused."""
-    return row.reason.removeprefix(REFUSED).partition(" at ")[0] if row.reason.startswith(REFUSED) else ""
+    return refusal_reason(row.reason) if row.reason.startswith(REFUSED) else ""
 
 
 def _not_granted(row: SentRow, gateway: Gateway) -> str:

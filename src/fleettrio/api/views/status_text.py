@@ -26,8 +26,8 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.model.rows import ENDED as ENDED_TURN
-from fleettrio.core.state.outbox import SLOW_LINK
-from fleettrio.core.state.outcomes import REFUSED, WAITING_STATES
+from fleettrio.core.state.outbox import RESEND_PENDING, SLOW_LINK
+from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import is_trace_id
@@ -154,6 +154,8 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
         return f"recall pending: {why}; the recall will be retried, but the message may be delivered first"
     if row.reason == SLOW_LINK and row.state is SentState.OUTCOME_UNKNOWN:
         return "still being sent to the broker over a slow link; do not resend it, and keep the daemon running"
+    if row.reason in (OTHER_COPY, RESEND_PENDING) and row.state in WAITING_STATES:
+        return f"unknown: {_reason(UNKNOWN, row, recipient)}"
     if row.expired_in_transit:
         return f"expired: it never arrived at {row.to_host}, so it was not delivered to {recipient}"
     if row.kind in _RETRYABLE and row.to_host not in gateway.roster.bridged and gateway.outbox.is_absent(row):

@@ -83,6 +83,8 @@ class AgentRegistry:
         if known is not None and (known.takes, entity.takes) == ("push", "pull"):  # its messages now count as `held`
             queued = [row for rows in self._inbox.ledger.queue(entity.gid).queues() for row in rows]
             actions += [action for row in queued for action in self._inbox.ledger.change_and_notify(row, now)]
+        if known is not None and (known.takes, entity.takes) == ("pull", "push"):
+            actions += self._inbox.intake.end_possibly_injected(entity.gid, now)
         return [*actions, Resolve(event.call, AttachedAs(entity)), *self._inbox.push_delivery.pump(entity.gid, now)]
 
     def unbound(self, gid: Gid, keys: tuple[str, ...]) -> list[Action]:

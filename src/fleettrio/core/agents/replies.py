@@ -400,9 +400,7 @@ class AutoReplier:
             if row.expires_at <= now.wall or not is_unsent or self._links.revocation(row.to_host, row.kind):
                 actions += self._settle(key, now)
                 continue
-            retried = msgspec.structs.replace(
-                row, state=SentState.ACCEPTED, reason="", detail="", said_by="", owes=PENDING_REPLY
-            )
+            retried = msgspec.structs.replace(self._outbox.reopen(row, now), owes=PENDING_REPLY)
             self._outbox.accept(retried, now)
             actions += self._publish(retried, body)
         return actions

@@ -187,6 +187,16 @@ class Intake:
         peer = self._roster.peers.get(host)
         return ts - (peer.offset_ms if peer else 0) < self._clock_guard.store_created_at
 
+    def end_possibly_injected(self, gid: Gid, now: Now) -> list[Action]:
+        """Finish the queued messages that predate the store, because their recipient has changed to push delivery."""
+        created_at = self._clock_guard.store_created_at
+        rows = [row for queue in self._ledger.queue(gid).queues() for row in queue if row.repeat]
+        actions: list[Action] = []
+        for row in rows:
+            if row.arrived_at < created_at or self.predates_store(row.ts, row.from_host):
+                actions += self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=LEDGER_LOST)
+        return [*actions, *self._ledger.check_full(gid, now)]
+
     def record_rejection(self, message: VerifiedEnvelope, gid: Gid, reason: str, now: Now) -> list[Action]:
         """Record that an inbox rejected a local message, so that the broker's copy is dropped as a duplicate."""
         row = self._row_for(message, gid, now, skip_receipt=True)

@@ -16,6 +16,7 @@ __all__ = (
     "ANSWERED",
     "AUTO",
     "CALL",
+    "COPIES",
     "DEFERRED",
     "ENDED",
     "SIZE_SEPARATOR",
@@ -42,6 +43,8 @@ Key = tuple[MsgId, Gid]
 
 DEFERRED = "starting"
 """The reason on an accepted message that is deferred until its recipient is ready (`core.agents.spawn_client`)."""
+COPIES = "copies"
+"""The `SentRow.said_by` of a message that was resent while an earlier copy may have existed."""
 SIZE_SEPARATOR = "\x1f"
 """Precedes the size in `SentRow.about`, since the outbox has no column for it."""
 CALL = "call"
@@ -207,7 +210,7 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     via: str = ""
     said_by: str = ""
     """The source of the state: `own` (this gateway), `peer` (the recipient's host), `report` (the dead-letter reporter)
-    or `turn` (the asker stopped waiting).
+    or `turn` (the asker stopped waiting). Until there is a source, `COPIES` marks a message with several copies.
     """
     at: WallMs = WallMs(0)
     re: MsgId | None = None

@@ -33,8 +33,9 @@ from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.requests import BroadcastRequested, BroadcastRetryRequested
 from fleettrio.core.model.rows import Entity, Key, SentRow, SentState
 from fleettrio.core.model.topology import ALL_GROUP, broadcast_key
-from fleettrio.core.outbound.send import Sender
-from fleettrio.core.state.outbox import PARTLY, Outbox
+from fleettrio.core.outbound.send import Sender, not_resent
+from fleettrio.core.state.outbox import PARTLY, Outbox, failed_attempt_changes, may_have_copy
+from fleettrio.core.state.outcomes import is_refusal
 from fleettrio.errors import EXPIRED, FAILED, USAGE
 from fleettrio.ids import HostId, Leaf, Now
 from fleettrio.wire.envelope import (
@@ -123,6 +124,8 @@ class Broadcasts:
         rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
         parent = next(row for row in rows.values() if row.is_head)
         if parent.expires_at <= now.wall:
+            if any(may_have_copy(row) for row in rows.values()):
+                return [not_resent(event.call, "expired", "the broadcast has expired")]
             return [Fail(event.call, EXPIRED, "expired", "the broadcast has expired", "send a new broadcast")]
         missing = [
             row for row in rows.values() if not row.is_head and (_needs_retry(row) or self._outbox.is_absent(row))
@@ -132,13 +135,14 @@ class Broadcasts:
             hint = "run `fleettrio show` to see each member's status"
             tool_hint = "call fleet_trace to see each member's status"
             return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
-        reopened = [
-            msgspec.structs.replace(row, state=SentState.ACCEPTED, reason="", detail="", said_by="", at=now.wall)
-            for row in (parent, *missing)
-        ]
+        reopened = [self._outbox.reopen(row, now) for row in (parent, *missing)]
         local = [row for row in reopened if row.to_host == self._me.host]
         remote = [row for row in reopened if row.to_host != self._me.host]
         envelope, actions = decode_envelope(parent.header), list[Action]()
+        resent = {row.key for row in reopened}
+        for key, row in rows.items():
+            if key not in resent and row.to_host != self._me.host:
+                actions += self._outbox.mark_copied(row, now)
         for row in local:
             actions += self._deliver_locally(row, envelope, parent.header, event.body, now)
         actions += self._publish(tuple(remote), envelope, event.body, now)
@@ -225,9 +229,7 @@ class Broadcasts:
         return [*(self._record(row, now) for row in rows), broker.publish_sent(rows, envelope, body)]
 
     def _fail(self, row: SentRow, reason: str, now: Now, detail: str = "") -> list[Action]:
-        failed = msgspec.structs.replace(
-            row, state=SentState.FAILED, reason=reason, detail=detail, said_by="own", at=now.wall
-        )
+        failed = msgspec.structs.replace(row, **failed_attempt_changes(row, reason, detail), at=now.wall)
         return [self._record(failed, now)]
 
     def _record(self, row: SentRow, now: Now) -> RecordSent:
@@ -240,5 +242,6 @@ def _needs_retry(row: SentRow) -> bool:
     return (
         row.state in _RETRYABLE_STATES
         or row.reason == PARTLY
-        or (row.state is SentState.FAILED and row.said_by == "own")
+        or (row.state is SentState.FAILED and row.said_by != "peer")
+        or is_refusal(row)
     )

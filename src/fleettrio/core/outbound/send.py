@@ -28,9 +28,9 @@ from fleettrio.core.model.rows import DEFERRED, Entity, InboxRow, Key, SentRow, 
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.outbound.router import Router
 from fleettrio.core.receipts.reconcile import Reconciler
-from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.state.outbox import Outbox, may_have_copy
 from fleettrio.core.state.outcomes import REFUSED, Receipt
-from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
+from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE
 from fleettrio.ids import Gid, MsgId, Now, TraceId, WallMs
 from fleettrio.wire.envelope import (
     Envelope,
@@ -42,7 +42,7 @@ from fleettrio.wire.envelope import (
 )
 from fleettrio.wire.kinds import format_duration_ms
 
-__all__ = ("Recipients", "Sender")
+__all__ = ("Recipients", "Sender", "not_resent")
 
 _IN_PROGRESS = AWAITING_CONFIRM | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
@@ -55,6 +55,13 @@ def _not_attached(call: int) -> Fail:
 def _recipient_gone(call: int, text: str) -> Fail:
     hint = "run `fleettrio list` to see the available agents"
     return Fail(call, FAILED, "recipient-gone", text, hint, tool_hint="call fleet_list to see the available agents")
+
+
+def not_resent(call: int, reason: str, text: str) -> Fail:
+    """Return the error for a retry that cannot be sent, of a message that may be delivered all the same."""
+    text = f"not resent: {text}; an earlier attempt may have arrived"
+    hint = "run `fleettrio show` to see its status before you send a new message"
+    return Fail(call, UNKNOWN, reason, text, hint, tool_hint="call fleet_trace to see its status")
 
 
 class Recipients:
@@ -263,7 +270,9 @@ class Sender:
         envelope = decode_envelope(event.row.header)
         key = event.row.key
         row = self._outbox.get(key) or event.row
-        if row.expires_at <= now.wall:
+        if row.expires_at <= now.wall and may_have_copy(row) and row.said_by != "peer":
+            return [not_resent(event.call, "expired", "the message has expired")]
+        if row.expires_at <= now.wall and not may_have_copy(row):
             return [Fail(event.call, EXPIRED, "expired", "the message has expired", "send a new message")]
         if row.kind in (Kind.ASK, Kind.ANSWER):
             text = "questions and answers cannot be retried"
@@ -276,16 +285,22 @@ class Sender:
             hint = "run `fleettrio show` to see its status"
             tool_hint = "call fleet_trace to see its status"
             return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
-        reopened = msgspec.structs.replace(row, state=SentState.ACCEPTED, reason="", detail="", said_by="", at=now.wall)
         if row.to_host == self._me.host:
+            if may_have_copy(row):  # only after a restore, so nothing here would recognise the duplicate
+                return [not_resent(event.call, "not-retryable", "the store was restored")]
             if row.gid not in self._roster.entities:
                 return [_recipient_gone(event.call, "the recipient is no longer on this host")]
-            latest, actions = self.router.deliver_locally(reopened, envelope, row.header, event.body, now)
+            latest, actions = self.router.deliver_locally(
+                self._outbox.reopen(row, now), envelope, row.header, event.body, now
+            )
             self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or latest}))
             return actions
         link = self._links.link_for(row.to_host, row.kind)
         if problem := link.send_error():
+            if may_have_copy(row):
+                return [not_resent(event.call, *problem)]
             return [send_failure(event.call, problem, "run `fleettrio status` to check the broker")]
+        reopened = self._outbox.reopen(row, now)
         self._outbox.accept(reopened, now)
         publish = link.publish_sent((reopened,), envelope, event.body)
         self._calls.add_send(SendCall(event.call, {key: reopened}))
@@ -318,7 +333,7 @@ class Sender:
         """Forget messages that the publisher could not record and therefore never sent, and fail their calls."""
         calls: set[int] = set()
         for key in keys:
-            self._outbox.forget(key)
+            self._outbox.not_recorded(key)
             self.keys.forget(key)
             calls.update(self._calls.end_sends_of(key))
         text = f"this host cannot record messages: {reason}"

@@ -18,15 +18,13 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import SLOW_LINK, Outbox
 from fleettrio.ids import Now
 
-__all__ = ("LINK_LOST", "STORE", "UNKNOWN", "ConfirmHandler")
+__all__ = ("STORE", "UNKNOWN", "ConfirmHandler")
 
 UNKNOWN = "outcome-unknown"
 _FINAL_RESULTS = ("confirmed", "unroutable")
 """Results after which the broker has finished with the publish."""
 STORE = "store"
 """Reason code: the message was not published because its row could not be recorded."""
-LINK_LOST = "the link was lost"
-"""Start of the detail for a publish whose session closed before its result arrived."""
 
 
 class ConfirmHandler:
@@ -94,7 +92,7 @@ class ConfirmHandler:
             if isinstance(purpose, ForSent) and not was_written:
                 actions += self._fail(purpose, "broker-unreachable", "the session ended", now)
             else:
-                actions += self.apply_result(purpose, UNKNOWN, f"{LINK_LOST}: {event.reason}", now)
+                actions += self.apply_result(purpose, UNKNOWN, f"the link was lost: {event.reason}", now)
         return actions
 
     def apply_result(self, purpose: Purpose | None, result: str, detail: str, now: Now) -> list[Action]:

@@ -31,7 +31,7 @@ from fleettrio.core.receipts.dead_letters import DEAD_LETTER_REASONS
 from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.outcomes import REFUSED, Receipt
+from fleettrio.core.state.outcomes import REFUSED, Receipt, refusal_reason
 from fleettrio.core.state.receipt_queue import NO_WAITER, TOO_LATE, is_ended, reason_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Tag, WallMs
 from fleettrio.wire.bodies import Failed, Injected, Outcome, TurnNotice
@@ -78,7 +78,7 @@ class ReceiptHandler:
         receipts = decode_receipts(message)
         host = message.envelope.host
         grants = self._grants(host)
-        refused = [_refusal_reason(receipt) for receipt in receipts if receipt.reason.startswith(REFUSED)]
+        refused = [refusal_reason(receipt.reason) for receipt in receipts if receipt.reason.startswith(REFUSED)]
         if refused == ["stale-epoch"]:
             return [*self._stale_epoch(host, receipts[0].detail, now), Ack(tag)]
         if refused and (measured := self._offsets.on_response(message.envelope, now)) is not None:
@@ -143,7 +143,7 @@ class ReceiptHandler:
         if source == REPORT:
             pass  # a report says nothing about the recipient's host
         elif receipt.reason.startswith(REFUSED):
-            reason = _refusal_reason(receipt)
+            reason = refusal_reason(receipt.reason)
             # The refusal of a key that was since replaced says nothing about this host.
             if reason in TRUST_REASONS and not self._has_old_key(row):
                 actions.append(RecordPeer(self._roster.note_refusal(host, by_them=reason)))
@@ -175,10 +175,6 @@ def _matches(receipt: Receipt, row: SentRow) -> bool:
     return row.leaf == receipt.leaf
 
 
-def _refusal_reason(receipt: Receipt) -> str:
-    return receipt.reason.removeprefix(REFUSED).partition(" at ")[0]
-
-
 def decode_receipts(message: VerifiedEnvelope) -> list[Receipt]:
     """Decode the receipts in `message`. Raise `MalformedEnvelope` if its body is invalid."""
     re, body = message.envelope.re or MsgId(""), message.body
@@ -202,7 +198,7 @@ def decode_receipts(message: VerifiedEnvelope) -> list[Receipt]:
         case Kind.FAILED:
             failed = Failed.from_bytes(body)
             reason, at = failed.reason, WallMs(failed.at)
-            state = "expired" if reason.removeprefix(REFUSED).partition(" at ")[0] == "expired" else "failed"
+            state = "expired" if refusal_reason(reason) == "expired" else "failed"
             return [Receipt(re, Gid(failed.gid), Leaf(failed.leaf), state, reason, failed.detail, "", at)]
         case Kind.NO_WAITER | Kind.TOO_LATE as kind:
             turn_notice = TurnNotice.from_bytes(body)

@@ -8,6 +8,8 @@ Invariants:
 3. An unknown outcome is requested with QUERY, and a message that must no longer be delivered is withdrawn with RECALL.
    This happens at `expiresAt` + 30 s, on cancellation, and whenever the host comes back online.
 4. Only open rows are kept in memory. A finished row is cached briefly, and then exists only in the store.
+5. Every resend goes through `reopen`, which records whether an earlier copy may exist. A message that has one, or that
+   the gateway will resend by itself, does not fail because one attempt did.
 
 Most messages get a receipt almost immediately, so a new row has no timer of its own unless it expires soon. One shared
 timer (`look`) scans all rows after a minute and gives each remaining row a deadline timer (`bound`).
@@ -23,9 +25,9 @@ import msgspec
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
-from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry
+from fleettrio.core.model.calls import AWAITING_CONFIRM, UNANSWERABLE_STATES, CallRegistry
 from fleettrio.core.model.handlers import CoreCallbacks
-from fleettrio.core.model.rows import AUTO, BridgeStage, Key, SentRow, SentState
+from fleettrio.core.model.rows import AUTO, COPIES, BridgeStage, Key, SentRow, SentState
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
     PROGRESS_STATES,
@@ -33,9 +35,11 @@ from fleettrio.core.state.outcomes import (
     TURN,
     WAITING_STATES,
     Receipt,
+    concerns_one_copy,
     contradiction,
     is_open,
     is_refusal,
+    other_copy_changes,
     receipt_changes,
 )
 from fleettrio.core.state.recent import Recent
@@ -45,12 +49,17 @@ from fleettrio.wire.envelope import Kind
 __all__ = (
     "GRACE_MS",
     "HOST_REMOVED",
+    "NO_CONFIRM",
+    "NO_RECEIPT",
     "PARTLY",
     "RECALLABLE_KINDS",
+    "RESEND_PENDING",
     "SCAN_INTERVAL_S",
     "SCAN_TIMER",
     "SLOW_LINK",
     "Outbox",
+    "failed_attempt_changes",
+    "may_have_copy",
     "receipt_deadline",
 )
 
@@ -67,8 +76,13 @@ PARTLY = "partly"
 """The reason on a broadcast that may have reached only some members, because one member's broker queue was full."""
 SLOW_LINK = "slow-link"
 """The reason on a message that is still being sent to the broker, but whose sender could not wait any longer."""
+NO_CONFIRM, NO_RECEIPT = "no-confirm", "no-receipt"
+"""The reasons on a message that the broker has not confirmed, and on one that its host has not reported on in time."""
+RESEND_PENDING = "resend-pending"
+"""The reason on an automatic reply that has not reached the broker, and that the gateway will send again."""
+_UNKNOWN_CODES = (SLOW_LINK, "queue-unavailable")
+"""The details of an `outcome-unknown` publish result that are reason codes. Any other is free text."""
 _UNDECIDED = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN}
-_CLEARED_STATUS = {"reason": "", "detail": "", "said_by": ""}
 _MAY_FAIL = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 RECALLABLE_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST})
 _QUERYABLE_KINDS = RECALLABLE_KINDS | {Kind.SPAWN, Kind.STOP, Kind.PAUSE}
@@ -84,6 +98,21 @@ def receipt_deadline(row: SentRow, now: Now) -> Seconds:
     return at_wall(WallMs(row.expires_at + GRACE_MS), now)
 
 
+def failed_attempt_changes(row: SentRow, reason: str, detail: str) -> dict[str, Any]:
+    """Return the changes for a message whose latest attempt has certainly not reached the broker's queue."""
+    unknown = other_copy_changes(SentState.OUTCOME_UNKNOWN, reason, detail)
+    if row.said_by == COPIES:
+        return unknown
+    if row.owes:
+        return {**unknown, "reason": RESEND_PENDING}
+    return {"state": SentState.FAILED, "reason": reason, "detail": detail, "said_by": "own"}
+
+
+def may_have_copy(row: SentRow) -> bool:
+    """Return whether a copy of the message may have arrived or may still arrive."""
+    return row.state not in UNANSWERABLE_STATES and row.reason != RESEND_PENDING
+
+
 class Outbox:
     """Applies publish results, receipts, replies and timeouts to outbound messages."""
 
@@ -97,6 +126,8 @@ class Outbox:
         self._progress: dict[Key, tuple[str, str]] = {}
         """The note and detail from each row's latest QUERY response. They are displayed but not stored."""
         self._bridge_stages: dict[Key, BridgeStage | None] = {}
+        self._earlier_reports: dict[Key, WallMs] = {}
+        """The time in the refusal or report that preceded each retry, by which a duplicate of it is recognised."""
         self._callbacks = callbacks
         self._roster = roster
 
@@ -111,6 +142,27 @@ class Outbox:
             self._arm(row, now)
         else:
             self._timers.set_if_unset(SCAN_TIMER, Seconds(now.mono + SCAN_INTERVAL_S))
+
+    def reopen(self, row: SentRow, now: Now) -> SentRow:
+        """Return the row for another attempt to send a message. Pass it to `accept` unless the attempt has failed."""
+        if row.said_by in ("peer", "report"):
+            self._earlier_reports[row.key] = row.at
+        said_by = COPIES if may_have_copy(row) else ""
+        return msgspec.structs.replace(
+            row, state=SentState.ACCEPTED, reason="", detail="", said_by=said_by, at=now.wall
+        )
+
+    def mark_copied(self, row: SentRow, now: Now) -> list[Action]:
+        """Record that a member who is still waiting for a broadcast gets another copy, because it is sent again."""
+        return self._change(row, now, said_by=COPIES, at=row.at) if is_open(row) and not row.said_by else []
+
+    def not_recorded(self, key: Key) -> None:
+        """Drop a row that could not be stored and was never sent, unless an earlier copy still needs an outcome."""
+        row = self.rows.get(key)
+        if row is None or row.said_by != COPIES:
+            self.forget(key)
+        else:
+            self._put(msgspec.structs.replace(row, **other_copy_changes(SentState.OUTCOME_UNKNOWN, "store", "")))
 
     def forget(self, key: Key) -> None:
         """Drop a row from memory, for example because it could not be stored and was never sent."""
@@ -173,6 +225,7 @@ class Outbox:
     def _drop_open(self, key: Key) -> None:
         self._progress.pop(key, None)
         self._bridge_stages.pop(key, None)
+        self._earlier_reports.pop(key, None)
         self._timers.cancel(("bound", *key))
 
     def _arm(self, row: SentRow, now: Now, not_before: Seconds = EARLIEST) -> None:
@@ -185,7 +238,9 @@ class Outbox:
         for row in list(self.rows.values()):
             self._arm(row, now)
             if _is_being_sent(row) and not row.is_deferred:
-                actions += self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason="gateway-restarted")
+                actions += self._change(
+                    row, now, state=SentState.OUTCOME_UNKNOWN, reason="gateway-restarted", detail=""
+                )
         return actions
 
     # --- publish results
@@ -209,7 +264,10 @@ class Outbox:
                 # This write needs no commit of its own. If a crash loses it, the row is treated as written and the
                 # recipient's host is queried.
                 can_wait = row.state in AWAITING_CONFIRM
-                confirmed = self._change(row, now, can_wait, state=SentState.CONFIRMED, **_CLEARED_STATUS)
+                said_by = COPIES if row.said_by == COPIES else ""
+                confirmed = self._change(
+                    row, now, can_wait, state=SentState.CONFIRMED, reason="", detail="", said_by=said_by
+                )
                 if row.kind in _QUERYABLE_KINDS:
                     self._timers.set_if_unset(SCAN_TIMER, Seconds(now.mono + SCAN_INTERVAL_S))
                 return confirmed
@@ -218,8 +276,8 @@ class Outbox:
             case "unroutable" | "nacked" | "queue-unavailable":
                 return self.fail(key, result, detail, now)
             case "outcome-unknown" if _is_being_sent(row):
-                reason = detail or "no confirm from broker"
-                return self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=reason)
+                reason, detail = (detail, "") if detail in _UNKNOWN_CODES else (NO_CONFIRM, detail)
+                return self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=reason, detail=detail)
         return []
 
     def _broadcast_nacked(self, row: SentRow, detail: str, now: Now) -> list[Action]:
@@ -234,11 +292,11 @@ class Outbox:
         return self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=PARTLY, detail=detail)
 
     def fail(self, key: Key, reason: str, detail: str, now: Now) -> list[Action]:
-        """Fail a message that this gateway could not publish or the broker did not accept."""
+        """Record that an attempt was not published, or that the broker did not accept it (see invariant 5)."""
         row = self.rows.get(key)
         if row is None or row.said_by == "peer" or row.state not in _MAY_FAIL:
             return []
-        return self._change(row, now, state=SentState.FAILED, reason=reason, detail=detail, said_by="own")
+        return self._change(row, now, **failed_attempt_changes(row, reason, detail))
 
     def lost(self, row: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
         """Fail a message that the broker confirmed and then lost. A later receipt from the recipient overrides this."""
@@ -252,8 +310,8 @@ class Outbox:
         rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in _ENDS_ELSEWHERE]
         rows = [row for row in rows if not row.is_deferred]  # the scheduler fails these when they are due
         detail = f"{host} was revoked before it reported an outcome"
-        outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": detail, "said_by": ""}
-        return [action for row in rows for action in self._change(row, now, recalling=False, **outcome)]
+        outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": detail, "recalling": False}
+        return [action for row in rows for action in self._change(row, now, said_by=_without_source(row), **outcome)]
 
     def finish_ask(
         self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: str = ""
@@ -275,6 +333,8 @@ class Outbox:
             return self._note_progress(row, receipt.state, receipt.reason or receipt.state, now, receipt.detail)
         if row.kind == Kind.ASK and receipt.state == SentState.DRAINED:  # only the answer completes a question
             return self._note_progress(row, "offered", receipt.reason or "offered", now)
+        if self._earlier_reports.get(row.key) == receipt.at and concerns_one_copy(receipt, source):
+            return []
         changes = receipt_changes(row, receipt, source)
         if isinstance(changes, AppendJournal):
             return [changes]
@@ -341,8 +401,9 @@ class Outbox:
         else:  # this includes a held COORD, which has ended by now but cannot be queried
             unknown = {
                 "state": SentState.UNKNOWN,
-                "reason": _timeout_reason(row),
-                "said_by": "",
+                "reason": NO_RECEIPT,
+                "detail": "",
+                "said_by": _without_source(row),
                 "recalling": wants_recall,
             }
             changed = self._change(row, now, **unknown)
@@ -368,7 +429,7 @@ class Outbox:
                     rescan_s = min(rescan_s, SCAN_INTERVAL_S)
         if rescan_s < math.inf:
             self._timers.set(SCAN_TIMER, Seconds(now.mono + rescan_s))
-        unknown = [self._change(row, now, state=SentState.UNKNOWN, reason=_timeout_reason(row)) for row in overdue]
+        unknown = [self._change(row, now, state=SentState.UNKNOWN, reason=NO_RECEIPT) for row in overdue]
         return overdue, [action for actions in unknown for action in actions]
 
     def _recipient_available(self, row: SentRow, now: Now) -> bool:
@@ -398,5 +459,6 @@ def _is_being_sent(row: SentRow) -> bool:
     return row.state in AWAITING_CONFIRM or (row.state is SentState.OUTCOME_UNKNOWN and row.reason == SLOW_LINK)
 
 
-def _timeout_reason(row: SentRow) -> str:
-    return f"no word from {row.to_host}"
+def _without_source(row: SentRow) -> str:
+    """Return the `said_by` of a row whose state no longer has a source. A copy that the host reported still counts."""
+    return COPIES if row.said_by in ("peer", COPIES) else ""

@@ -4,9 +4,12 @@ Rules:
 1. The recipient's host (`peer`) decides a message's outcome. Its receipt overrides a dead-letter report (`report`), a
    local conclusion (`own`) and an earlier refusal.
 2. The recipient's first terminal receipt stands. The only transitions between its receipts are `held` → any state and
-   `unconfirmed` → `injected`. Any other is a contradiction, which is journalled as an alarm and ignored.
+   `unconfirmed` → `injected`. Any other is ignored, and journalled as a contradiction unless it is to `unconfirmed`.
 3. A reply proves that the agent read the message, whatever the receipts report.
 4. Once the asker of a question has stopped waiting (`turn`), all receipts for it are ignored.
+5. `failed` means that no copy can arrive. A refusal, a dead-letter report or a failed publish concerns one copy and
+   does not say which, so it only makes a message with several (`COPIES`) unknown.
+6. `unconfirmed(ledger-lost)` is provisional: the message may still be at the broker, so any other outcome replaces it.
 """
 
 from __future__ import annotations
@@ -17,13 +20,14 @@ import msgspec
 
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
-from fleettrio.core.model.rows import ENDED, Key, SentRow, SentState
+from fleettrio.core.model.rows import COPIES, ENDED, Key, SentRow, SentState
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
 
 __all__ = (
     "OPEN_STATES",
+    "OTHER_COPY",
     "PEER_TRANSITIONS",
     "PROGRESS_STATES",
     "RECEIPT_STATES",
@@ -33,16 +37,23 @@ __all__ = (
     "TURN",
     "WAITING_STATES",
     "Receipt",
+    "concerns_one_copy",
     "contradiction",
     "is_open",
     "is_refusal",
+    "other_copy_changes",
     "receipt_changes",
+    "refusal_reason",
 )
 
 TURN = "turn"
 """The `said_by` of a question whose asker has stopped waiting. Later receipts are ignored."""
 REFUSED = "refused: "
 """The prefix of a refusal's reason. The host did not accept the message, but may accept a retry."""
+OTHER_COPY = "other-copy"
+"""Reason code: one copy failed, as the detail describes, but another may have arrived or may still arrive."""
+_PERMANENT_REFUSALS = ("expired", "revoked")
+"""The host has no copy of the message, and will refuse every later one."""
 
 WAITING_STATES = frozenset({SentState.OUTCOME_UNKNOWN, SentState.CONFIRMED, SentState.UNKNOWN})
 TERMINAL_STATES = frozenset(
@@ -108,6 +119,21 @@ def is_refusal(row: SentRow) -> bool:
     return row.state is SentState.FAILED and row.reason.startswith(REFUSED) and row.kind != Kind.ASK
 
 
+def concerns_one_copy(receipt: Receipt, said_by: str) -> bool:
+    """Return whether a receipt is a refusal or a dead-letter report."""
+    return said_by == "report" or receipt.reason.startswith(REFUSED)
+
+
+def refusal_reason(reason: str) -> str:
+    """Return the code in a reason such as `refused: signature at beta`."""
+    return reason.removeprefix(REFUSED).partition(" at ")[0]
+
+
+def other_copy_changes(state: SentState, reason: str, detail: str) -> dict[str, Any]:
+    """Return the changes for a message of which one of several copies has failed for `reason`."""
+    return {"state": state, "reason": OTHER_COPY, "detail": f"{reason}: {detail}" if detail else reason}
+
+
 def contradiction(row: SentRow, then: str) -> AppendJournal:
     """Build the alarm for a reported state that contradicts the row's current state."""
     return journal_alarm("contradiction", row, f"{row.state} then {then}")
@@ -125,12 +151,29 @@ def receipt_changes(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, A
     if receipt.state not in RECEIPT_STATES:
         return journal_alarm("unknown-word", row, receipt.state)
     new = SentState(receipt.state)
-    refuses = receipt.reason.startswith(REFUSED)
+    if concerns_one_copy(receipt, said_by):
+        return _copy_failed_changes(row, new, receipt, said_by)
+    if _is_ledger_lost(row):
+        return {} if new is row.state else _receipt_fields(row, new, receipt, said_by)
     if row.said_by == "peer" and not is_refusal(row):
         return _later_receipt_changes(row, new, receipt) if said_by == "peer" else {}
-    if (said_by == "report" and row.said_by in ("report", "peer")) or (refuses and is_refusal(row)):
-        return {}
     return _receipt_fields(row, new, receipt, said_by)
+
+
+def _is_ledger_lost(row: SentRow) -> bool:
+    return row.state is SentState.UNCONFIRMED and row.reason == LEDGER_LOST
+
+
+def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by: str) -> dict[str, Any]:
+    """Return the changes for a refusal or a dead-letter report."""
+    if (row.said_by in ("peer", said_by) and not _is_ledger_lost(row)) or is_refusal(row):
+        return {}
+    is_permanent = said_by == "peer" and refusal_reason(receipt.reason) in _PERMANENT_REFUSALS
+    if row.said_by != COPIES or (is_permanent and is_open(row)):
+        return _receipt_fields(row, new, receipt, said_by)
+    if row.state is SentState.ACCEPTED or not is_open(row):  # the latest copy has yet to be sent
+        return {}
+    return other_copy_changes(SentState.UNKNOWN, receipt.reason, receipt.detail)
 
 
 def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> dict[str, Any] | AppendJournal:
@@ -151,13 +194,13 @@ def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> di
         is_drained = new is SentState.DRAINED
         return {"state": new, "via": receipt.via, "at": receipt.at, "stale": receipt.stale} if is_drained else {}
     if new not in PEER_TRANSITIONS.get(row.state, ()):
-        return (
-            {} if receipt.reason == LEDGER_LOST else contradiction(row, new)
-        )  # a restored store knows less than we do
+        return {} if new is SentState.UNCONFIRMED else contradiction(row, new)  # a restored store knows less than we do
     return _receipt_fields(row, new, receipt, "peer")
 
 
 def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: str) -> dict[str, Any]:
+    if receipt.reason == LEDGER_LOST and row.said_by in ("peer", COPIES):
+        said_by = COPIES  # the lost ledger may have held a copy, so the failure of another proves nothing
     return {
         "state": new,
         "reason": receipt.reason,

@@ -331,6 +331,20 @@ def test_auto_reply_is_resent_until_confirmed_across_restart() -> None:
     assert "publish REPLY" not in summarise(beta.open())
 
 
+def test_auto_reply_that_will_be_resent_does_not_fail() -> None:
+    world, alpha, beta = pair()
+    task = start_task(world, alpha, beta)
+    end_turn(beta)
+    (publish,) = [publish for publish in beta.pop_publishes() if publish.envelope.kind == Kind.REPLY]
+    beta.write_publish(publish)
+    beta.settle_publish(publish, "nacked")
+    assert beta.sent_state(publish.envelope.msg_id) == "outcome-unknown(resend-pending)"
+    beta.run(ev.SessionClosed(1, "gone"))
+    beta.open()
+    world.settle()
+    assert alpha.sent(task).answer == "auto"
+
+
 def test_auto_reply_waits_for_broker_connection() -> None:
     world, alpha, beta = pair()
     task = start_task(world, alpha, beta)

@@ -471,7 +471,7 @@ def test_spawn_without_receipt_is_unknown_until_host_returns() -> None:
     beta.run(ev.SessionClosed(1, "gone"))
     alpha.wait(700)
     assert alpha.sent(msg_id).state == "unknown"
-    assert "beta" in alpha.sent(msg_id).reason
+    assert alpha.sent(msg_id).reason == "no-receipt"
     assert not alpha.sent(msg_id).recalling
     beta.open()
     launched(beta)

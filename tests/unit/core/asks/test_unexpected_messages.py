@@ -56,7 +56,8 @@ def test_refused_question_stays_failed_when_valid_copy_is_accepted() -> None:
     world, alpha, beta, _ = three_hosts()
     pull = start_listening(alpha)
     question = send_question(beta)
-    world.settle()
+    for publish in beta.pop_publishes():
+        world.route(beta, publish)
     call = wait_for_answer(beta, question)
     row = beta.sent(question)
     beta.receive(failed(alpha, beta, question, row.gid, row.leaf, "refused: signature at alpha"))

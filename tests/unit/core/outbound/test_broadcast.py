@@ -14,10 +14,10 @@ from fleettrio.core.model.calls import Accepted, WaitResult
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.settings import InboxLimits
-from fleettrio.core.receipts.confirms import LINK_LOST
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, fleet_of, gid_of, summarise
+from tests.support.core.messages import failed
 
 
 def fleet_with_groups(**options: object) -> tuple[World, Host, Host]:
@@ -161,6 +161,42 @@ def test_nack_is_partial_and_triggers_query() -> None:
     assert outcomes(alpha, msg_id)["ui@beta"] == "outcome-unknown(partly)"
 
 
+def retry(host: Host, msg_id: MsgId) -> None:
+    rows = tuple(row for key, row in host.outbox.items() if key[0] == msg_id)
+    host.run(ask.BroadcastRetryRequested(host.call(), rows, b"hear"))
+
+
+def test_retry_without_a_broker_fails_no_member_that_the_first_attempt_may_reach() -> None:
+    _, alpha, _ = fleet_with_groups()
+    msg_id = alpha.broadcast("ui")
+    alpha.write_publish(*publishes(alpha.last))
+    alpha.run(ev.SessionClosed(1, "cut"))
+    retry(alpha, msg_id)
+    assert set(outcomes(alpha, msg_id).values()) == {"outcome-unknown(other-copy)"}
+
+
+def test_retry_sends_a_copy_to_refused_and_waiting_members_too() -> None:
+    world, alpha, beta = fleet_with_groups()
+    msg_id = alpha.broadcast()
+    (publish,) = publishes(alpha.pop_publishes())
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
+
+    def refuse(name: str) -> None:
+        reason = "refused: not-authorised at beta"
+        alpha.receive(failed(beta, alpha, msg_id, beta.gid(name), publish.sent[0].leaf, reason))
+
+    refuse("worker")
+    retry(alpha, msg_id)
+    refuse("ui")  # of the first copy
+    assert [outcomes(alpha, msg_id)[name] for name in ("worker@beta", "ui@beta")] == ["accepted", "unknown(other-copy)"]
+    world.settle()
+    for name in ("worker", "ui"):
+        beta.inject(msg_id, name)
+        world.settle()
+        assert outcomes(alpha, msg_id)[f"{name}@beta"] == "injected"
+
+
 def test_retry_resends_identical_bytes_for_missing_members() -> None:
     world, alpha, beta = fleet_with_groups()
     alpha.run(ev.SessionClosed(1, "gone"))
@@ -195,7 +231,7 @@ def test_lost_link_leaves_outcome_unknown_until_reconciled() -> None:
     (publish,) = publishes(alpha.pop_publishes())
     alpha.write_publish(publish)
     alpha.run(ev.SessionClosed(1, "cut"))
-    assert set(outcomes(alpha, msg_id).values()) == {f"outcome-unknown({LINK_LOST}: cut)", "confirmed"}
+    assert set(outcomes(alpha, msg_id).values()) == {"outcome-unknown(no-confirm)", "confirmed"}
     alpha.open()
     beta.run(ev.HeartbeatDue())
     world.settle()
@@ -370,7 +406,7 @@ def test_unconfirmed_broadcast_is_done_after_expiry() -> None:
     (publish,) = publishes(alpha.pop_publishes())
     alpha.write_publish(publish)
     alpha.run(ev.SessionClosed(1, "cut"))
-    assert outcomes(alpha, msg_id) == {"broadcast.nobody": f"outcome-unknown({LINK_LOST}: cut)"}
+    assert outcomes(alpha, msg_id) == {"broadcast.nobody": "outcome-unknown(no-confirm)"}
     alpha.wait(3600 + 31)
-    assert outcomes(alpha, msg_id) == {"broadcast.nobody": f"done({LINK_LOST}: cut)"}
+    assert outcomes(alpha, msg_id) == {"broadcast.nobody": "done(no-confirm)"}
     assert list(alpha.gateway.outbox.open_rows()) == []

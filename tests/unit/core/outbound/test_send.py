@@ -9,7 +9,6 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
-from fleettrio.core.receipts.confirms import LINK_LOST
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import decode_envelope
 from tests.support.core.asks import send_answer, send_question, start_listening
@@ -129,11 +128,12 @@ def test_session_close_resolves_every_open_publish() -> None:
     waiting, other = start_send(alpha)
     actions = alpha.run(ev.SessionClosed(1, "reset"))
     assert summarise(actions) == [
-        f"sent outcome-unknown({LINK_LOST}: reset)",
+        "sent outcome-unknown(no-confirm)",
         "sent failed(broker-unreachable)",
-        f"resolve outcome-unknown({LINK_LOST}: reset)",
+        "resolve outcome-unknown(no-confirm)",
         "resolve failed(broker-unreachable)",
     ]
+    assert alpha.sent(written).detail.endswith("reset")
     assert summarise(alpha.run(ev.PublishSettled(other.id, "outcome-unknown", ""))) == []
     assert alpha.sent_state(waiting) == "failed(broker-unreachable)"
     alpha.settle_publish(publish)  # it had arrived before the link was lost
@@ -181,7 +181,7 @@ def test_no_receipt_from_idle_agent_in_sixty_seconds_triggers_query() -> None:
             host.run(ev.HeartbeatDue())
         world.settle()
     assert queries_and_unknowns(seen) == ["sent unknown", "publish QUERY beta"]
-    assert "beta" in alpha.sent(msg_id).reason
+    assert alpha.sent(msg_id).reason == "no-receipt"
     assert alpha.gateway.outbox.progress_note((msg_id, beta.gid("worker"))) == "absent"
 
 
@@ -229,7 +229,7 @@ def test_expired_message_without_receipt_becomes_unknown_and_is_recalled() -> No
     alpha.settle_publish(publish)
     alpha.wait(91)
     assert alpha.sent(msg_id).state == "unknown"
-    assert "beta" in alpha.sent(msg_id).reason
+    assert alpha.sent(msg_id).reason == "no-receipt"
     assert alpha.sent(msg_id).recalling
     world.settle()
     assert alpha.sent_state(msg_id) == "recalled"
@@ -382,7 +382,6 @@ def test_a_confirm_of_the_second_attempt_counts_after_the_first_one_failed() -> 
     alpha.settle_publish(first, "nacked")
     alpha.settle_publish(second)
     assert alpha.sent_state(msg_id) == "confirmed"
-    assert alpha.gateway.outbox.rows[alpha.sent(msg_id).msg_id, alpha.sent(msg_id).gid].said_by == ""
 
 
 # --- idempotency

@@ -62,7 +62,7 @@ def test_duplicate_receipt_changes_nothing() -> None:
     assert summarise(alpha.receive(injected(beta, alpha, *message))) == ["ack"]
 
 
-@pytest.mark.parametrize("second", ["expired", "recalled", "superseded", "failed", "drained", "unconfirmed"])
+@pytest.mark.parametrize("second", ["expired", "recalled", "superseded", "failed", "drained"])
 def test_first_terminal_status_wins_and_contradiction_is_journaled(second: str) -> None:
     _, alpha, beta, _, message = three_hosts()
     alpha.receive(injected(beta, alpha, *message))

@@ -50,8 +50,7 @@ class _Case:
 
 def _describe(case: _Case) -> str:
     row = case.row
-    is_free_text = row.state in ("unknown", "outcome-unknown") and " " in row.reason
-    reason = "…" if is_free_text else row.reason.removesuffix(" at beta")
+    reason = row.reason.removesuffix(" at beta")
     text = f"{row.state}({reason})" if reason else str(row.state)
     text += ", recalling" if row.recalling else ""
     return text + (", answered" if row.answered_by else f", {row.answer}" if row.answer else "")

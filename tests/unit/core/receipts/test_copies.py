@@ -1,0 +1,140 @@
+"""A message fails only when no copy of it can arrive. Until then its outcome is unknown."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from fleettrio.core.model import actions as do
+from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import RetryRequested
+from fleettrio.errors import UNKNOWN
+from fleettrio.ids import MsgId
+from tests.support.core.builders import FULL, Host, World, pair
+from tests.support.core.messages import failed, outcome
+
+REFUSAL = "refused: key-generation at beta"
+
+
+@dataclasses.dataclass
+class Case:
+    world: World
+    alpha: Host
+    beta: Host
+    first: do.Publish
+
+    @property
+    def msg_id(self) -> MsgId:
+        return self.first.envelope.msg_id
+
+    @property
+    def state(self) -> str:
+        return self.alpha.sent_state(self.msg_id)
+
+    def retry(self) -> list[do.Action]:
+        return self.alpha.run(RetryRequested(self.alpha.call(), self.alpha.sent(self.msg_id), b"do it"))
+
+    def resend(self, result: str = "confirmed") -> None:
+        (publish,) = self.retry()
+        self.alpha.write_publish(publish)
+        self.alpha.settle_publish(publish, result)
+
+    def report(self, reason: str):
+        row = self.alpha.sent(self.msg_id)
+        receipt = failed(self.beta, self.alpha, *row.key, row.leaf, reason)
+        self.alpha.receive(receipt)
+        return receipt
+
+    def deliver_first(self) -> None:
+        self.alpha.pop_publishes()
+        self.beta.receive(self.alpha.signed(self.first))
+        self.beta.inject(self.msg_id, "worker")
+        self.world.settle()
+
+
+def published(result: str) -> Case:
+    world, alpha, beta = pair(reporters=("beta",))
+    alpha.send("worker@beta", expires_in_ms=60_000)
+    (first,) = alpha.pop_publishes()
+    alpha.write_publish(first)
+    alpha.settle_publish(first, result)
+    return Case(world, alpha, beta, first)
+
+
+@pytest.mark.parametrize("how", ["nacked", "unroutable", "queue-unavailable", "busy", "store", "session ends"])
+def test_failed_retry_leaves_the_outcome_unknown(how: str) -> None:
+    case = published("outcome-unknown")
+    if how == "session ends":
+        case.retry()
+        case.alpha.run(ev.SessionClosed(1, "reset"))
+        case.alpha.open()
+    elif how in ("busy", "store"):
+        (publish,) = case.retry()
+        case.alpha.run(ev.PublishNotWritten(publish.id, how, FULL))
+    else:
+        case.resend(how)
+    assert case.state == "outcome-unknown(other-copy)"
+    case.deliver_first()
+    assert case.state == "injected"
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("reason", [REFUSAL, "overflow", "expired"])
+def test_failure_of_one_of_two_copies_leaves_the_outcome_unknown(reason: str, restarts: bool) -> None:
+    case = published("outcome-unknown")
+    case.resend()
+    if restarts:
+        case.alpha.start()
+        case.alpha.open()
+    case.report(reason)
+    assert (case.state, case.alpha.sent(case.msg_id).detail) == ("unknown(other-copy)", reason)
+    case.deliver_first()
+    assert case.state == "injected"
+
+
+def test_message_of_which_no_copy_arrives_is_recalled_once_it_expires() -> None:
+    case = published("outcome-unknown")
+    case.resend("nacked")
+    case.alpha.pop_publishes()
+    case.alpha.wait(92)
+    case.world.settle()
+    assert case.alpha.sent(case.msg_id).expired_in_transit
+
+
+@pytest.mark.parametrize(("reason", "state"), [("revoked", "failed"), ("expired", "expired")])
+def test_refusal_that_holds_for_every_copy_is_final(reason: str, state: str) -> None:
+    case = published("outcome-unknown")
+    case.resend()
+    case.report(f"refused: {reason} at beta")
+    assert case.alpha.sent(case.msg_id).state == state
+
+
+def test_retry_of_a_failed_message_can_fail_again_but_not_by_the_old_report() -> None:
+    case = published("nacked")
+    case.resend("nacked")
+    assert case.state == "failed(nacked)"
+    case.resend()
+    refusal = case.report(REFUSAL)
+    case.world.clock.advance(1)
+    case.resend()
+    case.alpha.receive(refusal)
+    assert case.state == "confirmed"
+    case.report(REFUSAL)
+    assert case.state == f"failed({REFUSAL})"
+
+
+def test_refusal_of_another_copy_does_not_fail_a_message_that_its_host_holds() -> None:
+    case = published("confirmed")
+    row = case.alpha.sent(case.msg_id)
+    case.alpha.receive(outcome(case.beta, case.alpha, (*row.key, row.leaf, "held")))
+    case.report("refused: signature at beta")
+    assert case.state == "held"
+
+
+@pytest.mark.parametrize("reason", ["broker-unreachable", "expired"])
+def test_retry_that_cannot_be_sent_reports_that_the_outcome_is_unknown(reason: str) -> None:
+    case = published("outcome-unknown")
+    _ = case.alpha.wait(61) if reason == "expired" else case.alpha.run(ev.SessionClosed(1, "reset"))
+    (error,) = [action for action in case.retry() if isinstance(action, do.Fail)]
+    assert (error.code, error.reason) == (UNKNOWN, reason)
