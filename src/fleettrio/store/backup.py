@@ -16,16 +16,18 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from fleettrio.clock import SystemClock
 from fleettrio.errors import StoreError
 from fleettrio.files import sync_files, sync_folder
 from fleettrio.identity.private_files import make_private_folder
+from fleettrio.store.downgrade import secure_restored
 from fleettrio.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.store.health import StoreHealth
 from fleettrio.store.integrity import open_read_only, verify
 from fleettrio.store.lock import hold_lock
 from fleettrio.store.rekey import recorded_ids
 from fleettrio.store.rollback import BACKUP_SETTING, read_setting, write_setting
-from fleettrio.store.schema import schema_version
+from fleettrio.store.schema import MIGRATIONS, schema_version
 
 __all__ = ("back_up", "drafted", "replace_store", "restore")
 
@@ -53,7 +55,7 @@ def restore(store: Path, backup: Path, host: str, solo: str = "") -> Path | None
         try:
             # Without `immutable`, SQLite cannot open a plain copy of a store in a read-only folder.
             with open_read_only(backup, "" if has_wal else "&immutable=1") as source:
-                _copy(source, backup, draft, host, solo)
+                _copy(source, backup, draft, host, solo, is_restore=True)
         except (*STATEMENT_ERRORS, StoreError) as error:
             problem = error if isinstance(error, StoreError) else store_error(error, f"restoring {backup}")
             if problem.reason in ("corrupt", "foreign"):
@@ -62,7 +64,9 @@ def restore(store: Path, backup: Path, host: str, solo: str = "") -> Path | None
         return replace_store(store, draft)
 
 
-def _copy(source: sqlite3.Connection, path: Path, draft: Path, host: str, solo: str = "") -> None:
+def _copy(
+    source: sqlite3.Connection, path: Path, draft: Path, host: str, solo: str = "", *, is_restore: bool = False
+) -> None:
     """Copy the store `source`, which is at `path`, to `draft`. Verify, mark and flush the copy."""
     if not schema_version(source, path):
         raise StoreError(f"{path} is empty", reason="foreign", hint="run `fleettrio doctor`")
@@ -75,6 +79,8 @@ def _copy(source: sqlite3.Connection, path: Path, draft: Path, host: str, solo: 
     with contextlib.closing(sqlite3.connect(draft, isolation_level=None)) as copy:
         verify(copy, path)
         write_setting(copy, BACKUP_SETTING, host)
+        if is_restore:
+            secure_restored(copy, len(MIGRATIONS), SystemClock().wall())
     sync_files([draft])
 
 

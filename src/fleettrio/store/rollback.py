@@ -15,13 +15,21 @@ import sqlite3
 from collections.abc import Iterator
 from pathlib import Path
 
-from fleettrio.core.model.rows import CALL
-from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST
+from fleettrio.core.model.rows import CALL, COPIES, DEFERRED
+from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, SETTING
 from fleettrio.ids import WallMs
 from fleettrio.store.health import StoreHealth
 from fleettrio.store.lock import open_store_file
 
-__all__ = ("BACKUP_SETTING", "CommitCounter", "counter_path", "open_counter", "read_setting", "write_setting")
+__all__ = (
+    "BACKUP_SETTING",
+    "CommitCounter",
+    "counter_path",
+    "make_safe",
+    "open_counter",
+    "read_setting",
+    "write_setting",
+)
 
 COUNT_SETTING = "commits"
 BACKUP_SETTING = "backup-of"
@@ -34,6 +42,13 @@ _DOUBT_PUSHED = (
     " AND gid IN (SELECT gid FROM entity WHERE takes = 'push')"
 )
 _DOUBT_PULLED = "UPDATE ledger SET repeat = 1 WHERE state = 'waiting'"
+# Since the copy was made, a deferred message may have been sent, and a failed or an open one retried.
+_DOUBT_SENT = (
+    "UPDATE outbox SET state = 'unconfirmed', reason = ?1, detail = '', said_by = ?2"
+    " WHERE kind IN ('SEND', 'REPLY', 'BROADCAST') AND to_host <> '' AND owes = '' AND (reason = ?3 OR state = 'failed'"
+    " AND (said_by <> 'peer' OR reason LIKE 'refused: %') AND expires_at > ?4)"
+)
+_DOUBT_RETRIED = "UPDATE outbox SET said_by = ? WHERE said_by = ''"
 # A host grants far fewer than one claim per millisecond, so the time exceeds every fencing token that it has forgotten.
 _RAISE_FENCE = (
     "INSERT OR REPLACE INTO claim(key, holder, host, fence, at, lease)"
@@ -74,7 +89,8 @@ class CommitCounter:
         if is_behind or is_backup:
             with connection:
                 connection.execute("BEGIN IMMEDIATE")
-                _make_safe(connection, now)
+                make_safe(connection, now)
+                connection.execute("DELETE FROM setting WHERE key = ?", (BACKUP_SETTING,))
                 self.increment(connection)
         self.committed()
 
@@ -99,10 +115,16 @@ def open_counter(store: Path) -> Iterator[CommitCounter]:
         os.close(file)
 
 
-def _make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
-    """Keep older messages from being injected, mark them as repeats for pull clients, and skip used fencing tokens."""
+def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
+    """Treat everything from before `now` as possibly done, in the caller's transaction.
+
+    Older messages are not injected, and are repeats for pull clients. Failures that a retry may have undone become
+    `unconfirmed`, and fencing tokens are skipped.
+    """
+    copied_at = int(read_setting(connection, SETTING) or 0)
     write_setting(connection, CREATED_SETTING, now)
+    connection.execute(_DOUBT_SENT, (LEDGER_LOST, COPIES, DEFERRED, copied_at))
+    connection.execute(_DOUBT_RETRIED, (COPIES,))
     connection.execute(_DOUBT_PUSHED, (LEDGER_LOST, CALL))
     connection.execute(_DOUBT_PULLED)
     connection.execute(_RAISE_FENCE, (now,))
-    connection.execute("DELETE FROM setting WHERE key = ?", (BACKUP_SETTING,))

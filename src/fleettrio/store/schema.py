@@ -1,7 +1,8 @@
 """The database schema and its migrations.
 
 Migrations only go forward and are never edited once released. Entry *n* of `MIGRATIONS` upgrades a file from version
-*n* to *n + 1*. An existing store is backed up before it is migrated, and one from a newer fleettrio is refused.
+*n* to *n + 1*. An existing store is backed up before it is migrated (see `store.downgrade`), and one from a newer
+fleettrio is refused.
 """
 
 from __future__ import annotations

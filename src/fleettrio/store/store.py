@@ -28,6 +28,7 @@ from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs, short_id
 from fleettrio.store import former_gids, journal, queries
 from fleettrio.store.cache import WriteCache
 from fleettrio.store.crash_guard import CrashGuard, open_crash_guard
+from fleettrio.store.downgrade import secure_copies
 from fleettrio.store.errors import damaged, store_error
 from fleettrio.store.former_gids import FormerGids
 from fleettrio.store.health import StoreHealth
@@ -42,7 +43,7 @@ from fleettrio.store.snapshot import PROBE, StoreContents, load_contents
 from fleettrio.store.space import enable_incremental_vacuum, reclaim_batch
 from fleettrio.store.statements import Transaction
 from fleettrio.store.tables import StoredMessage
-from fleettrio.store.writer import Ticket, Writer
+from fleettrio.store.writer import CLOSE_S, Ticket, Writer
 
 __all__ = ("Store", "open_store")
 
@@ -288,7 +289,9 @@ async def open_store(
     exit, even when cancelled, pending writes get up to 30 s to finish and the file is closed.
     """
     make_private_folder(path.parent)
-    now = SystemClock().wall() if at is None else at
+    clock = SystemClock()
+    now = clock.wall() if at is None else at
+    offset_ms = now - clock.wall()
     with hold_lock(path), open_crash_guard(path, now, crash_limit) as crash_guard, open_counter(path) as counter:
         writing, reading = await trio.to_thread.run_sync(_connect, path, migrations, now, counter)
         writer = Writer(writing, path, trio.lowlevel.current_trio_token(), counter)
@@ -299,6 +302,9 @@ async def open_store(
         finally:
             await reader.close()
             await writer.close()
+            secure = partial(secure_copies, path, len(migrations), WallMs(clock.wall() + offset_ms), is_closed=True)
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + CLOSE_S):
+                await trio.to_thread.run_sync(secure, abandon_on_cancel=True)
 
 
 def _connect(
@@ -317,6 +323,7 @@ def _connect(
             if connection is opened[0]:
                 is_new = migrate(connection, path, migrations, now) == 0
                 counter.check(connection, StoreHealth(path), now, is_new=is_new)
+                secure_copies(path, len(migrations), now, is_closed=False)
                 enable_incremental_vacuum(connection, path)
         return opened[0], opened[1]
     except (sqlite3.Error, OSError, StoreError) as error:

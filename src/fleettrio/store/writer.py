@@ -32,7 +32,7 @@ from fleettrio.store.health import StoreHealth
 from fleettrio.store.rollback import CommitCounter
 from fleettrio.store.statements import Statements, Transaction
 
-__all__ = ("GROUP_LIMIT", "Ticket", "Writer")
+__all__ = ("CLOSE_S", "GROUP_LIMIT", "Ticket", "Writer")
 
 GROUP_LIMIT = 256
 """Number of transactions at which a commit starts, even if more are queued."""

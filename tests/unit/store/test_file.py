@@ -14,12 +14,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import trio
 
 from fleettrio.config.paths import filesystem_of
 from fleettrio.core.model.actions import RecordInbox, RecordSent
-from fleettrio.core.model.rows import Entity, InboxState, SentState
+from fleettrio.core.model.rows import COPIES, DEFERRED, Entity, InboxState, SentState
 from fleettrio.errors import StoreError
 from fleettrio.store import Store, open_store
+from fleettrio.store.backup import restore
 from fleettrio.store.errors import REPAIR_FIX
 from fleettrio.store.schema import MIGRATIONS, backup_path
 from fleettrio.store.tables import ENTITY
@@ -104,7 +106,39 @@ async def test_migration_makes_backup(path: Path) -> None:
     copy = backup_path(path, len(MIGRATIONS))
     assert stat.S_IMODE(copy.stat().st_mode) == 0o600
     async with open_store(copy) as store:
-        assert await store.lookup_inbox([(msg_id(1), WORKER)]) == [inbox_row(1)]
+        assert await store.lookup_inbox([(msg_id(1), WORKER)]) == [inbox_row(1, repeat=True)]
+
+
+async def test_backup_of_a_migration_is_dated_when_the_store_was_last_in_use(path: Path) -> None:
+    async with open_store(path, at=NOW):
+        pass
+    copy, born = backup_path(path, len(MIGRATIONS)), "SELECT value FROM setting WHERE key = 'born'"
+    for later in (NOW + 1_000, NOW + 9_000_000):
+        async with open_store(path, at=later, migrations=NEXT):
+            assert int(value(copy, born)) == later
+            await trio.sleep(0.005)
+        assert int(value(copy, born)) > later
+    copy.write_bytes(b"a damaged copy does not stop the daemon")
+    async with open_store(path, migrations=NEXT) as store:
+        await store.probe()
+
+
+async def test_restored_store_doubts_the_failures_that_a_retry_may_have_undone(path: Path) -> None:
+    failed = {"state": SentState.FAILED, "said_by": "peer"}
+    rows = [
+        sent_row(1, state=SentState.FAILED, reason="nacked", said_by="own"),
+        sent_row(2, reason="refused: revoked at beta", **failed),
+        sent_row(3, reason=DEFERRED),
+        sent_row(4, reason="recipient-gone", **failed),
+        sent_row(5, state=SentState.CONFIRMED),
+    ]
+    async with open_store(path) as store:
+        await store.submit([RecordSent(row) for row in rows], NOW).done()
+    restore(path, path, "alpha")
+    async with open_store(path) as store:
+        found = [await store.sent(*row.key) for row in rows]
+    assert [row.state for row in found] == [*["unconfirmed"] * 3, "failed", "confirmed"]
+    assert found[-1].said_by == COPIES
 
 
 async def test_a_migration_that_fails_changes_nothing(path: Path) -> None:

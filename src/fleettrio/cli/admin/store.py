@@ -55,7 +55,7 @@ def restore(file: pathlib.Path) -> int:
 
     Stop the daemon first. The present store is kept under another name. Messages that were sent before the restore
     may have been delivered already, so they are never injected: they end as unconfirmed, and pull clients get them
-    marked as repeats.
+    marked as repeats. To downgrade, restore the copy store.db.vN and then install the older release.
     """
     paths, key = _this_host()
     source = file.resolve()

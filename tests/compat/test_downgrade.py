@@ -1,0 +1,57 @@
+"""Going back to release 0.1.0 with the pre-migration copy of the store delivers nothing twice."""
+
+import pytest
+
+from fleettrio.store.schema import backup_path
+from fleettrio.testing.agents.room import TmuxRoom
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.waiting import wait_until
+from tests.compat.test_release import attach, send, take, wait_state
+from tests.support.e2e.workers import attach_fake_agent
+
+pytestmark = pytest.mark.slow
+
+HOUR_MS = 3_600_000
+
+
+def run(host, installation, hours):
+    host.env |= {"PYTHONPATH": str(installation), "FLEETTRIO_CLOCK_OFFSET_MS": str(hours * HOUR_MS)}
+    host.up()
+
+
+@pytest.mark.parametrize("way", ["rename", "rename a copy that 0.2.0 wrote", "restore after a crash"])
+def test_downgrade_repeats_no_task_and_no_scheduled_send(release_0_1, current, way, request):
+    upgrade = request.getfixturevalue("release_0_2") if "0.2.0" in way else current
+    with TmuxRoom() as room, Fleet(None, "solo", env={**room.env, "PYTHONPATH": str(release_0_1)}) as fleet:
+        host = fleet["solo"]
+        worker, reader = attach_fake_agent(room, host, "worker"), attach(host, "reader")
+        host.ok("pause", "worker")
+        tasks = [send(host, None, "worker", body=body) for body in (b"first task", b"second task")]
+        early, late = (send(host, None, "reader", "--after", after) for after in ("30m", "90m"))
+        host.stop()
+
+        run(host, upgrade, hours=1)
+        host.ok("resume", "worker")
+        for task in tasks:
+            wait_state(host, None, task, "injected")
+        assert [msg_id for msg_id, _ in take(host, reader)] == [early]
+        if upgrade != current:
+            host.stop()
+            run(host, current, hours=1)
+
+        copy = backup_path(host.paths.store, 6)
+        if "restore" in way:
+            host.kill()
+            host.ok("restore", str(copy))
+        else:
+            host.stop()
+            copy.replace(host.paths.store)
+        run(host, release_0_1, hours=2)
+        host.ok("resume", "worker")
+        send(host, None, "worker", body=b"third task")
+        wait_until("a new task is injected", lambda: any("third task" in turn for turn in worker.turns()))
+
+        assert len(worker.turns()) == 3
+        for task in tasks:
+            wait_state(host, None, task, "unconfirmed")
+        assert [msg_id for msg_id, _ in take(host, reader, wait=None)] == ([] if "restore" in way else [late])
