@@ -67,6 +67,10 @@ class Broker(ModelBroker):
     def fill_random_queue(self, seconds: float) -> None:
         """Make a random queue reject publishes for `seconds`, as if it were full."""
         queue = self._world.rng.choice([queue for queue in self.queues.values() if not queue.name.startswith("fleet")])
+        self.fill_queue(queue.name, seconds)
+
+    def fill_queue(self, name: str, seconds: float) -> None:
+        queue = self.queues[name]
         queue.force_full = True
 
         async def restore() -> None:

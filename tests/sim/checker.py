@@ -57,6 +57,9 @@ def find_violations(history: History) -> list[str]:
         violations += [
             f"P1 {problem}" for problem in _check_reported_in_time(message, statuses, injections, pulls, history)
         ]
+        violations += [
+            f"P1 {problem}" for problem in _check_failure_is_final(message, statuses, [*injections, *pulls], history)
+        ]
         violations += [f"P2 {problem}" for problem in _check_injected_once(message, injections)]
         violations += [f"P3 {problem}" for problem in _check_repeats_marked(message, pulls)]
     for question in history.questions.values():
@@ -152,6 +155,26 @@ def _check_no_false_failure(
     return [f"{message.name} was reported as {s.state} ({s.reason}) after its delivery" for s in late]
 
 
+def _check_failure_is_final(
+    message: Message, statuses: list[Status], deliveries: list[Injection | PulledMessage], history: History
+) -> list[str]:
+    """Check that a message that was ever shown as undelivered is delivered only if its sender then retried it.
+
+    A refusal is exempt if it may concern a copy that the sender did not make: a forgery, or the broker's duplicate.
+    """
+    if not deliveries or history.has_clone:
+        return []
+    delivered_at = min(delivery.at for delivery in deliveries)
+    has_foreign_copies = history.has_forgery or history.has_large_skew
+    return [
+        f"{message.name} was reported as {status.state} ({status.reason}) while a copy could still arrive"
+        for status in statuses
+        if status.state in NOT_DELIVERED
+        and not (has_foreign_copies and status.reason.startswith("refused"))
+        and not any(status.position < position and at <= delivered_at for at, position in message.retries)
+    ]
+
+
 def _check_order(history: History) -> list[str]:
     """Check that messages accepted at the first attempt arrive in order, per sender, recipient, kind and `when`.
 
@@ -167,7 +190,7 @@ def _check_order(history: History) -> list[str]:
     last: dict[tuple[str, str, str, str], int] = {}
     violations = []
     for message in (history.messages[key] for key in dict.fromkeys(delivered) if key in history.messages):
-        if message.send_state not in ACCEPTED or message.was_retried or history.has_clone:
+        if message.send_state not in ACCEPTED or message.retries or history.has_clone:
             continue
         if (message.msg_id, message.row_gid) in refused:
             continue

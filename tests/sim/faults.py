@@ -31,8 +31,8 @@ HOST_FAULTS = ("restart", "partition", "freeze", "clock-skew", "clock-step", "st
 LOAD_CASES = ("two-members-on-one-host", "full-inbox", "question-behind-a-full-inbox")
 """Situations that are not faults but that the seeds must also cover."""
 SELECTABLE = (*CHANCES, *HOST_FAULTS, *LOAD_CASES)
-FEATURE_CASES = ("hook-delivery", "lead-to-lead")
-"""Further situations to cover, which occur only in runs with hooks or leads."""
+FEATURE_CASES = ("hook-delivery", "lead-to-lead", "failed-retry")
+"""Further situations to cover, which occur only in runs with hooks, leads or lost confirms."""
 KINDS = (*SELECTABLE, *FEATURE_CASES)
 SHARE = 0.33
 """The fraction of runs that enable each kind."""

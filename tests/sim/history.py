@@ -63,7 +63,8 @@ class Message:
     mailbox: Gid | None = None
     """The gid that the sender's host uses for the recipient, if the recipient is another lead."""
     was_cancelled: bool = False
-    was_retried: bool = False
+    retries: list[tuple[float, int]] = dataclasses.field(default_factory=list)
+    """The time of each retry, and how many statuses had been recorded before it."""
     was_superseded: bool = False
 
     @property
@@ -112,6 +113,8 @@ class Status:
     is_answered: bool
     changed_at: float
     """When the state changed, according to the source of the status."""
+    position: int
+    """The index in `History.statuses`."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -188,11 +191,16 @@ class History:
         self.messages[message.number, message.to.gid] = message
         self.note("asked", message.name, message.when)
 
+    def record_retry(self, message: Message) -> None:
+        """Record a retry, which for a broadcast concerns every member."""
+        for each in self.messages.values():
+            if each.number == message.number:
+                each.retries.append((self._world.now, len(self.statuses)))
+
     def record_status(self, row: SentRow) -> None:
         is_answered, changed_at = row.answered_by is not None, self._world.seconds(row.at)
-        status = Status(
-            self._world.now, row.msg_id, row.gid, str(row.state), row.reason, row.said_by, is_answered, changed_at
-        )
+        fields = str(row.state), row.reason, row.said_by, is_answered, changed_at, len(self.statuses)
+        status = Status(self._world.now, row.msg_id, row.gid, *fields)
         self.statuses.append(status)
         self.note("told", status.state, status.reason, status.source)
 

@@ -27,6 +27,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model.rows import InboxState, SentState
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.receipts import incoming
+from fleettrio.core.state import outbox
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
@@ -145,6 +146,13 @@ def _expire_by_own_clock(deadline_passed: Any) -> Any:
     return broken
 
 
+def _ignore_earlier_copies(_: Any) -> Any:
+    def broken(row: Any) -> bool:
+        return False
+
+    return broken
+
+
 def _drain_immediately(pull: Any) -> Any:
     def broken(self: PullDelivery, call: Any, now: Any) -> list[do.Action]:
         return [*pull(self, call, now), *self.acknowledge(call.session, self._cursor, now)]
@@ -258,6 +266,7 @@ MUTANTS = (
         ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
     ),
     Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),)),
+    Mutant("failed retry fails the message", ((outbox, "may_have_copy", _ignore_earlier_copies),)),
     Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),)),
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),)),
     Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),)),

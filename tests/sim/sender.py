@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.rows import SentRow
+from fleettrio.core.model.topology import inbox_name
 from fleettrio.ids import MsgId, TraceId
 from fleettrio.wire.gids import new_msg_id
 from tests.sim.history import Message, Party
@@ -33,6 +35,7 @@ class Sender:
         self._hosts: dict[str, Host] = {host.name: host for host in hosts}
         self._parties = [party for host in hosts for party in host.parties]
         self._counter = 0
+        self._retry_rng = random.Random(f"retries {world.seed}")
         self.cancel_chance = 0.12
 
     async def send_random(self) -> None:
@@ -176,8 +179,32 @@ class Sender:
             await callback(process, message, row)
 
     async def _retry(self, process: Process, message: Message, row: SentRow) -> None:
-        message.was_retried = True
-        await process.executor.handle(ask.RetryRequested(process.calls.new(), row, message.body))
+        self._world.history.record_retry(message)
+        if message.kind == "BROADCAST":
+            _, rows = await process.store.find(message.msg_id)
+            await process.executor.handle(ask.BroadcastRetryRequested(process.calls.new(), tuple(rows), message.body))
+        else:
+            await process.executor.handle(ask.RetryRequested(process.calls.new(), row, message.body))
+
+    def _retry_once_connected(self, message: Message, tries: int = 40) -> None:
+        """Retry as soon as the host has a broker, as a program does. Often the recipient's queue is full just then."""
+        host, queue = self._hosts[message.sender.host], inbox_name(message.to.host, message.to.gid)
+
+        async def retry(process: Process, message: Message, row: SentRow) -> None:
+            is_reachable = queue in host.broker.queues and not self._world.faults.is_healed
+            if is_reachable and row.state == "outcome-unknown" and self._retry_rng.random() < 0.6:
+                self._world.faults.fault_counts["failed-retry"] += 1
+                host.broker.fill_queue(queue, 0.1)
+            await self._retry(process, message, row)
+
+        async def step() -> None:
+            process = host.process
+            if process is not None and process.executor.gateway.link.is_open:
+                await process.enter(lambda: self._with_row(process, message, retry))
+            elif tries:
+                self._retry_once_connected(message, tries - 1)
+
+        self._world.after(0.25, step)
 
     async def _cancel(self, process: Process, message: Message, row: SentRow) -> None:
         message.was_cancelled = True
@@ -213,6 +240,9 @@ class Sender:
                     self._maybe_follow_up(message)
                 if message.kind == "COORD" and message.send_state != "refused":
                     self._world.faults.fault_counts["lead-to-lead"] += 1
+            in_doubt = [m for m in messages if m.send_state in ("outcome-unknown", "failed") and m.kind != "COORD"]
+            if in_doubt and self._retry_rng.random() < (0.9 if in_doubt[0].send_state != "failed" else 0.2):
+                self._retry_once_connected(in_doubt[0])
 
         call = process.calls.new()
         process.calls.callbacks[call] = callback
