@@ -188,7 +188,7 @@ def test_remote_stop_names_the_ignored_files_for_which_it_keeps_a_worktree(alpha
     (tree / ".gitignore").write_text("*\n")
     (tree / os.fsdecode(b"odd\xff\x1b[2J")).write_text("secret")
     output = beta.ok("stop", "env@alpha").text
-    assert all(part in "".join(output.split()) for part in (".gitignore", "odd", tree.name))
+    assert all(part in "".join(output.split()) for part in (".gitignore", "odd", str(tree)))
     assert "\x1b" not in output
     subprocess.run(["git", "-C", work / "repo", "worktree", "remove", "--force", tree], check=True)
 
