@@ -152,7 +152,7 @@ class Components:
             gate=Gate(policies=self),
             callbacks=self,
         )
-        self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links)
+        self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links, callbacks=self)
         self.fleet_files = FleetFileCarrier(settings.me, self.link, self.trust, settings.trace_id)
 
     def _build_fleet(self, settings: Settings) -> None:
@@ -461,6 +461,9 @@ class Components:
 
     def injection_finished(self, gid: Gid, now: Now) -> list[Action]:
         return self.stops.on_write_finished(gid, now)
+
+    def hosts_revoked(self, now: Now) -> list[Action]:
+        return self.long_polls.hosts_revoked(now)
 
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
         return self.spawn_client.on_receipt(row, now) if row.kind == Kind.SPAWN else []

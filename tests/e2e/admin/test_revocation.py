@@ -2,7 +2,7 @@
 
 import pytest
 
-from fleettrio.errors import FAILED
+from fleettrio.errors import FAILED, UNKNOWN
 from fleettrio.identity.host import load_fleet
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
@@ -38,12 +38,17 @@ def test_sends_to_and_from_a_revoked_host_fail_at_once(fleet):
     for host, other in ((lap, box), (box, lap)):
         host.ok("attach", "--name", "worker")
         wait_until("the worker is listed", lambda: other.agent(f"worker@{host.name}"))  # noqa: B023
+    waiting = box.popen("send", "worker@lap", "task", "--wait", "--json")
+    wait_until("lap has the task", lambda: lap.status().waiting)
     desk.ok("host", "revoke", "lap", "--yes")
+    waiting.communicate(timeout=60)
+    assert waiting.returncode == UNKNOWN
     wait_until("it is applied", lambda: status_of(box, "lap") == status_of(lap, "lap") == "revoked")
     assert outcome(box.cli("send", "worker@lap", "task", "--json")) == (FAILED, "failed", "host-revoked")
     assert outcome(lap.cli("send", "worker@box", "task", "--json")) == (FAILED, "failed", "revoked")
     for command in (("ask", "worker@lap", "well?"), ("stop", "worker@lap"), ("spawn", "coder@lap")):
         assert box.cli(*command).code == FAILED
+    assert box.agent("worker@lap") is None
     assert (lap.status().waiting, box.status().waiting) == (0, 0)
 
 

@@ -56,7 +56,8 @@ class FleetView:
         hosts += [self._host(host) for host in sorted(known - {me.host})]
         local = (*gateway.roster.entities.values(), *gateway.roster.starting.values())
         agents = [self._agent(entity) for entity in local]
-        agents += [self._remote_agent(remote) for remote in gateway.roster.remote_entities.values()]
+        remotes = gateway.roster.remote_entities.values()
+        agents += [self._remote_agent(remote) for remote in remotes if remote.host not in gateway.roster.revoked_hosts]
         agents.sort(key=lambda a: (a.host != me.host, a.host, a.name))
         return schema.Fleet(me.host, me.fleet_id, hosts, agents, self._coordination())
 
@@ -113,7 +114,7 @@ class FleetView:
             refuses_us=peer.refuses_us,
             we_refuse=peer.we_refuse,
             agents=gateway.roster.remote_entities.count(host),
-            profiles=list(peer.profiles),
+            profiles=[] if revoked else list(peer.profiles),
             bridge=bridge_view(gateway, host),
             fleet_rev=peer.trust_rev if peer.heard_at and status != BRIDGED else None,
             fleet_conflict=gateway.roster.has_conflict(peer),

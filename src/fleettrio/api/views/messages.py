@@ -14,6 +14,7 @@ from fleettrio.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.api.views.times import dated
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
+from fleettrio.core.state.outbox import HOST_REMOVED
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
 from fleettrio.ids import HostId, MsgId, WallMs, short_id
 from fleettrio.runtime.executor import Executor
@@ -96,7 +97,7 @@ def sent_status(row: SentRow) -> SentStatus:
 
 def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
     """Return the state to display and its exit code."""
-    if row.answer == ENDED and not row.answered_by:
+    if row.answer == ENDED and not row.answered_by and row.reason != HOST_REMOVED:
         return ENDED, FAILED
     state = "waiting" if row.state is SentState.CONFIRMED else "answered" if row.answered_by else str(row.state)
     is_unreachable = row.state is SentState.FAILED and row.reason in _NO_BROKER

@@ -51,7 +51,7 @@ FAILED: Mapping[str, str] = {
     "crashed-mid-spawn": "{host} crashed while starting the agent; spawn it again",
     "damaged": "the message was damaged in the store on {host}; send it again",
     "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
-    "host-revoked": "{host} is no longer trusted; choose an agent on another host with {list}",
+    "host-revoked": "the fleet's owner revoked {host}",
     "host-silent": "{host} is unresponsive; check with `fleettrio ping {host}`",
     "inbox-full": "the inbox of {who} is full; try again after it has read some messages",
     "ledger-lost": "the store on {host} was replaced after the message was sent, so it may have been delivered",
@@ -204,7 +204,9 @@ def _not_granted(row: SentRow, gateway: Gateway) -> str:
     me, grant = gateway.settings.me.host, grant_for(row.kind)
     if row.kind == Kind.SPAWN and (named := re.search(r"spawn:[a-z0-9-]+", row.detail)):
         grant = named[0]
-    problem = row.detail or f"{me} was not granted {grant}"
+    elif row.kind == Kind.SPAWN and (named := re.match(r"spawn ([a-z0-9-]+)", row.about)):
+        grant = f"spawn:{named[1]}"
+    problem = row.detail.replace(grant_for(row.kind), grant) or f"{me} was not granted {grant}"
     return f"{problem}; on the owner's host: `fleettrio host grant {me} {grant}`"
 
 

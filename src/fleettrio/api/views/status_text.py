@@ -13,6 +13,7 @@ from fleettrio.api.views.reasons import (
     FAILED,
     HELD,
     NO_WAITER,
+    REVOKED,
     UNCONFIRMED,
     UNKNOWN,
     reason_text,
@@ -22,6 +23,7 @@ from fleettrio.api.views.reasons import (
 from fleettrio.api.views.times import ago, clock, dated, via_label
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.control.pause import ALL
+from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
@@ -149,6 +151,8 @@ _BY_KIND: Mapping[str, Callable[[SentRow, str], str]] = {
 
 def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     """Describe a pending recall or a kind-specific state. Return an empty string if the general text applies."""
+    if row.reason == HOST_REVOKED and row.state is not SentState.FAILED:
+        return f"delivered to {recipient}, but no reply can arrive: {_revocation(row.to_host, gateway)}"
     if row.state in WAITING_STATES and gateway.outbox.progress_note(row.key) == RECALL_LIMIT:
         why = f"{row.to_host} has not received the message and cannot store more recalls from this host"
         return f"recall pending: {why}; the recall will be retried, but the message may be delivered first"
@@ -226,6 +230,8 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
     if not row.reason.startswith(REFUSED):
+        if row.reason == HOST_REVOKED:
+            return f"failed: {_revocation(row.to_host, gateway)}"
         if row.reason == "claimed-by":
             return f"not delivered to {recipient}: {row.detail} holds the claim"
         if row.reason == "stale-dropped":
@@ -258,6 +264,8 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
         case InboxState.UNCONFIRMED:
             why = _reason(UNCONFIRMED, row, name)
             return f"unconfirmed: it may have reached {name} ({why}) and will not be resent automatically"
+        case InboxState.FAILED if row.reason in (HOST_REVOKED, "revoked"):
+            return f"failed: {_revocation(row.from_host, gateway)}"
         case InboxState.FAILED if row.reason:
             return f"failed: {_reason(FAILED, row, name, tools)}"
         case _:
@@ -338,6 +346,11 @@ def _ended(row: SentRow | InboxRow, name: str) -> str:
     text = ENDED.get(str(row.state), "").format(who=name)
     why = f" ({row.reason}{': ' if row.reason and row.detail else ''}{row.detail})" if row.reason or row.detail else ""
     return f"{row.state}: {text}{why}" if text and text != str(row.state) else f"{row.state}{why}"
+
+
+def _revocation(other: HostId, gateway: Gateway) -> str:
+    """Say whether this host or `other` was revoked."""
+    return REVOKED if gateway.roster.is_revoked else f"the fleet's owner revoked {other}"
 
 
 def _reason(table: Mapping[str, str], row: SentRow | InboxRow, name: str, tools: bool = False) -> str:

@@ -159,5 +159,7 @@ def prune(yes: bool, as_json: bool) -> int:
     if not pruned.orphans:
         note("nothing to prune")
     elif not yes:
-        note("nothing was removed; run `fleettrio prune --yes` to remove these")
+        note("nothing was removed; `fleettrio prune --yes` removes these, except worktrees with unsaved work")
+    elif any(orphan.kind == "worktree" and not orphan.gone for orphan in pruned.orphans):
+        note("hint: save the work that you need, then run `git worktree remove --force PATH`")
     return 3 if yes and not all(orphan.gone for orphan in pruned.orphans) else 0

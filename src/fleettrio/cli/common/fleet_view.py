@@ -145,5 +145,5 @@ def print_problems(status: Status) -> None:
         print()
     for problem in status.problems:
         echo(f"problem: {one_line(problem, 500)}", indent="         ")
-    if status.next_step:
+    if status.next_step and status.next_step not in status.problems:
         echo(f"next: {one_line(status.next_step, 500)}", indent="      ")

@@ -4,6 +4,7 @@
                          ├──the recipient is not listening──► failed(no-waiter)
                          ├──expiresAt──► expired
                          ├──broker link lost, and the recipient's host never got it──► failed(lost-with-broker)
+                         ├──either host is revoked──► failed(host-revoked)
                          └──client disconnects, no poll for 90 s, agent's turn ends, daemon restarts──► abandoned
 
 Rules:
@@ -25,6 +26,7 @@ from typing import Protocol
 import msgspec
 
 from fleettrio.core.control.client import ImmediateSender
+from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster, UnknownRecipient
 from fleettrio.core.inbound.gate import Decision, End
 from fleettrio.core.inbound.inbox import Inbox
@@ -246,6 +248,12 @@ class PendingAsks:
         is_over = is_idle or event.status in ("away", "stopping", "gone")
         asks = [ask for ask in self._asks.values() if is_over and ask.gid == before.gid and not ask.has_call]
         return [action for ask in asks for action in self._end(ask, ABANDONED, "the asker's turn ended", now)]
+
+    def hosts_revoked(self, now: Now) -> list[Action]:
+        """End the open questions that a revocation keeps from being answered."""
+        questions = filter(None, map(self._outbox.get, list(self._asks)))
+        ended = [row.key for row in questions if is_open(row) and self._roster.is_cut_off(row.to_host)]
+        return [action for key in ended for action in self._end(self._asks[key], HOST_REVOKED, "", now)]
 
     def cancel(self, event: CancelRequested, now: Now) -> list[Action]:
         """Abandon an ask at the asker's request."""

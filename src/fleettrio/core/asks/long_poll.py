@@ -76,6 +76,7 @@ class LongPolls:
             return self._calls.resolve_if_complete(wait)
         self._pending_asks.poll_started(wait, now)
         actions = self._inbox.pull_delivery.offer_queued_replies(wait, now)
+        actions += self._outbox.end_replies(event.rows, now)
         if self._calls.is_waiting(wait.call):
             actions += self._calls.resolve_if_complete(wait)
         if wait.takes_questions and self._calls.is_waiting(wait.call):
@@ -83,6 +84,10 @@ class LongPolls:
         if not self._calls.is_waiting(wait.call):
             self._pending_asks.poll_ended(wait, now)
         return actions
+
+    def hosts_revoked(self, now: Now) -> list[Action]:
+        """End the waits for answers that a revocation has ruled out."""
+        return [*self._pending_asks.hosts_revoked(now), *self._outbox.end_replies(self._calls.awaiting_answers(), now)]
 
     def pull(self, event: PullRequested, now: Now) -> list[Action]:
         """Offer queued messages to a client, or wait for some if the request asks for it."""

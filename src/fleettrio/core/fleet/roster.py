@@ -223,6 +223,10 @@ class Roster:
     def is_local(self, host: HostId) -> bool:
         return host == self._me.host
 
+    def is_cut_off(self, host: HostId) -> bool:
+        """Return whether a revocation of either host separates `host` from this one."""
+        return host in self.revoked_hosts or (self.is_revoked and host != self._me.host)
+
     def needs_broker(self, host: HostId) -> bool:
         """Return whether `host` is neither this host nor a bridged one."""
         return host != self._me.host and host not in self.bridged

@@ -8,7 +8,7 @@ from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, ForgetPeer, RecordPeer
 from fleettrio.core.model.events import FleetFileChecked, TrustChanged
-from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.handlers import CoreCallbacks, Handlers
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.model.settings import Settings
 from fleettrio.core.state.outbox import Outbox
@@ -21,7 +21,16 @@ __all__ = ("Trust", "revoked_hosts")
 class Trust:
     """Holds the current fleet file, which lists the trusted hosts and their grants."""
 
-    def __init__(self, settings: Settings, roster: Roster, inbox: Inbox, outbox: Outbox, links: Links) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        roster: Roster,
+        inbox: Inbox,
+        outbox: Outbox,
+        links: Links,
+        *,
+        callbacks: CoreCallbacks,
+    ) -> None:
         fleet = settings.fleet
         self.awaits_fleet_file = settings.awaits_fleet_file
         self._outbox = outbox
@@ -30,6 +39,7 @@ class Trust:
         self._roster = roster
         self._inbox = inbox
         self._links = links
+        self._callbacks = callbacks
         self._host = settings.me.host
         self._apply()
         self.handlers: Handlers = {TrustChanged: self.changed, FleetFileChecked: self._checked}
@@ -71,7 +81,7 @@ class Trust:
             if host in self._roster.peers:
                 self._roster.forget(host)
                 actions.append(ForgetPeer(host))
-        return actions
+        return [*actions, *self._callbacks.hosts_revoked(now)] if revoked else actions
 
     def grants(self, host: HostId) -> frozenset[str]:
         return self.fleet.grants(host)

@@ -222,6 +222,9 @@ class _CallIndex(Generic[C]):
     def of(self, gid: Gid) -> list[C]:
         return list(self._by_gid.get(gid, {}).values())
 
+    def all(self) -> list[C]:
+        return list(self._calls.values())
+
     def of_session(self, session: str) -> list[C]:
         return [call for call in self._calls.values() if call.session == session]
 
@@ -290,6 +293,10 @@ class CallRegistry:
     def answer_waits_of(self, gid: Gid) -> list[WaitCall]:
         """Return the calls in which `gid` awaits answers."""
         return [wait for wait in self._waits.of(gid) if wait.until == "answer"]
+
+    def awaiting_answers(self) -> list[SentRow]:
+        """Return the messages to which any call awaits an answer."""
+        return [wait.rows[key] for wait in self._waits.all() if wait.until == "answer" for key in sorted(wait.pending)]
 
     def pulls_of(self, gid: Gid) -> list[PullCall]:
         """Return the pending pulls of `gid`, oldest first."""

@@ -49,6 +49,9 @@ class CoreCallbacks(Protocol):
     def local_abandon(self, row: SentRow, now: Now) -> list[Action]:
         """Tell a recipient on this host that the sender no longer waits for an answer."""
 
+    def hosts_revoked(self, now: Now) -> list[Action]:
+        """Report that a new fleet file revokes hosts."""
+
     def agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
         """Report a new observation of an agent's state."""
 

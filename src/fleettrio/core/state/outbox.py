@@ -23,11 +23,12 @@ from typing import Any
 
 import msgspec
 
+from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, UNANSWERABLE_STATES, CallRegistry
 from fleettrio.core.model.handlers import CoreCallbacks
-from fleettrio.core.model.rows import AUTO, COPIES, BridgeStage, Key, SentRow, SentState
+from fleettrio.core.model.rows import AUTO, COPIES, ENDED, BridgeStage, Key, SentRow, SentState
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
     PROGRESS_STATES,
@@ -309,9 +310,18 @@ class Outbox:
         """
         rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in _ENDS_ELSEWHERE]
         rows = [row for row in rows if not row.is_deferred]  # the scheduler fails these when they are due
-        detail = f"{host} was revoked before it reported an outcome"
-        outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": detail, "recalling": False}
+        outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": "", "recalling": False}
         return [action for row in rows for action in self._change(row, now, said_by=_without_source(row), **outcome)]
+
+    def end_replies(self, awaited: Iterable[SentRow], now: Now) -> list[Action]:
+        """Record that no reply can come to those of the delivered messages whose host a revocation has cut off."""
+        actions: list[Action] = []
+        for stored in awaited:
+            if self._roster.is_cut_off(stored.to_host) and stored.kind not in _ENDS_ELSEWHERE:
+                row = self.get(stored.key) or stored
+                if row.state in REPLY_COMPATIBLE_STATES and not (row.answered_by or row.answer or is_open(row)):
+                    actions += self._change(row, now, answer=ENDED, reason=row.reason or HOST_REVOKED, at=row.at)
+        return actions
 
     def finish_ask(
         self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: str = ""

@@ -112,3 +112,34 @@ def test_a_message_to_a_revoked_lead_fails():
     alpha.trust_leads(leads_fleet({"alpha": "lead-a", "beta": "lead-b"}, revoked=["beta"], rev=2))
     assert alpha.sent_state(alpha.coord("lead-b")) == "failed(host-revoked)"
     assert alpha.gateway.leads.other_leads() == []
+
+
+@pytest.mark.parametrize("revoked", ["alpha", "beta"])
+@pytest.mark.parametrize("waits_first", [True, False])
+def test_a_wait_for_a_reply_ends_with_the_revocation_of_either_host(world, revoked, waits_first):
+    alpha, beta, _ = world.hosts
+    msg_id, _ = send_task(alpha, beta)
+    beta.inject(msg_id, "worker")
+    world.settle()
+    call = alpha.await_answer(msg_id) if waits_first else None
+    alpha.trust(fleet_of(NAMES, revoked=(revoked,), rev=2))
+    call = call or alpha.await_answer(msg_id)
+    (row,) = alpha.results[call].rows
+    assert (row.state, row.answer, row.reason) == ("injected", "ended", "host-revoked")
+
+
+def test_a_wait_for_a_reply_to_an_undelivered_message_ends_too(world):
+    alpha, beta, _ = world.hosts
+    call = alpha.await_answer(send_task(alpha, beta)[0])
+    alpha.trust(WITHOUT_BETA)
+    assert [(row.state, row.reason) for row in alpha.results[call].rows] == [("unconfirmed", "host-removed")]
+
+
+def test_an_open_question_ends_with_the_revocation(world):
+    alpha = world.hosts[0]
+    question = alpha.new_id()
+    fields = {"body": b"?", "msg_id": question, "trace_id": TRACE, "turn_id": "t" * 32}
+    alpha.run(ask.AskRequested(alpha.call(), sender=alpha.gid("human"), to="worker@beta", **fields))
+    alpha.settle_publish(*alpha.pop_publishes())
+    alpha.trust(WITHOUT_BETA)
+    assert alpha.sent_state(question) == "failed(host-revoked)"
