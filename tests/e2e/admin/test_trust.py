@@ -8,7 +8,7 @@ import pytest
 
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import Host, Outcome
+from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.fleet_files import resigned
 
@@ -17,14 +17,15 @@ from tests.support.e2e.fleet_files import resigned
 def one_way(broker: BrokerNode) -> Iterator[Fleet]:
     """Start a fleet owned by alpha, in which beta's fleet file does not list gamma.
 
-    It has the same revision as the one that does, so that the broker does not replace it.
+    It has a higher revision than the one that does, and the owner is stopped, so no host sends beta another.
     """
     with Fleet(broker, "alpha", "beta", later=("gamma",)) as fleet:
         gamma = fleet["gamma"]
         before = fleet["alpha"].paths.fleet_file.read_bytes()
+        fleet["alpha"].stop()
         fleet["beta"].stop()
         fleet.add(gamma)
-        fleet["beta"].paths.fleet_file.write_bytes(resigned(fleet["alpha"], before, revisions=1))
+        fleet["beta"].paths.fleet_file.write_bytes(resigned(fleet["alpha"], before, revisions=2))
         fleet["beta"].up()
         fleet.carry(gamma)
         gamma.up()
@@ -48,12 +49,9 @@ def test_one_way_trust_is_reported_on_both_hosts_and_retry_succeeds_after_import
     shown = wait_until("the refusal arrives", lambda: _message_in_state(gamma, sent["short"], "failed"))
     assert shown["reason"] == "refused: unknown-host at beta"
     assert "`fleettrio host import FILE` on beta" in shown["sentence"]
-    # An untrusted host gets at most one refusal a second, so some of these sends get none.
-    error = wait_until(
-        "a wait ends with the refusal",
-        lambda: _error_if_failed(gamma.cli("send", "reader@beta", "and now?", "--wait=delivered", "--timeout", "4")),
-    )
-    assert "fleettrio host import" in " ".join(error.split())
+    waited = gamma.cli("send", "reader@beta", "and now?", "--wait=delivered", "--timeout", "50")
+    assert waited.code == 3
+    assert "fleettrio host import" in " ".join(waited.err.split())
 
     on_gamma = wait_until("doctor fails on gamma", lambda: _failed_check(gamma, "trust beta"))
     assert "unknown-host" in on_gamma["detail"]
@@ -75,10 +73,6 @@ def test_one_way_trust_is_reported_on_both_hosts_and_retry_succeeds_after_import
     )
 
 
-def _error_if_failed(done: Outcome) -> str:
-    return done.err if done.code == 3 else ""
-
-
 def _message_in_state(host: Host, short: str, state: str) -> dict[str, str] | None:
     shown: dict[str, str] = host.ok("show", short, "--json").json()["messages"][0]
     return shown if shown["state"] == state else None
@@ -86,6 +80,7 @@ def _message_in_state(host: Host, short: str, state: str) -> dict[str, str] | No
 
 def test_revoked_host_is_refused_immediately(one_way: Fleet) -> None:
     gamma, beta = one_way["gamma"], one_way["beta"]
+    one_way["alpha"].up()
     one_way["alpha"].ok("host", "revoke", "gamma", "--yes")
     before = beta.status().refused.get("revoked", 0)
     sent = gamma.cli("send", "reader@beta", "still there?")
