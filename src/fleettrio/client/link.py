@@ -106,7 +106,7 @@ class BaseCodec:
 class Link:
     """A blocking connection to the daemon. A subclass chooses the codec.
 
-    Threads take turns, and a forked child connects anew at its first call.
+    Threads take turns, and a forked child reconnects at its first call.
     """
 
     codec_type: ClassVar[type[BaseCodec]]

@@ -44,7 +44,7 @@ _NS = 1_000_000_000
 
 
 class Checkout(msgspec.Struct, frozen=True):
-    """A folder and its git directory. git is told both, so it never follows a `.git` file."""
+    """A folder and its git directory. git is given both, so it never follows a `.git` file."""
 
     tree: Path
     git_dir: Path

@@ -104,8 +104,8 @@ class TrustReloader:
         paths = self._config.paths
         if self._applied and (on_disk := load_fleet(paths)) and on_disk.owner_key == self._executor.fleet.owner_key:
             update_fleet(paths, self._applied)  # an older copy may have been put in its place
-        self._applied = read_private(paths.fleet_file, FLEET_FILE_LIMIT)
         identity = load_identity(paths, self._config)
+        self._applied = read_private(paths.fleet_file, FLEET_FILE_LIMIT)
         leads = load_fleet(self._config.paths.of_coordinator) if self.coordinator else None
         self.problem = identity.problem
         self._verifier.set_fleet(identity.fleet)
