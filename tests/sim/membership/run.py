@@ -31,7 +31,7 @@ BUSY_S = 60.0
 FAULTS = {"crash", "crash-at-a-commit", "link-loss", "delay", "reorder", "duplicate", "restart", "partition", "freeze"}
 CHANGES = ("grant", "grant", "revocation", "rotation", "backup", "restore", "switch-off")
 CASES = (*CHANGES, "conflict")
-"""What the seeds must cover."""
+"""The situations that the seeds must cover."""
 KEY_REFUSALS = ("refused: revoked", "refused: key-generation")
 """The key was retired, or a restore or `--force` left the recipient without it."""
 

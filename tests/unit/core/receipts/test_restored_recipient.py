@@ -1,4 +1,4 @@
-"""What senders see when the recipient's store was restored while their messages were at the broker."""
+"""Senders' outcomes when the recipient's store was restored while their messages were at the broker."""
 
 from __future__ import annotations
 
