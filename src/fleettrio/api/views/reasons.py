@@ -51,7 +51,7 @@ FAILED: Mapping[str, str] = {
     "crashed-mid-spawn": "{host} crashed while starting the agent; spawn it again",
     "damaged": "the message was damaged in the store on {host}; send it again",
     "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
-    "host-revoked": "the fleet's owner revoked {host}",
+    "host-revoked": "{host} is no longer trusted",
     "host-silent": "{host} is unresponsive; check with `fleettrio ping {host}`",
     "inbox-full": "the inbox of {who} is full; try again after it has read some messages",
     "ledger-lost": "the store on {host} was replaced after the message was sent, so it may have been delivered",

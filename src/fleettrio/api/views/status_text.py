@@ -230,8 +230,8 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
     if not row.reason.startswith(REFUSED):
-        if row.reason == HOST_REVOKED:
-            return f"failed: {_revocation(row.to_host, gateway)}"
+        if row.reason == HOST_REVOKED and gateway.roster.is_revoked:
+            return f"failed: {REVOKED}"
         if row.reason == "claimed-by":
             return f"not delivered to {recipient}: {row.detail} holds the claim"
         if row.reason == "stale-dropped":
