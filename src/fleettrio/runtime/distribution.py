@@ -41,13 +41,25 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.wire.fleetfile import read_fleet
 from fleettrio.wire.fleetmerge import supersedes
 
-__all__ = ("Distributor",)
+__all__ = ("Distributor", "send_fleet_file")
 
 ADOPTION_S = 1.0
 """The time that hosts are given to install a file and announce its revision."""
 _NEVER_EXPIRES = 0
 
 log = get_logger("distribution")
+
+
+async def send_fleet_file(executor: Executor, key: str, data: bytes, limit_s: float = CONFIRM_LIMIT_S) -> object:
+    """Publish a fleet file with routing key `key`. Return the result, or None if there is none in time."""
+    if executor.link.send_error():
+        return None
+    call = executor.calls.new()
+    with contextlib.suppress(CallFailed):  # the store is failing
+        await executor.handle(RepublishRequested(call, CONTROL, key, True, _NEVER_EXPIRES, {}, data, Lane.CONTROL))
+        with trio.move_on_after(limit_s):
+            return await executor.calls.result(call)
+    return None
 
 
 class Distributor:
@@ -175,11 +187,10 @@ class Distributor:
         """Publish a new revision to all hosts and wait briefly for the confirm. A failed attempt is repeated later."""
         await self._outrank()
         fleet = self._executor.fleet
-        if (
-            fleet.digest not in self._distributed
-            and (data := self._read())
-            and await self._send(fleet_file_key(), data) == "confirmed"
-        ):
+        if fleet.digest in self._distributed or self._executor.link.send_error() or not (data := self._read()):
+            return
+        await self._before_publish()
+        if await send_fleet_file(self._executor, fleet_file_key(), data) == "confirmed":
             self._distributed.add(fleet.digest)
             self._published.set()
             log.info("fleet file published", rev=fleet.rev)
@@ -203,7 +214,7 @@ class Distributor:
         if host not in roster.peers or not roster.is_outdated(roster.peers[host]) or not (data := self._read()):
             return
         log.info("fleet file sent", host=host, rev=roster.trust_rev)
-        if await self._send(fleet_file_key(host), data) == "unroutable":
+        if await send_fleet_file(self._executor, fleet_file_key(host), data) == "unroutable":
             await self._executor.handle(FleetFileDue(host, data))
             await trio.sleep(ADOPTION_S)  # it passes the file on, so the rest of its region needs no copy
 
@@ -213,18 +224,6 @@ class Distributor:
         except ConfigError as error:
             log.error("fleet file not published", problem=str(error))
             return None
-
-    async def _send(self, key: str, data: bytes) -> object:
-        """Publish a fleet file. Return the result, or None if there is none in time."""
-        executor = self._executor
-        if executor.link.send_error():
-            return None
-        await self._before_publish()
-        call = executor.calls.new()
-        await executor.handle(RepublishRequested(call, CONTROL, key, True, _NEVER_EXPIRES, {}, data, Lane.CONTROL))
-        with trio.move_on_after(CONFIRM_LIMIT_S), contextlib.suppress(CallFailed):  # the store is failing
-            return await executor.calls.result(call)
-        return None
 
     def _refuse(self, reason: str, detail: str) -> None:
         self.refused[reason] += 1

@@ -15,15 +15,13 @@ import trio
 
 from fleettrio.config.settings import Config
 from fleettrio.core.inbound.trust import revoked_hosts
-from fleettrio.core.model.requests import RepublishRequested
-from fleettrio.core.model.tiers import Lane
-from fleettrio.core.model.topology import CONTROL, fleet_file_key
+from fleettrio.core.model.topology import fleet_file_key
 from fleettrio.errors import BrokerUnavailable, FleetTrioError
 from fleettrio.managed.admin import find_broker
 from fleettrio.managed.logins import Mismatches, reconcile
 from fleettrio.managed.settings import files_of
 from fleettrio.observe import get_logger
-from fleettrio.runtime.calls import CallFailed
+from fleettrio.runtime.distribution import send_fleet_file
 from fleettrio.runtime.executor import Executor
 from fleettrio.schema import Check
 
@@ -133,12 +131,8 @@ class LoginReconciler:
 
     async def _publish(self) -> bool:
         """Publish the fleet file to all hosts, and return whether the broker confirmed it."""
-        executor = self._executor
-        if executor.link.send_error():
+        try:
+            data = self._config.paths.fleet_file.read_bytes()
+        except OSError:
             return False
-        with contextlib.suppress(CallFailed, OSError):
-            data, call = self._config.paths.fleet_file.read_bytes(), executor.calls.new()
-            await executor.handle(RepublishRequested(call, CONTROL, fleet_file_key(), True, 0, {}, data, Lane.CONTROL))
-            with trio.move_on_after(_CONFIRM_LIMIT_S):
-                return bool(await executor.calls.result(call) == "confirmed")
-        return False
+        return await send_fleet_file(self._executor, fleet_file_key(), data, _CONFIRM_LIMIT_S) == "confirmed"
