@@ -8,8 +8,9 @@ import trio
 
 from fleettrio.broker.amqp import open_adapter, open_session
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.core.model.topology import DEAD_LETTERS, EXCHANGES, shared_queues
+from fleettrio.core.model.topology import DEAD_LETTERS, EXCHANGES, REPORTED_DEAD_LETTERS, shared_queues
 from fleettrio.errors import FAILED, NO_BROKER, NODE_DOWN_FIX, UNKNOWN
+from fleettrio.schema.dead_letters import ListLetters
 from fleettrio.testing.cluster import Cluster, ClusterFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import BOUND_S, wait_until
@@ -100,6 +101,18 @@ def test_dead_home_node_of_the_dead_letter_queues_is_reported_as_such(cluster):
         reporter.up(broker=("connecting", "connected"))  # RabbitMQ 4.2 leaves the declaration unanswered
         wait_reports_dead_node(reporter)
         assert reporter.cli("dlq", "list").code == NO_BROKER
+
+
+def test_dead_letters_are_listed_just_after_their_queue_lost_its_leader(cluster):
+    with ClusterFleet(cluster, "alpha", "beta") as fleet:
+        reporter, leader = fleet["alpha"], SimpleNamespace(broker=cluster.nodes[2], vhost=fleet.vhost)
+        reporter.stop()
+        arguments = next(queue.arguments for queue in shared_queues()[0] if queue.name == REPORTED_DEAD_LETTERS)
+        replace_queue(leader, REPORTED_DEAD_LETTERS, {**dict(arguments), "x-queue-type": "quorum"})
+        reporter.up()
+        with reporter.client() as client:
+            leader.broker.kill()
+            assert client.call("dlq_list", ListLetters(50, False)).letters == []
 
 
 async def test_session_reaches_a_queue_whose_leader_died_just_before_its_first_message(cluster):

@@ -3,12 +3,16 @@
 Dead letters stay on the broker, in the fleet's virtual host or the coordinator's. Reading them requires a login with
 reporter permissions (`broker permissions --reporter`). A request fetches them without acknowledging and then requeues
 them. Requests run one at a time, because a fetched message is invisible to other requests.
+
+RabbitMQ closes the connection if a fetch finds that a quorum queue's leader has just died. A request changes nothing
+before its last fetch, so it then starts again on the next session.
 """
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Callable
+from typing import Any
 
 import trio
 
@@ -38,6 +42,9 @@ __all__ = ("DeadLetterMethods",)
 MAX_SCANNED = 10_000
 NO_LIMIT = 2**31
 CONFIRMED = "confirmed"
+FAILOVER_S = 15.0
+"""The time after which a request no longer starts again."""
+_POLL_S = 0.25
 
 
 class DeadLetterMethods:
@@ -50,10 +57,10 @@ class DeadLetterMethods:
         self._lock = trio.Lock()
 
     def methods(self) -> dict[str, Handler]:
-        return {"dlq_list": self.list, "dlq_show": self.show, "dlq_retry": self.retry, "dlq_drop": self.drop}
+        methods: dict[str, Handler] = {"list": self.list, "show": self.show, "retry": self.retry, "drop": self.drop}
+        return {f"dlq_{name}": self._across_sessions(method) for name, method in methods.items()}
 
     async def list(self, params: schema.ListLetters, caller: Caller, connection: Connection) -> schema.DeadLetters:
-        _require_operator(caller)
         realm = self._realm(params.coordinator)
         async with self._session(realm) as broker:
             try:
@@ -71,7 +78,6 @@ class DeadLetterMethods:
         return schema.DeadLetters(found[: params.limit], reported, waiting, counted=bool(totals))
 
     async def show(self, params: schema.ShowLetter, caller: Caller, connection: Connection) -> schema.ShownLetter:
-        _require_operator(caller)
         realm = self._realm(params.coordinator)
         async with self._session(realm) as broker:
             raw = await self._find(broker, params.id)
@@ -83,7 +89,6 @@ class DeadLetterMethods:
 
     async def retry(self, params: schema.RetryLetter, caller: Caller, connection: Connection) -> base.Done:
         """Republish a dead letter unchanged to its original address. Recipients discard duplicates."""
-        _require_operator(caller)
         realm = self._realm(params.coordinator)
         async with self._session(realm) as broker:
             raw = await self._find(broker, params.id)
@@ -110,19 +115,38 @@ class DeadLetterMethods:
         return base.Done(f"resent {short_id(envelope.msg_id)}")
 
     async def drop(self, params: schema.DropLetters, caller: Caller, connection: Connection) -> base.Done:
-        _require_operator(caller)
         async with self._session(self._realm(params.coordinator)) as broker:
             if params.id:
                 raw = await self._find(broker, params.id)
                 broker.ack(raw.tag)
                 return base.Done(f"dropped {params.id}")
-            count = 0
-            async for raw in _fetch(broker, REPORTED_DEAD_LETTERS, MAX_SCANNED):
-                broker.ack(raw.tag)
-                count += 1
-        return base.Done("dropped 1 dead letter" if count == 1 else f"dropped {count} dead letters")
+            tags = [raw.tag async for raw in _fetch(broker, REPORTED_DEAD_LETTERS, MAX_SCANNED)]
+            for tag in tags:
+                broker.ack(tag)
+        return base.Done("dropped 1 dead letter" if len(tags) == 1 else f"dropped {len(tags)} dead letters")
 
     # --- helpers
+
+    def _across_sessions(self, method: Handler) -> Handler:
+        """Return a handler that repeats `method` on the next session if it loses its own."""
+
+        async def handle(params: Any, caller: Caller, connection: Connection) -> Any:
+            _require_operator(caller)
+            realm, deadline = self._realm(params.coordinator), trio.current_time() + FAILOVER_S
+            while True:
+                session = realm.session
+                try:
+                    return await method(params, caller, connection)
+                except SessionLost as lost:
+                    text = f"lost the broker connection: {lost}"
+                while trio.current_time() < deadline:
+                    await trio.sleep(_POLL_S)
+                    if realm.session is not None and realm.session is not session:
+                        break
+                else:
+                    raise CallError(NO_BROKER, "broker-unreachable", text, "try again")
+
+        return handle
 
     def _realm(self, coordinator: bool) -> Realm:
         leads = self._gateway.leads
@@ -148,10 +172,6 @@ class DeadLetterMethods:
                 ) from None
             except QueueUnavailable as error:
                 raise CallError(NO_BROKER, "queue-unavailable", str(error), NODE_DOWN_FIX) from None
-            except SessionLost as lost:
-                raise CallError(
-                    NO_BROKER, "broker-unreachable", f"lost the broker connection: {lost}", "try again"
-                ) from None
             finally:
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + 5), contextlib.suppress(SessionLost):
                     await broker.release(REPORTED_DEAD_LETTERS)
