@@ -4,8 +4,8 @@ Dead letters stay on the broker, in the fleet's virtual host or the coordinator'
 reporter permissions (`broker permissions --reporter`). A request fetches them without acknowledging and then requeues
 them. Requests run one at a time, because a fetched message is invisible to other requests.
 
-RabbitMQ closes the connection if a fetch finds that a quorum queue's leader has just died. A request changes nothing
-before its last fetch, so it then starts again on the next session.
+RabbitMQ closes the connection if a fetch finds that a quorum queue's leader has just died. A request that has changed
+nothing yet then starts again on the next session.
 """
 
 from __future__ import annotations
@@ -120,10 +120,17 @@ class DeadLetterMethods:
                 raw = await self._find(broker, params.id)
                 broker.ack(raw.tag)
                 return base.Done(f"dropped {params.id}")
-            tags = [raw.tag async for raw in _fetch(broker, REPORTED_DEAD_LETTERS, MAX_SCANNED)]
-            for tag in tags:
-                broker.ack(tag)
-        return base.Done("dropped 1 dead letter" if len(tags) == 1 else f"dropped {len(tags)} dead letters")
+            count = 0
+            try:
+                # Each fetch paces the acks. A quorum queue's channel defers a burst, and discards it when it closes.
+                async for raw in _fetch(broker, REPORTED_DEAD_LETTERS, MAX_SCANNED):
+                    broker.ack(raw.tag)
+                    count += 1
+            except SessionLost as lost:
+                if count:
+                    raise _interrupted(lost) from None
+                raise
+        return base.Done("dropped 1 dead letter" if count == 1 else f"dropped {count} dead letters")
 
     # --- helpers
 
@@ -138,13 +145,13 @@ class DeadLetterMethods:
                 try:
                     return await method(params, caller, connection)
                 except SessionLost as lost:
-                    text = f"lost the broker connection: {lost}"
+                    error = _interrupted(lost)
                 while trio.current_time() < deadline:
                     await trio.sleep(_POLL_S)
                     if realm.session is not None and realm.session is not session:
                         break
                 else:
-                    raise CallError(NO_BROKER, "broker-unreachable", text, "try again")
+                    raise error
 
         return handle
 
@@ -245,6 +252,10 @@ def _not_trusted(letter: schema.DeadLetter) -> str:
 
 def _command(subcommand: str, realm: Realm) -> str:
     return f"fleettrio dlq {subcommand}" + (" --coordinator" if isinstance(realm, CoordinatorRealm) else "")
+
+
+def _interrupted(lost: SessionLost) -> CallError:
+    return CallError(NO_BROKER, "broker-unreachable", f"lost the broker connection: {lost}", "try again")
 
 
 def _require_operator(caller: Caller) -> None:
