@@ -2,11 +2,14 @@
 
 import pytest
 
+from fleettrio.core.model.topology import CONTROL
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.waiting import wait_until
+from fleettrio.wire.envelope import Kind
 from tests.compat.releases import ReleasedFleet, restart_with
 from tests.compat.test_release import call, wait_state
 from tests.faults.test_lost_claims import holders
+from tests.support.e2e.broker_admin import ExchangeTap
 from tests.support.e2e.workers import attach_fake_agent
 
 pytestmark = pytest.mark.slow
@@ -23,13 +26,13 @@ def test_claims_and_hold_reasons_between_releases(broker, released, current, upg
         alpha, beta = fleet["alpha"], fleet["beta"]
         restart_with(fleet[upgraded], current)
         fleet.wait_heard()
-        broker.wait_idle()
+        to_beta = ExchangeTap(fleet, CONTROL, "beta")
 
         beta.freeze()
         with alpha.popen("claim", "beta:abandoned") as claim:
-            wait_until("the request is at the broker", lambda: broker.message_count("control.beta", fleet.vhost))
+            request, *_ = wait_until("the request is at the broker", lambda: to_beta.of_kind(Kind.RPC))
             claim.kill()
-        wait_until("so is the cancel", lambda: broker.message_count("control.beta", fleet.vhost) > 1)
+        wait_until("so is the cancel", lambda: to_beta.referring_to(request.msg_id, Kind.RPC))
         beta.thaw()
         fleet.wait_heard()
         alpha.ok("claim", "beta:kept")

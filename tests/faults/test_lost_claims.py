@@ -5,9 +5,12 @@ import socket
 
 import pytest
 
+from fleettrio.core.model.topology import CONTROL
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
+from fleettrio.wire.envelope import Kind
+from tests.support.e2e.broker_admin import ExchangeTap
 
 
 def holders(host):
@@ -26,11 +29,11 @@ def test_abandoned_claim_is_revoked(broker, fault):
         alpha.configure(fleet.uri(proxy.port), *fleet.logins["alpha"], more="[timers]\nbeat_s = 0.5\n")
         alpha.up()
         fleet.wait_heard()
-        broker.wait_idle()
+        to_beta = ExchangeTap(fleet, CONTROL, "beta")
 
         beta.freeze()
         with alpha.popen("claim", "beta:issue-1") as claim:
-            wait_until("the request is at the broker", lambda: broker.message_count("control.beta", fleet.vhost))
+            wait_until("the request is at the broker", lambda: to_beta.of_kind(Kind.RPC))
             if fault == "claimant's daemon":
                 alpha.kill()
             else:

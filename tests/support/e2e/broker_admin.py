@@ -90,6 +90,10 @@ class ExchangeTap:
 
     def referring_to(self, msg_id: str, kind: Kind) -> list[Envelope]:
         """Return the captured envelopes of this kind that refer to `msg_id`."""
+        return [envelope for envelope in self.of_kind(kind) if envelope.re == msg_id]
+
+    def of_kind(self, kind: Kind) -> list[Envelope]:
+        """Return the captured envelopes of this kind."""
 
         async def drain(session: BrokerSession) -> None:
             while delivery := await session.get(self._queue):
@@ -97,7 +101,7 @@ class ExchangeTap:
                 session.ack(delivery.tag)
 
         run_as_admin(self._target, drain)
-        return [envelope for envelope in self._captured if (envelope.re, envelope.kind) == (msg_id, kind)]
+        return [envelope for envelope in self._captured if envelope.kind == kind]
 
 
 def queue_exists(target: VirtualHost, queue: str) -> bool:
