@@ -15,10 +15,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from fleettrio.amq.root import Root
-from fleettrio.amq.spool import enqueue
+from fleettrio._util.files import list_messages, make_folder
+from fleettrio.bridge.amq.root import Root
+from fleettrio.bridge.amq.spool import enqueue
 from fleettrio.bridge.envelope import parse, signed_bytes
-from fleettrio.files import list_messages, make_folder
 
 SENDER, RECEIVER, HANDLE = "mac", "grok", "claude"
 

@@ -19,7 +19,7 @@ from pathlib import Path
 import click
 from reference import PROGRAMS, anchor, render_pages, walk_commands
 
-from fleettrio.bench.recorded import unknown_commits
+from fleettrio.bench.reporting.recorded import unknown_commits
 from fleettrio.bridge.refusals import HINTS
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.signing import REFUSAL_REASONS

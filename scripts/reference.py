@@ -20,8 +20,8 @@ import click
 import msgspec
 from msgspec import inspect as types
 
-from fleettrio.bridge.cli.main import cli as bridge_cli
 from fleettrio.bridge.settings import Peer, Settings
+from fleettrio.cli.bridge.main import cli as bridge_cli
 from fleettrio.cli.main import cli
 from fleettrio.config.profiles import Profile
 from fleettrio.config.regions import LinkSection, RegionsSection

@@ -10,8 +10,8 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 from reference import render_pages
 
 from tests.bench import page as figures
-from tests.unit.api.mcp import bundled_tools
 from tests.unit.core.tables import page as state_tables
+from tests.unit.daemon.api.mcp import bundled_tools
 
 
 def main() -> None:

@@ -44,7 +44,7 @@ import fleettrio
 from fleettrio import _accel
 
 folder = pathlib.Path(fleettrio.__file__).parent
-compiled = list(folder.glob("_fast*.so"))
+compiled = list(folder.rglob("_fast*.so"))
 assert folder.is_relative_to(sys.prefix), f"not the installed package: {folder}"
 assert not compiled, f"a compiled extension is there: {compiled}"
 assert _accel.IMPLEMENTATION == "pure", _accel.IMPLEMENTATION

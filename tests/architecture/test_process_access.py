@@ -1,4 +1,4 @@
-"""Only `fleettrio.processes` depends on how the operating system describes processes."""
+"""Only `fleettrio._util.processes` depends on how the operating system describes processes."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 from tests.architecture.sources import package
 
 ALLOWED = {
-    "processes.py": "the one implementation",
-    "bench/many_agents.py": "peak memory, which psutil does not report",
+    "_util/processes.py": "the one implementation",
+    "bench/benchmarks/many_agents.py": "peak memory, which psutil does not report",
 }
 NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/cwd", "/proc/self/fd", "/proc/self/mounts"}
 

@@ -12,20 +12,20 @@ import pytest
 from tests.architecture.sources import called, imported, package
 
 NURSERY_OWNERS = {
-    "daemon.py",
-    "runtime/session.py",
-    "api/server/listener.py",
-    "broker/amqp.py",
-    "runtime/relay/service.py",
-    "runtime/relay/sessions.py",
+    "daemon/main.py",
+    "daemon/runtime/session.py",
+    "daemon/api/server/listener.py",
+    "daemon/broker/amqp.py",
+    "daemon/runtime/relay/service.py",
+    "daemon/runtime/relay/sessions.py",
 }
 TOOLS = ("bench/", "demo/", "testing/")
 """Packages outside the daemon, which manage their own tasks."""
 BOUNDARIES = {
-    "api/server/connection.py": "one request: a failure is logged and returned to the caller",
-    "broker/amqp.py": "aborting one connection: a failure is logged and the others still close",
-    "runtime/tasks/consume.py": "one delivery: a failure is logged and the message is refused",
-    "runtime/tasks/isolation.py": "the work for one agent: a failure is logged and affects only that agent",
+    "daemon/api/server/connection.py": "one request: a failure is logged and returned to the caller",
+    "daemon/broker/amqp.py": "aborting one connection: a failure is logged and the others still close",
+    "daemon/runtime/tasks/consume.py": "one delivery: a failure is logged and the message is refused",
+    "daemon/runtime/tasks/isolation.py": "the work for one agent: a failure is logged and affects only that agent",
 }
 """The modules that may have one catch-all handler, and the unit of work that it isolates."""
 
@@ -51,7 +51,9 @@ def test_the_model_broker_itself_has_no_tasks_and_no_clock() -> None:
 
 
 def test_only_accel_imports_the_extension() -> None:
-    assert {name for name, tree in package().items() if "fleettrio._fast" in set(imported(tree))} <= {"_accel.py"}
+    assert {name for name, tree in package().items() if "fleettrio._accel._fast" in set(imported(tree))} <= {
+        "_accel/__init__.py"
+    }
 
 
 def test_catch_all_handlers_exist_only_at_isolation_boundaries() -> None:
@@ -99,7 +101,11 @@ def foreign_assignments(tree):
 
 
 def test_no_component_assigns_to_attributes_of_another():
-    modules = {name: tree for name, tree in package().items() if name.startswith(("core/", "runtime/", "daemon.py"))}
+    modules = {
+        name: tree
+        for name, tree in package().items()
+        if name.startswith(("core/", "daemon/runtime/", "daemon/main.py"))
+    }
     assert [(name, target) for name, tree in modules.items() for target in foreign_assignments(tree)] == []
 
 

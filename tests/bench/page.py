@@ -9,8 +9,8 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
-from fleettrio.bench.recorded import Recorded, read_csv
-from fleettrio.bench.report import format_spread, format_value, goal_count
+from fleettrio.bench.reporting.recorded import Recorded, read_csv
+from fleettrio.bench.reporting.report import format_spread, format_value, goal_count
 from fleettrio.bench.results import MORE_IS_BETTER, Row
 
 __all__ = ("NO_RESULTS", "OTHERS", "PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")

@@ -1,6 +1,6 @@
 import pytest
 
-from fleettrio.bench import bridge
+from fleettrio.bench.benchmarks import bridge
 from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.bench import local, single_message
+from fleettrio.bench.benchmarks import local, single_message
 from fleettrio.bench.context import Context
-from fleettrio.broker.port import BrokerSession
+from fleettrio.daemon.broker.port import BrokerSession
 
 
 def test_single_message_benchmark_produces_a_result(monkeypatch: pytest.MonkeyPatch) -> None:

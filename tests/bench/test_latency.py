@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from fleettrio.bench.benchmarks.latency import time_delivery
 from fleettrio.bench.delivery_paths import PATHS, run_agent
-from fleettrio.bench.latency import time_delivery
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host

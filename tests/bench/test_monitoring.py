@@ -3,10 +3,10 @@ import sys
 
 import pytest
 
-from fleettrio.bench import metrics_cost
+from fleettrio.bench.benchmarks import metrics_cost
+from fleettrio.bench.benchmarks.first_view import time_first_views
+from fleettrio.bench.benchmarks.monitoring import measure_large_host
 from fleettrio.bench.context import Context
-from fleettrio.bench.first_view import time_first_views
-from fleettrio.bench.monitoring import measure_large_host
 from fleettrio.bench.patches import SWITCHED_METRICS
 from fleettrio.bench.processes import MeasurementFailed
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.bench import BENCHMARKS
-from fleettrio.bench.recorded import write_csv
+from fleettrio.bench.reporting.recorded import write_csv
 from fleettrio.bench.results import Row, at_most, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import Samples
 from tests.bench.page import NO_RESULTS, OTHERS, PAGE, TABLES, draw, recorded, tables_on_page

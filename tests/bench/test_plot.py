@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from fleettrio.bench.plot import Line, PlotError, charts, plot
-from fleettrio.bench.recorded import newest, read_csv, write_csv
+from fleettrio.bench.reporting.plot import Line, PlotError, charts, plot
+from fleettrio.bench.reporting.recorded import newest, read_csv, write_csv
 from fleettrio.bench.results import ResultsUnreadable, Row, failed_row
 from fleettrio.cli.main import run
 

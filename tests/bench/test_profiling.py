@@ -12,9 +12,16 @@ import pytest
 
 from fleettrio.bench import profiling
 from fleettrio.bench.context import Context
-from fleettrio.bench.flamegraph import IDLE_FUNCTIONS, flame_svg, package_of, package_shares, read_stacks, without_idle
+from fleettrio.bench.reporting.flamegraph import (
+    IDLE_FUNCTIONS,
+    flame_svg,
+    package_of,
+    package_shares,
+    read_stacks,
+    without_idle,
+)
 from fleettrio.cli.main import run
-from fleettrio.store.writer import Writer
+from fleettrio.daemon.store.writer import Writer
 
 RAW = """\
 main (/home/someone/x/.venv/bin/fleettrio:1);run (fleettrio/daemon.py:5);step (trio/_core/_run.py:7) 20

@@ -1,6 +1,6 @@
 import pytest
 
-from fleettrio.bench import qos
+from fleettrio.bench.benchmarks import qos
 from fleettrio.bench.context import Context
 from fleettrio.testing.flood import FloodCase
 

@@ -14,7 +14,7 @@ import pytest
 from fleettrio.bench import BENCHMARKS
 from fleettrio.bench.context import Context
 from fleettrio.bench.main import run_bench
-from fleettrio.bench.recorded import read_csv, unknown_commits, write_csv
+from fleettrio.bench.reporting.recorded import read_csv, unknown_commits, write_csv
 from fleettrio.bench.results import Row
 from fleettrio.cli.main import run
 from fleettrio.errors import FleetTrioError

@@ -1,6 +1,6 @@
 import pytest
 
-from fleettrio.bench import relay
+from fleettrio.bench.benchmarks import relay
 from fleettrio.bench.context import Context
 
 

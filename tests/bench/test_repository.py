@@ -2,7 +2,7 @@
 
 import pytest
 
-from fleettrio.bench import repository
+from fleettrio.bench.benchmarks import repository
 from fleettrio.bench.context import Context
 
 

@@ -7,7 +7,7 @@ import pathlib
 import msgspec
 import pytest
 
-from fleettrio.bench.report import format_spread, format_value, print_goals, print_rows
+from fleettrio.bench.reporting.report import format_spread, format_value, print_goals, print_rows
 from fleettrio.bench.results import (
     ResultsUnreadable,
     Row,

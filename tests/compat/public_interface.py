@@ -126,14 +126,15 @@ def programs():
 def commands():
     mains = {
         "fleettrio": find("fleettrio.cli.main", "fleettrio.clients.cli.main"),
-        "fleettrio-bridge": find("fleettrio.bridge.cli.main"),
+        "fleettrio-bridge": find("fleettrio.cli.bridge.main", "fleettrio.bridge.cli.main"),
     }
     for program, main in mains.items():
         if main is None:
             continue
         yield from options(f"command {program}", main.cli)
         for name, module in modules(f"{main.__package__}.*"):
-            for struct in vars(module).values():
+            is_other_program = program == "fleettrio" and name.startswith("fleettrio.cli.bridge")
+            for struct in () if is_other_program else vars(module).values():
                 if hasattr(struct, "__struct_fields__") and struct.__module__ == name:
                     yield from (f"json {program} {field}" for field in struct.__struct_encode_fields__)
     for name in ("apply:Applied", "drain:Drained", "refusals:Refusal"):  # the bridge's commands print these too
@@ -169,7 +170,7 @@ def routes():
                 )
     for method, names in (find("fleettrio.dashboard.actions:REQUESTS") or {}).items():
         yield from (f"http dashboard {method} /api/{name}" for name in names)
-    if endpoint := find("fleettrio.metrics.endpoint"):
+    if endpoint := find("fleettrio.daemon.metrics.endpoint", "fleettrio.metrics.endpoint"):
         yield from (f"http metrics GET {path}" for path in re.findall(r'b"(/\w+)"', inspect.getsource(endpoint)))
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fleettrio.store.schema import backup_path
+from fleettrio.daemon.store.schema import backup_path
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until

@@ -2,8 +2,8 @@
 
 import pytest
 
+from fleettrio.daemon.store.schema import backup_path
 from fleettrio.errors import WAITING
-from fleettrio.store.schema import backup_path
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from tests.compat.releases import ReleasedFleet, restart_with
 from tests.e2e.admin.test_rotate import wait_progress

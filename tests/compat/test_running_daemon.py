@@ -6,7 +6,7 @@ import urllib.request
 
 import pytest
 
-from fleettrio.build_id import build_id
+from fleettrio._util.build_id import build_id
 from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S

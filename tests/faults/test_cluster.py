@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_adapter, open_session
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import DEAD_LETTERS, EXCHANGES, REPORTED_DEAD_LETTERS, shared_queues
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
 from fleettrio.errors import FAILED, NO_BROKER, NODE_DOWN_FIX, UNKNOWN
 from fleettrio.schema.dead_letters import ListLetters
 from fleettrio.testing.cluster import Cluster, ClusterFleet

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
+from fleettrio._util.observe import FAILPOINT_EXIT
 from fleettrio.client.connection import ConnectionLost
-from fleettrio.observe import FAILPOINT_EXIT
 from fleettrio.schema import MessageView, Send
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until

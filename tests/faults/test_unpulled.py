@@ -12,8 +12,8 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from fleettrio.broker.port import BrokerSession
 from fleettrio.core.model.topology import Queue
+from fleettrio.daemon.broker.port import BrokerSession
 from fleettrio.schema import Confirm, Pull, Pulled
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet

@@ -17,7 +17,7 @@ from pamqp.header import ContentHeader
 from tests.fuzz.harness import compare, fast, fuzz, pure
 
 # isort: split
-from fleettrio.broker.port import RawPublish
+from fleettrio.daemon.broker.port import RawPublish
 from fleettrio.wire.envelope import encode_envelope
 from tests.support.envelopes import envelope
 

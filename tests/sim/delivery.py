@@ -1,4 +1,4 @@
-"""A step-by-step version of the loop in `fleettrio.runtime.tasks.deliver`."""
+"""A step-by-step version of the loop in `fleettrio.daemon.runtime.tasks.deliver`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.rows import Entity
-from fleettrio.runtime.executor import DeliveryAction
-from fleettrio.runtime.tasks.deliver import reserve, write
+from fleettrio.daemon.runtime.executor import DeliveryAction
+from fleettrio.daemon.runtime.tasks.deliver import reserve, write
 from fleettrio.transports.base import Reserved
 from tests.sim.agent import Agent, AgentTransport
 

@@ -15,13 +15,13 @@ import trio
 
 from fleettrio.core.model.actions import RecordSent, StoreAction
 from fleettrio.core.model.rows import SentRow
+from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
+from fleettrio.daemon.store.reader import Reader
+from fleettrio.daemon.store.schema import MIGRATIONS, migrate
+from fleettrio.daemon.store.statements import Transaction
+from fleettrio.daemon.store.store import Store
+from fleettrio.daemon.store.writer import Job, Ticket, Writer
 from fleettrio.ids import WallMs
-from fleettrio.store.errors import STATEMENT_ERRORS, store_error
-from fleettrio.store.reader import Reader
-from fleettrio.store.schema import MIGRATIONS, migrate
-from fleettrio.store.statements import Transaction
-from fleettrio.store.store import Store
-from fleettrio.store.writer import Job, Ticket, Writer
 from tests.support.write_order import check_write_order
 
 __all__ = ("SyncStore", "new_disk")

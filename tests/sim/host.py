@@ -9,8 +9,8 @@ from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, SentRow
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
+from fleettrio.daemon.store.snapshot import load_contents
 from fleettrio.ids import HostId, TraceId, WallMs
-from fleettrio.store.snapshot import load_contents
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid
 from tests.sim.agent import Agent

@@ -31,9 +31,9 @@ from fleettrio.core.state import outbox
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
-from fleettrio.runtime import distribution
-from fleettrio.runtime.executor import Executor
-from fleettrio.runtime.tasks.consume import Consumer
+from fleettrio.daemon.runtime import distribution
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.consume import Consumer
 from fleettrio.wire import fleetfile
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.membership.run import run_membership

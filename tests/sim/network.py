@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from fleettrio.broker.port import Lanes
+from fleettrio.daemon.broker.port import Lanes
 from fleettrio.testing.broker_model.broker import ModelConnection
 from fleettrio.testing.broker_model.frames import Confirmed, Delivered, Frame, Returned
 from fleettrio.testing.broker_model.session import SETTINGS, MemoryLink, MemorySession

@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from fleettrio.clock import StallDetector
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
+from fleettrio.daemon.clock import StallDetector
+from fleettrio.daemon.runtime.calls import PendingCalls
+from fleettrio.daemon.runtime.executor import Executor, StoreRequest
+from fleettrio.daemon.runtime.realm import CoordinatorRealm
+from fleettrio.daemon.runtime.tasks.store_reads import read
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Gid, Now, Seconds
-from fleettrio.runtime.calls import PendingCalls
-from fleettrio.runtime.executor import Executor, StoreRequest
-from fleettrio.runtime.realm import CoordinatorRealm
-from fleettrio.runtime.tasks.store_reads import read
 from fleettrio.wire.signing import Signer, Verifier
 from tests.sim.delivery import DeliveryWorker
 from tests.sim.disk import SyncStore

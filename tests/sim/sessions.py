@@ -1,6 +1,6 @@
 """The successive sessions between one process and one broker, either the fleet's or the coordinator's.
 
-This is a step-by-step version, without nurseries, of `session`, `supervisor` and `tasks` in `fleettrio.runtime`.
+This is a step-by-step version, without nurseries, of `session`, `supervisor` and `tasks` in `fleettrio.daemon.runtime`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 import trio
 
-from fleettrio.broker.port import BrokerSession, ConsumerLocked, RawDelivery
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.topology import (
@@ -26,13 +25,14 @@ from fleettrio.core.model.topology import (
     roster_queue,
     shared_queues,
 )
-from fleettrio.runtime.executor import InboxRequest, LanePorts, SessionPorts
-from fleettrio.runtime.realm import CoordinatorRealm, Realm
-from fleettrio.runtime.tasks.consume import MAX_BATCH as MAX_CONSUME_BATCH
-from fleettrio.runtime.tasks.consume import Consumer
-from fleettrio.runtime.tasks.inboxes import Inboxes
-from fleettrio.runtime.tasks.publish import publish_batch, report_confirms, report_unwritten
-from fleettrio.runtime.window import PublishWindow
+from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDelivery
+from fleettrio.daemon.runtime.executor import InboxRequest, LanePorts, SessionPorts
+from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
+from fleettrio.daemon.runtime.tasks.consume import MAX_BATCH as MAX_CONSUME_BATCH
+from fleettrio.daemon.runtime.tasks.consume import Consumer
+from fleettrio.daemon.runtime.tasks.inboxes import Inboxes
+from fleettrio.daemon.runtime.tasks.publish import publish_batch, report_confirms, report_unwritten
+from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.wire.signing import MAX_BATCH, Signer, Verifier
 from tests.sim.network import NetworkPath
 
@@ -194,7 +194,7 @@ class Sessions:
             await self._end_session(self.current, "closed")
 
     async def _end_session(self, session: _Session, reason: str) -> None:
-        """End the session in the same order as `fleettrio.runtime.session`.
+        """End the session in the same order as `fleettrio.daemon.runtime.session`.
 
         Report unwritten publishes, then the results already received, the close, and the results caused by the close.
         """

@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
-from fleettrio.api.hooks.turn_tracker import TurnTracker
 from fleettrio.core.agents import replies
+from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
 from tests.sim.turns import FAULTS, Simulation
 
 MUTANTS = {

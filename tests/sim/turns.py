@@ -9,10 +9,10 @@ import itertools
 import random
 from collections import Counter
 
-from fleettrio.api.hooks.events import EventType, HookEvent
-from fleettrio.api.hooks.turn_tracker import ENDS, TurnTracker
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
+from fleettrio.daemon.api.hooks.events import EventType, HookEvent
+from fleettrio.daemon.api.hooks.turn_tracker import ENDS, TurnTracker
 from tests.support.core.builders import pair
 
 FAULTS = ("late-hook", "missing-hook", "reordered-hook", "late-transport", "restart", "clear", "operator-steers")

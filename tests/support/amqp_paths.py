@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from fleettrio.broker.amqp import FAST_PATH_DISABLED
-from fleettrio.broker.library_compat import USES_TRIO_ASYNCIO, library_fallback_reason
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.amqp import FAST_PATH_DISABLED
+from fleettrio.daemon.broker.library_compat import USES_TRIO_ASYNCIO, library_fallback_reason
 
 __all__ = ("IO_PATHS", "expected_io_path")
 

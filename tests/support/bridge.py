@@ -8,14 +8,14 @@ import subprocess
 import sys
 from unittest import mock
 
-from fleettrio.amq.message import Header, format_message, parse_message
-from fleettrio.amq.root import Root
-from fleettrio.amq.spool import enqueue
-from fleettrio.bridge.cli.main import run
+from fleettrio._util.files import list_messages
+from fleettrio.bridge.amq.message import Header, format_message, parse_message
+from fleettrio.bridge.amq.root import Root
+from fleettrio.bridge.amq.spool import enqueue
 from fleettrio.bridge.envelope import encode, sign
 from fleettrio.bridge.keys import read_identity
 from fleettrio.bridge.settings import open_bridge
-from fleettrio.files import list_messages
+from fleettrio.cli.bridge.main import run
 from tests.support.cli.fake_daemon import CliResult
 
 _IDS = itertools.count(1)

@@ -1,4 +1,4 @@
-"""Simulate macOS for `fleettrio.processes`, by describing real Linux processes the way the macOS C library would.
+"""Simulate macOS for `fleettrio._util.processes`, by describing real Linux processes the way the macOS C library would.
 
 The structures follow the declarations in XNU's <sys/proc.h> and <sys/sysctl.h>, and ctypes computes their offsets.
 psutil still runs its Linux code.
@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from fleettrio import processes
+from fleettrio._util import processes
 
 BOOTED_US = 1_800_000_000_000_000
 _PTY_MAJOR = 16

@@ -9,27 +9,27 @@ from pathlib import Path
 
 import trio
 
-from fleettrio.amq.root import Root
-from fleettrio.clock import SystemClock
+from fleettrio.bridge.amq.root import Root
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, InboxRow, SentRow
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.daemon.runtime.bridge.task import BridgeTask
+from fleettrio.daemon.runtime.executor import Executor, StoreRequest
+from fleettrio.daemon.runtime.session import Session
+from fleettrio.daemon.runtime.supervisor import run_supervisor
+from fleettrio.daemon.runtime.tasks.deliver import run_deliver
+from fleettrio.daemon.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks
+from fleettrio.daemon.runtime.tasks.store_reads import run_reads
+from fleettrio.daemon.runtime.tasks.sweep import run_sweep
+from fleettrio.daemon.store.statements import Transaction
+from fleettrio.daemon.store.store import Store, open_store
+from fleettrio.daemon.store.writer import Ticket
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.runtime.bridge.task import BridgeTask
-from fleettrio.runtime.executor import Executor, StoreRequest
-from fleettrio.runtime.session import Session
-from fleettrio.runtime.supervisor import run_supervisor
-from fleettrio.runtime.tasks.deliver import run_deliver
-from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks
-from fleettrio.runtime.tasks.store_reads import run_reads
-from fleettrio.runtime.tasks.sweep import run_sweep
-from fleettrio.store.statements import Transaction
-from fleettrio.store.store import Store, open_store
-from fleettrio.store.writer import Ticket
 from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker, MemorySession
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id

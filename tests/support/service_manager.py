@@ -19,7 +19,7 @@ import sys
 import time
 from pathlib import Path
 
-from fleettrio.processes import descendants_of, is_running
+from fleettrio._util.processes import descendants_of, is_running
 
 
 @dataclasses.dataclass

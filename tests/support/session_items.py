@@ -6,7 +6,7 @@ from typing import Generic, TypeVar
 
 import trio
 
-from fleettrio.broker.port import BrokerSession, PublishResult, RawDelivery
+from fleettrio.daemon.broker.port import BrokerSession, PublishResult, RawDelivery
 
 __all__ = ("ItemReceiver", "consume_items", "receive_results")
 

@@ -3,7 +3,7 @@
 import _asyncio
 import asyncio
 
-from fleettrio.broker import library_compat
+from fleettrio.daemon.broker import library_compat
 
 
 def use_stepped_loop(monkeypatch):

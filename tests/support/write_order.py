@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fleettrio.core.model.actions import RecordInbox, RecordSent, StoreMessage
-from fleettrio.store.tables import LEDGER, OUTBOX
+from fleettrio.daemon.store.tables import LEDGER, OUTBOX
 
 __all__ = ("check_write_order",)
 

@@ -3,14 +3,14 @@
 Most measurements alternate with a *peer*: another library or client that does comparable work in the same run. A *hop*
 is one message sent between two hosts through the broker. `benchmarks/README.md` describes the methods.
 
-- Benchmarks: `headline` and the modules in `BENCHMARKS`. `scale` combines `many_agents`, `many_hosts`, `recovery` and
-  `growth`; `wire` includes `single_message`; `micro` runs `cases`; `monitoring` includes `first_view` and
+- `benchmarks`: `headline` and the modules in `BENCHMARKS`. `scale` combines `many_agents`, `many_hosts`, `recovery`
+  and `growth`; `wire` includes `single_message`; `micro` runs `cases`; `monitoring` includes `first_view` and
   `metrics_cost`.
 - Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data`,
   `scraper` and `tap`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.
-- Results: `samples`, `hop_result`, `hop_rounds`, `results`, `environment`, `recorded`, `report` and `plot`.
-- Profiler: `profiling` and `flamegraph`. Regression gate: `gate`, `instructions` and `counts`.
+- Results: `samples`, `hop_result`, `hop_rounds`, `results` and `reporting`.
+- Profiler: `profiling`. Regression gate: `gate`, `instructions` and `counts`.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ HEADLINE = "headline"
 """The default run. It samples other benchmarks, so `all` omits it and it is never recorded."""
 
 BENCHMARKS = {
-    "commands": "fleettrio.bench.commands",
-    "repository": "fleettrio.bench.repository",
-    "baseline": "fleettrio.bench.baseline",
-    "micro": "fleettrio.bench.micro",
-    "wire": "fleettrio.bench.wire",
-    "hop": "fleettrio.bench.hop",
-    "qos": "fleettrio.bench.qos",
-    "latency": "fleettrio.bench.latency",
-    "local": "fleettrio.bench.local",
-    "scale": "fleettrio.bench.scale",
-    "monitoring": "fleettrio.bench.monitoring",
-    "failover": "fleettrio.bench.failover",
-    "curve": "fleettrio.bench.curve",
-    "relay": "fleettrio.bench.relay",
-    "bridge": "fleettrio.bench.bridge",
+    "commands": "fleettrio.bench.benchmarks.commands",
+    "repository": "fleettrio.bench.benchmarks.repository",
+    "baseline": "fleettrio.bench.benchmarks.baseline",
+    "micro": "fleettrio.bench.benchmarks.micro",
+    "wire": "fleettrio.bench.benchmarks.wire",
+    "hop": "fleettrio.bench.benchmarks.hop",
+    "qos": "fleettrio.bench.benchmarks.qos",
+    "latency": "fleettrio.bench.benchmarks.latency",
+    "local": "fleettrio.bench.benchmarks.local",
+    "scale": "fleettrio.bench.benchmarks.scale",
+    "monitoring": "fleettrio.bench.benchmarks.monitoring",
+    "failover": "fleettrio.bench.benchmarks.failover",
+    "curve": "fleettrio.bench.benchmarks.curve",
+    "relay": "fleettrio.bench.benchmarks.relay",
+    "bridge": "fleettrio.bench.benchmarks.bridge",
 }
 """Benchmark name → module that defines `measure(context) -> Iterator[Row]`, in the order that `all` runs them."""

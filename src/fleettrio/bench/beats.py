@@ -17,12 +17,12 @@ from collections.abc import Sequence
 import msgspec
 import trio
 
-from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, RawDelivery, RawPublish
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S
 from fleettrio.core.model.envelopes import GatewayIdentity, control, exchange_for, gateway_of, human_of, presence
 from fleettrio.core.model.topology import control_queue
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.port import CONTENT_TYPE, BrokerSession, RawDelivery, RawPublish
 from fleettrio.ids import FleetId, HostId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Envelope, Kind, encode_envelope

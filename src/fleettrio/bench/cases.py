@@ -17,7 +17,8 @@ from collections.abc import Callable, Mapping
 from types import ModuleType
 from typing import NamedTuple
 
-from fleettrio import _accel, _pure
+from fleettrio import _accel
+from fleettrio._accel import _pure
 from fleettrio.bench import sample_data
 from fleettrio.bench.sample_data import BATCH, CHANNEL, FRAME_MAX, NOW
 from fleettrio.bench.samples import cpu_per_item
@@ -220,7 +221,7 @@ def _send() -> Case:
 
 def _receive() -> Case:
     """Turn wire bytes into verified envelopes. Each batch gets a new verifier, so no signature is cached."""
-    from fleettrio.broker.port import RawDelivery
+    from fleettrio.daemon.broker.port import RawDelivery
 
     data, fleet, queue = _delivered(), sample_data.fleet(), sample_data.Queue()
 

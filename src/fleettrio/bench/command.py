@@ -103,7 +103,7 @@ def bench(
 
 
 def _plot(files: tuple[pathlib.Path, ...], out: pathlib.Path) -> int:
-    from fleettrio.bench.plot import plot
+    from fleettrio.bench.reporting.plot import plot
 
     for chart in plot(files, out):
         print(chart)

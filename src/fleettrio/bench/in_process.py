@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator, Sequence
 
 import trio
 
-from fleettrio.clock import SystemClock
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.actions import WatchEntity
 from fleettrio.core.model.calls import Offered
@@ -17,11 +16,12 @@ from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of
 from fleettrio.core.model.requests import Confirmed, PullRequested, SendRequested
 from fleettrio.core.model.rows import Entity, PeerEntity
 from fleettrio.core.model.settings import InboxLimits, RestoredState, Settings
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.daemon.runtime.executor import Executor, StoreRequest
+from fleettrio.daemon.runtime.tasks.store_reads import run_reads
+from fleettrio.daemon.runtime.tasks.sweep import run_sweep
+from fleettrio.daemon.store.store import Store, open_store
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.runtime.executor import Executor, StoreRequest
-from fleettrio.runtime.tasks.store_reads import run_reads
-from fleettrio.runtime.tasks.sweep import run_sweep
-from fleettrio.store.store import Store, open_store
 from fleettrio.wire.fleet import HostKey, solo_fleet
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer

@@ -9,10 +9,11 @@ from typing import cast
 
 import msgspec
 
-from fleettrio.bench import BENCHMARKS, HEADLINE, report
+from fleettrio.bench import BENCHMARKS, HEADLINE
 from fleettrio.bench.context import ROUNDS, Context
-from fleettrio.bench.environment import commit, environment, load
-from fleettrio.bench.recorded import results_folder, write_csv
+from fleettrio.bench.reporting import report
+from fleettrio.bench.reporting.environment import commit, environment, load
+from fleettrio.bench.reporting.recorded import results_folder, write_csv
 from fleettrio.bench.results import ResultsUnreadable, Row, Run, read_results, regressions
 from fleettrio.cli.common.output import echo, note, print_error, warn
 from fleettrio.errors import STOPPED, FleetTrioError
@@ -70,7 +71,7 @@ def run_bench(
 
 def _measure(name: str, context: Context, rows: list[Row], folder: pathlib.Path | None, load_before: str) -> None:
     context.progress.begin(name)
-    module = "fleettrio.bench.headline" if name == HEADLINE else BENCHMARKS[name]
+    module = "fleettrio.bench.benchmarks.headline" if name == HEADLINE else BENCHMARKS[name]
     measure = cast(Measure, importlib.import_module(module).measure)
     found: list[Row] = []
     earlier = {row.key for row in rows}  # `baseline` shares some rows with `hop` and `latency`

@@ -16,9 +16,9 @@ __all__ = ("SWITCHED_METRICS", "WITHOUT_QOS", "patched")
 
 WITHOUT_QOS = """\
 import contextlib
-from fleettrio.broker import amqp
-from fleettrio.runtime import executor
-from fleettrio.runtime.window import PublishWindow
+from fleettrio.daemon.broker import amqp
+from fleettrio.daemon.runtime import executor
+from fleettrio.daemon.runtime.window import PublishWindow
 
 @contextlib.asynccontextmanager
 async def one_lane(settings, epoch):
@@ -35,7 +35,7 @@ PublishWindow.settle = lambda self, results, now: None
 
 SWITCHED_METRICS = """\
 import signal
-from fleettrio.runtime.outcomes import OutcomeStats
+from fleettrio.daemon.runtime.outcomes import OutcomeStats
 
 record = OutcomeStats.record
 signal.signal(signal.SIGUSR1, lambda *_: setattr(OutcomeStats, "record", record))

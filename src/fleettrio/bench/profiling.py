@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from fleettrio.bench.context import Context
-from fleettrio.bench.flamegraph import flame_svg, package_shares, read_stacks, without_idle
 from fleettrio.bench.host_pair import HostPair
+from fleettrio.bench.reporting.flamegraph import flame_svg, package_shares, read_stacks, without_idle
 from fleettrio.bench.results import Row, row
 from fleettrio.bench.samples import Samples
 from fleettrio.bench.traffic import SendPattern

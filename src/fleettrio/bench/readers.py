@@ -18,8 +18,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from fleettrio._util.locations import socket_path
 from fleettrio.client.connection import Client
-from fleettrio.locations import socket_path
 from fleettrio.schema import Confirm, Pull, Reply
 from fleettrio.testing.hosts import COMMAND
 

@@ -17,7 +17,7 @@ from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import Signer
 
 if TYPE_CHECKING:
-    from fleettrio.broker.port import RawPublish
+    from fleettrio.daemon.broker.port import RawPublish
 
 __all__ = (
     "BATCH",
@@ -103,7 +103,7 @@ def signed_batch() -> list[tuple[bytes, bytes, bytes, bytes]]:
 def publishes(sent: Sequence[Envelope], host_signer: Signer) -> list[RawPublish]:
     """Encode and batch-sign the messages and add their header tables, as the publisher does."""
     # Imported lazily because it imports Trio, which would dominate the instruction count.
-    from fleettrio.broker.port import CONTENT_TYPE, RawPublish
+    from fleettrio.daemon.broker.port import CONTENT_TYPE, RawPublish
 
     messages = [(encode_envelope(envelope), body) for envelope, body in zip(sent, _BODIES, strict=True)]
     signed = host_signer.sign(messages)

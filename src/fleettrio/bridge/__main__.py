@@ -16,7 +16,7 @@ def main() -> None:
         print("error: standard output is closed", file=sys.stderr)
         sys.exit(FAILED)
     try:
-        from fleettrio.bridge.cli.main import run
+        from fleettrio.cli.bridge.main import run
 
         sys.exit(run(sys.argv[1:]))
     except KeyboardInterrupt:

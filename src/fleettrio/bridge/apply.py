@@ -21,18 +21,18 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.amq.message import MAX_MESSAGE_BYTES
-from fleettrio.amq.root import Root
-from fleettrio.amq.spool import WIRES
+from fleettrio._util.files import list_names, locked, make_folder, publish, sync_files, sync_folder
+from fleettrio._util.observe import failpoint
 from fleettrio.bridge import quarantine
+from fleettrio.bridge.amq.message import MAX_MESSAGE_BYTES
+from fleettrio.bridge.amq.root import Root
+from fleettrio.bridge.amq.spool import WIRES
 from fleettrio.bridge.envelope import Envelope, parse, verify
 from fleettrio.bridge.keys import read_trusted
 from fleettrio.bridge.receipts import COMMITTED, Receipt, receipt_for, write_record
 from fleettrio.bridge.refusals import Refusal, Refused, read_item
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import ConfigError
-from fleettrio.files import list_names, locked, make_folder, publish, sync_files, sync_folder
-from fleettrio.observe import failpoint
 
 __all__ = ("Applied", "apply", "confirm", "make_mailbox", "unconfirmed")
 

@@ -9,15 +9,15 @@ import sys
 from pathlib import Path
 
 import fleettrio
-from fleettrio.amq.message import Header, format_message, timestamp
-from fleettrio.amq.root import FLEET_HANDLE, Root
-from fleettrio.amq.spool import enqueue
+from fleettrio._util.files import list_messages, sync_folder
+from fleettrio.bridge.amq.message import Header, format_message, timestamp
+from fleettrio.bridge.amq.root import FLEET_HANDLE, Root
+from fleettrio.bridge.amq.spool import enqueue
 from fleettrio.bridge.envelope import Envelope, sign
 from fleettrio.bridge.keys import read_identity
 from fleettrio.bridge.receipts import now_ms
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import FleetTrioError
-from fleettrio.files import list_messages, sync_folder
 from fleettrio.identity.private_files import write_private
 
 __all__ = ("MAX_WAITING", "check_destination", "spool_message", "write_wrapper")

@@ -11,14 +11,14 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from fleettrio._util.files import flush_to_disk, list_names, sync_folder
+from fleettrio._util.observe import failpoint
 from fleettrio.bridge.apply import Applied, apply, confirm
 from fleettrio.bridge.envelope import MAX_ENVELOPE_BYTES, Envelope, encode, parse
 from fleettrio.bridge.outgoing import archive, outgoing
 from fleettrio.bridge.refusals import Refusal, Refused, read_item
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import FleetTrioError
-from fleettrio.files import flush_to_disk, list_names, sync_folder
-from fleettrio.observe import failpoint
 
 __all__ = ("apply_files", "export_files", "find_envelopes")
 

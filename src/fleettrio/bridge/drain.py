@@ -8,13 +8,13 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.amq.names import source_host_of
-from fleettrio.amq.root import Root
+from fleettrio._util.files import list_messages, locked, make_folder, sync_folder
+from fleettrio.bridge.amq.names import source_host_of
+from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.apply import make_mailbox
 from fleettrio.bridge.receipts import write_drained
 from fleettrio.bridge.refusals import Refusal, Refused, read_message
 from fleettrio.bridge.retention import prune_folder
-from fleettrio.files import list_messages, locked, make_folder, sync_folder
 
 __all__ = ("Drained", "drain_inbox")
 

@@ -13,9 +13,9 @@ import msgspec
 from nacl.exceptions import BadSignatureError
 from nacl.signing import VerifyKey
 
-from fleettrio.amq.message import MAX_MESSAGE_BYTES, Header
-from fleettrio.amq.names import GENERATION, NAME
-from fleettrio.amq.spool import WIRES, transfer_id
+from fleettrio.bridge.amq.message import MAX_MESSAGE_BYTES, Header
+from fleettrio.bridge.amq.names import GENERATION, NAME
+from fleettrio.bridge.amq.spool import WIRES, transfer_id
 from fleettrio.bridge.keys import Identity, PublicKey
 from fleettrio.bridge.refusals import Refused
 

@@ -15,12 +15,12 @@ import msgspec
 from nacl.bindings import crypto_core_ed25519_is_valid_point
 from nacl.signing import SigningKey
 
-from fleettrio.amq.names import GENERATION, NAME, NAME_RULE, is_name
-from fleettrio.amq.root import Root
+from fleettrio._util.files import read_regular
+from fleettrio._util.usertext import UnreadableText, decode_text, first_invisible, strip_invisible
+from fleettrio.bridge.amq.names import GENERATION, NAME, NAME_RULE, is_name
+from fleettrio.bridge.amq.root import Root
 from fleettrio.errors import ConfigError
-from fleettrio.files import read_regular
 from fleettrio.identity.private_files import READ_LIMIT, write_private
-from fleettrio.usertext import UnreadableText, decode_text, first_invisible, strip_invisible
 
 __all__ = (
     "Identity",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from fleettrio.amq.root import Root
-from fleettrio.cli.admin.editing import edit_toml, extend, subtable
+from fleettrio.bridge.amq.root import Root
+from fleettrio.config.editing import edit_toml, extend, subtable
 from fleettrio.config.settings import Config
 from fleettrio.identity.host import find_identity
 from fleettrio.wire.gids import is_name

@@ -12,16 +12,16 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.amq.names import is_name
-from fleettrio.amq.parcel import is_expired
-from fleettrio.amq.root import FLEET_HANDLE, TRANSPORT_ACCEPTED, Root
-from fleettrio.amq.spool import read_destination
+from fleettrio._util.files import list_messages, list_names, make_folder
+from fleettrio.bridge.amq.names import is_name
+from fleettrio.bridge.amq.parcel import is_expired
+from fleettrio.bridge.amq.root import FLEET_HANDLE, TRANSPORT_ACCEPTED, Root
+from fleettrio.bridge.amq.spool import read_destination
 from fleettrio.bridge.envelope import Envelope, sign
 from fleettrio.bridge.keys import Identity, read_identity
 from fleettrio.bridge.receipts import now_ms, receipt_for, write_record
 from fleettrio.bridge.refusals import Refusal, Refused, read_message
 from fleettrio.bridge.settings import Bridge
-from fleettrio.files import list_messages, list_names, make_folder
 
 __all__ = ("Outgoing", "archive", "outgoing", "record_accepted", "spool_handles")
 

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.amq.root import Root
+from fleettrio._util.files import locked, make_folder, publish, read_regular, sync_folder
+from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.receipts import write_record
 from fleettrio.bridge.refusals import Refusal
-from fleettrio.files import locked, make_folder, publish, read_regular, sync_folder
 
 __all__ = ("MAX_BYTES", "MAX_ITEMS", "add", "discard", "files", "path_of", "refusals")
 

@@ -9,10 +9,10 @@ from urllib.parse import quote
 
 import msgspec
 
-from fleettrio.amq.message import Header, timestamp
-from fleettrio.amq.root import Root
+from fleettrio._util.files import make_folder, publish
+from fleettrio.bridge.amq.message import Header, timestamp
+from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.envelope import Envelope
-from fleettrio.files import make_folder, publish
 
 __all__ = ("COMMITTED", "Receipt", "now_ms", "receipt_for", "write_drained", "write_record")
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.amq.message import MAX_MESSAGE_BYTES, Header, parse_message
+from fleettrio._util.files import read_regular
+from fleettrio.bridge.amq.message import MAX_MESSAGE_BYTES, Header, parse_message
 from fleettrio.errors import FleetTrioError, MalformedEnvelope
-from fleettrio.files import read_regular
 
 __all__ = ("HINTS", "Refusal", "Refused", "read_item", "read_message")
 

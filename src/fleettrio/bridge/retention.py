@@ -7,7 +7,7 @@ import os
 import time
 from pathlib import Path
 
-from fleettrio.amq.root import FLEET_HANDLE, Root
+from fleettrio.bridge.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.outgoing import spool_handles
 
 __all__ = ("RETENTION_S", "prune", "prune_folder")

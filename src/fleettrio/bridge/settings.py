@@ -11,14 +11,14 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from fleettrio.amq.names import NAME_RULE, is_name
-from fleettrio.amq.root import FLEET_HANDLE, Root
+from fleettrio._util.usertext import UnreadableText, parse_toml
+from fleettrio.bridge.amq.names import NAME_RULE, is_name
+from fleettrio.bridge.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.keys import read_host_id, read_private_text
 from fleettrio.config.addresses import is_loopback
 from fleettrio.config.decoding import decode_section, suggest
 from fleettrio.config.tilde import path_problems
 from fleettrio.errors import ConfigError
-from fleettrio.usertext import UnreadableText, parse_toml
 
 __all__ = ("Bridge", "Peer", "Settings", "load_settings", "open_bridge", "url_problem")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from fleettrio.observe import get_logger
+from fleettrio._util.observe import get_logger
 
 __all__ = ("ThrottledLog",)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import sys
 
+from fleettrio._util.locations import socket_path
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect_as
 from fleettrio.cli.common.paths import working_directory
@@ -20,7 +21,6 @@ from fleettrio.cli.common.streams import prepare_streams
 from fleettrio.cli.messages.sending import conclude, report, send_message, split_recipients, submit
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.client.light import LightClient
-from fleettrio.locations import socket_path
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -12,10 +12,10 @@ import time
 from _thread import RLock
 
 from fleettrio import __version__
+from fleettrio._util.locations import SocketAddress
 from fleettrio.client.errors import STATUS_HINT, CallFailed, ConnectionLost, DaemonEnded, DaemonMissing, SocketDenied
 from fleettrio.client.forks import close_in_children
 from fleettrio.errors import USAGE
-from fleettrio.locations import SocketAddress
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.files import make_folder
+from fleettrio._util.locations import SOCKET_NAME, home_folders
 from fleettrio.errors import ConfigError
-from fleettrio.files import make_folder
-from fleettrio.locations import SOCKET_NAME, home_folders
 
 __all__ = ("Paths", "filesystem_of", "make_run_dir", "resolve_paths")
 

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from fleettrio._util.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.config.broker import BrokerSection, CoordinatorSection, broker_problems, coordinator_problems
 from fleettrio.config.decoding import decode_section, suggest
 from fleettrio.config.env import apply_overrides
@@ -27,7 +28,6 @@ from fleettrio.config.tilde import expand_command, path_problems
 from fleettrio.config.uris import standard_uri
 from fleettrio.errors import ConfigError
 from fleettrio.ids import HostId
-from fleettrio.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.wire.gids import NAME_RULE, RESERVED_NAMES, is_name
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ import dataclasses
 import re
 from urllib.parse import SplitResult, quote, unquote, urlsplit
 
+from fleettrio._util.usertext import character_name, first_invisible, strip_invisible
 from fleettrio.config.addresses import is_loopback
-from fleettrio.usertext import character_name, first_invisible, strip_invisible
 
 __all__ = ("AMBIGUITY", "ENCODING_FIX", "BrokerUri", "parse_uri", "standard_uri")
 

@@ -9,10 +9,10 @@ import signal
 import subprocess
 from collections.abc import Mapping
 
+from fleettrio._util.processes import is_running
 from fleettrio.demo.narrate import Narrator, WaitTimeout
 from fleettrio.demo.workers import WorkerLog
 from fleettrio.errors import FleetTrioError
-from fleettrio.processes import is_running
 
 __all__ = ("WorkerPane",)
 

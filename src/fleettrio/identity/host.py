@@ -15,10 +15,10 @@ from collections.abc import Callable
 
 import msgspec
 
+from fleettrio._util.files import locked
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import Config
 from fleettrio.errors import ConfigError
-from fleettrio.files import locked
 from fleettrio.identity.keys import (
     HostKeyFile,
     make_host_key,

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.files import list_names, locked
 from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
-from fleettrio.files import list_names, locked
 from fleettrio.identity.owner import add_host, owned_fleet
 from fleettrio.identity.private_files import read_private, write_private
 from fleettrio.ids import HostId, WallMs

@@ -12,11 +12,11 @@ from typing import TypeVar
 import msgspec
 from nacl.signing import SigningKey
 
+from fleettrio._util.usertext import decode_text
 from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, make_private_folder, read_private, write_private
 from fleettrio.ids import FleetId, HostId
-from fleettrio.usertext import decode_text
 from fleettrio.wire.fleet import Fleet, HostKey
 from fleettrio.wire.gids import solo_fleet_id
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.files import locked
 from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
-from fleettrio.files import locked
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import OwnerKeyFile, make_owner_key, public_key, read_host_key, read_owner_key, write_pin
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private

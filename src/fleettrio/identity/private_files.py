@@ -13,8 +13,8 @@ import shlex
 import stat
 from pathlib import Path
 
+from fleettrio._util.files import flush_to_disk, make_folder, sync_folder
 from fleettrio.errors import ConfigError
-from fleettrio.files import flush_to_disk, make_folder, sync_folder
 
 __all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "read_secret", "write_private")
 

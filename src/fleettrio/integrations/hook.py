@@ -23,7 +23,7 @@ import sys
 from binascii import Error, a2b_base64, b2a_base64
 from time import monotonic, monotonic_ns, sleep
 
-from fleettrio.locations import SocketAddress, socket_path
+from fleettrio._util.locations import SocketAddress, socket_path
 
 __all__ = ("main",)
 

@@ -29,8 +29,8 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 
+from fleettrio._util.locations import SocketAddress, socket_path
 from fleettrio.integrations import mcp_offline
-from fleettrio.locations import SocketAddress, socket_path
 
 TYPE_CHECKING = False  # type checkers recognise the name; importing `typing` costs a fifth of the start-up time
 if TYPE_CHECKING:

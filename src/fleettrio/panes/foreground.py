@@ -14,8 +14,8 @@ import termios
 
 import msgspec
 
+from fleettrio._util.processes import arguments_of, is_running, status_of
 from fleettrio.panes.terminal import PaneFacts
-from fleettrio.processes import arguments_of, is_running, status_of
 
 __all__ = ("MAX_CANONICAL_LINE", "Foreground", "foreground", "is_canonical_mode", "unwrapped")
 

@@ -28,9 +28,9 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 
+from fleettrio._util.processes import status_of
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.panes.terminal import PaneFacts, Screen
-from fleettrio.processes import status_of
 
 __all__ = (
     "MAX_REQUEST_BYTES",

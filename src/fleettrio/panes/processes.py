@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from fleettrio.processes import is_running, session_members, status_of
+from fleettrio._util.processes import is_running, session_members, status_of
 
 __all__ = ("Process", "end_process", "process_of", "scope_prefix")
 
@@ -25,7 +25,7 @@ POLL_S = 0.05
 
 
 class Process(msgspec.Struct, frozen=True):
-    """A process identity. `started` is the start time from `fleettrio.processes.Status`, or 0 if unknown."""
+    """A process identity. `started` is the start time from `fleettrio._util.processes.Status`, or 0 if unknown."""
 
     pid: int
     started: int

@@ -27,7 +27,7 @@ from collections.abc import Mapping, Sequence
 
 import trio
 
-from fleettrio.environment import without_secrets
+from fleettrio._util.environment import without_secrets
 from fleettrio.errors import ConfigError
 from fleettrio.panes.terminal import EnterForm, PaneFacts, Screen, TerminalError
 

@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 import trio
 
-from fleettrio.environment import session_environment
+from fleettrio._util.environment import session_environment
 from fleettrio.panes.processes import process_of
 from fleettrio.panes.tmux import Tmux, TmuxError
 

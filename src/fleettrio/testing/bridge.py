@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 
-from fleettrio.amq.root import Root
+from fleettrio.bridge.amq.root import Root
 from fleettrio.client.connection import CallFailed
 from fleettrio.config.settings import load_config
 from fleettrio.schema import MessageView, Trace

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
 
-from fleettrio.managed.node import binary
+from fleettrio.deploy.broker.node import binary
 from fleettrio.testing.broker_process import BrokerProcess
 from fleettrio.testing.waiting import wait_until
 

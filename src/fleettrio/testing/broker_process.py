@@ -18,10 +18,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from fleettrio.logfile import log_tail
-from fleettrio.managed.installation import BrokerNodeError, server_folder
-from fleettrio.managed.node import Node, answers_amqp
-from fleettrio.processes import descendants_of, suspend
+from fleettrio._util.logfile import log_tail
+from fleettrio._util.processes import descendants_of, suspend
+from fleettrio.deploy.broker.installation import BrokerNodeError, server_folder
+from fleettrio.deploy.broker.node import Node, answers_amqp
 from fleettrio.testing import certificates
 from fleettrio.testing.ports import held_port
 

@@ -16,7 +16,12 @@ from fleettrio.core.model.topology import (
     coordinator_permissions_of,
     permissions_of,
 )
-from fleettrio.managed.definitions import password_hash, permission_definitions, topology_definitions, user_definitions
+from fleettrio.deploy.broker.definitions import (
+    password_hash,
+    permission_definitions,
+    topology_definitions,
+    user_definitions,
+)
 
 __all__ = ("definitions",)
 

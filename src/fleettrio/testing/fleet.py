@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
-from fleettrio.clock import SystemClock
 from fleettrio.config.broker import QueueType
+from fleettrio.daemon.clock import SystemClock
 from fleettrio.identity.host import import_fleet
 from fleettrio.identity.keys import make_host_key, make_operator_token, public_key
 from fleettrio.identity.owner import add_host, create_fleet

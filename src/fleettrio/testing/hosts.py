@@ -23,12 +23,12 @@ from pathlib import Path
 from typing import Any
 
 import fleettrio
-from fleettrio.api.auth.processes import HARNESS_MARKS
+from fleettrio._util.processes import suspend
 from fleettrio.client.connection import Client, ConnectionLost, DaemonMissing
 from fleettrio.config.paths import resolve_paths
+from fleettrio.daemon.api.auth.processes import HARNESS_MARKS
+from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.identity.private_files import make_private_folder, write_private
-from fleettrio.launch.launcher import server_name
-from fleettrio.processes import suspend
 from fleettrio.schema import AgentView, Empty, Status
 from fleettrio.testing.waiting import BOUND_S, HostTrouble, wait_until
 

@@ -1,5 +1,5 @@
 """Reserve loopback ports before a test server listens on them."""
 
-from fleettrio.managed.ports import held_port
+from fleettrio.deploy.broker.ports import held_port
 
 __all__ = ("held_port",)

@@ -10,13 +10,13 @@ from typing import Any
 
 import tomlkit
 
-from fleettrio.clock import SystemClock
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.daemon.routing.topology import LINK_PERMISSIONS, relay_permissions_of
 from fleettrio.identity.host import import_fleet
 from fleettrio.identity.keys import make_host_key, public_key
 from fleettrio.identity.owner import add_host
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import HostId
-from fleettrio.routing.topology import LINK_PERMISSIONS, relay_permissions_of
 from fleettrio.schema.regions import Regions, ShowRegions
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import trio
 
+from fleettrio._util.environment import without_secrets
+from fleettrio._util.processes import arguments_of, environment_of, has_own_mounts, status_of
 from fleettrio.core.model.rows import Entity
-from fleettrio.environment import without_secrets
 from fleettrio.panes.foreground import unwrapped
-from fleettrio.processes import arguments_of, environment_of, has_own_mounts, status_of
 
 __all__ = ("client_environment", "client_version")
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 
+from fleettrio._util.environment import decode_environment, inheritable, without_secrets
 from fleettrio.config.paths import Paths
 from fleettrio.core.model.rows import Entity
-from fleettrio.environment import decode_environment, inheritable, without_secrets
 from fleettrio.identity.private_files import write_private
 
 __all__ = ("Environments",)

@@ -7,11 +7,11 @@ import shlex
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from fleettrio._util.environment import inheritable, without_secrets
+from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.rows import Entity
-from fleettrio.environment import inheritable, without_secrets
 from fleettrio.errors import ConfigError
-from fleettrio.observe import get_logger
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.child_process import ChildProcess
 from fleettrio.transports.codex_queue import CodexQueue

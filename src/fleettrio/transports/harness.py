@@ -22,13 +22,13 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from fleettrio._util.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.config.decoding import decode_section
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import ConfigError
 from fleettrio.panes.foreground import unwrapped
 from fleettrio.panes.terminal import EnterForm, Screen
 from fleettrio.transports.base import AgentState, NotReady
-from fleettrio.usertext import UnreadableText, decode_text, parse_toml
 
 __all__ = (
     "Harness",

@@ -22,8 +22,8 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 
+from fleettrio._util.observe import get_logger
 from fleettrio.errors import ConfigError, FleetTrioError
-from fleettrio.observe import get_logger
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.harness import Harness
 from fleettrio.transports.text.sanitise import one_line

@@ -23,7 +23,7 @@ from typing import IO
 
 import trio
 
-from fleettrio.environment import inheritable, without_secrets
+from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio.errors import ConfigError
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text

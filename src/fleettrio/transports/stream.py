@@ -29,8 +29,8 @@ from typing import Any, Protocol
 import msgspec
 import trio
 
+from fleettrio._util.observe import get_logger
 from fleettrio.errors import ConfigError
-from fleettrio.observe import get_logger
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.child_process import ChildProcess, OutputOverflow

@@ -33,7 +33,7 @@ from typing import Protocol
 import msgspec
 import trio
 
-from fleettrio.observe import failpoint
+from fleettrio._util.observe import failpoint
 from fleettrio.panes.foreground import MAX_CANONICAL_LINE, foreground, is_canonical_mode
 from fleettrio.panes.terminal import EnterForm, Screen, TerminalError
 from fleettrio.transports.backoff import Backoff

@@ -9,10 +9,10 @@ import sys
 
 import trio
 
-from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.port import RawDelivery
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.port import RawDelivery
 from fleettrio.ids import Gid, HostId
 
 

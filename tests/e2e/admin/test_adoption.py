@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from fleettrio.core.model.rows import Entity
-from fleettrio.launch.launcher import server_name
-from fleettrio.store.integrity import check_store
+from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.store.integrity import check_store
 from fleettrio.testing.agents.room import StandIn
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until

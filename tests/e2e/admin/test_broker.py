@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
+from fleettrio.daemon.routing.topology import DEAD
 from fleettrio.errors import TOPOLOGY_FIX
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import Gid, HostId
-from fleettrio.routing.topology import DEAD
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties

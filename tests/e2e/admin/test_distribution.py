@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from fleettrio.clock import SystemClock
 from fleettrio.core.model.topology import CONTROL, fleet_file_key
+from fleettrio.daemon.clock import SystemClock
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.identity import owner
 from fleettrio.identity.host import import_fleet

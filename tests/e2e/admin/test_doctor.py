@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 
 from fleettrio._accel import IMPLEMENTATION
-from fleettrio.broker.amqp import FAST_PATH_DISABLED
-from fleettrio.broker.library_compat import library_fallback_reason
+from fleettrio.daemon.broker.amqp import FAST_PATH_DISABLED
+from fleettrio.daemon.broker.library_compat import library_fallback_reason
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet

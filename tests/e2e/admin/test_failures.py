@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.api.admin.doctor import RESTART
-from fleettrio.store.errors import SPACE_FIX
+from fleettrio.daemon.api.admin.doctor import RESTART
+from fleettrio.daemon.store.errors import SPACE_FIX
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome

@@ -11,11 +11,11 @@ import pytest
 
 from fleettrio.config.settings import load_config
 from fleettrio.core.model.topology import CONTROL, fleet_file_key, permissions_of
+from fleettrio.deploy.broker.admin import find_broker, password_hash
+from fleettrio.deploy.broker.running import read_record, write_record
+from fleettrio.deploy.broker.settings import VHOST, files_of
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.identity.host import load_fleet
-from fleettrio.managed.admin import find_broker, password_hash
-from fleettrio.managed.running import read_record, write_record
-from fleettrio.managed.settings import VHOST, files_of
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.support.e2e.fleet_files import revision

@@ -11,16 +11,16 @@ import pytest
 import trio
 import trustme
 
-from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.clock import OFFSET_VARIABLE
+from fleettrio._util.observe import FAILPOINT_EXIT
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import load_config
 from fleettrio.core.model.topology import control_queue
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.clock import OFFSET_VARIABLE
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, NO_DAEMON, USAGE, LoginRefused, PermissionRefused
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.invitations import list_invitations
 from fleettrio.identity.private_files import write_private
-from fleettrio.observe import FAILPOINT_EXIT
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, read_invitation

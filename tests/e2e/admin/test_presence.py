@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from fleettrio.api.admin.doctor import CLONE_FIX
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
+from fleettrio.daemon.api.admin.doctor import CLONE_FIX
 from fleettrio.ids import Gid, HostId
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet

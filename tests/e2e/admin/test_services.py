@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio._util.locks import lock_holder
+from fleettrio._util.processes import environment_of, is_running
 from fleettrio.cli.admin.managed_broker import broker_pid
 from fleettrio.client.connection import ConnectionLost, DaemonMissing
 from fleettrio.errors import FAILED, NO_BROKER, USAGE
-from fleettrio.processes import environment_of, is_running
-from fleettrio.store.lock import lock_holder
 from fleettrio.testing.hosts import Host, clean_environment, end_process
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import wait_until

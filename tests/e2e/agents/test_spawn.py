@@ -18,11 +18,11 @@ from typing import Any
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_adapter, open_session
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import CONTROL, InboxQueue, Queue, inbox_queue
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.ids import Gid, HostId
-from fleettrio.launch.launcher import server_name
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host

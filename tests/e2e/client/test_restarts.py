@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 import fleettrio
+from fleettrio._util.observe import FAILPOINT_EXIT, FAILPOINT_VARIABLE
 from fleettrio.config.paths import resolve_paths
-from fleettrio.observe import FAILPOINT_EXIT, FAILPOINT_VARIABLE
 from fleettrio.schema import Inbox
 from fleettrio.schema.claims import ListClaims
 from fleettrio.testing.hosts import Host

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import fleettrio
-from fleettrio.observe import FAILPOINT_EXIT, FAILPOINT_VARIABLE
+from fleettrio._util.observe import FAILPOINT_EXIT, FAILPOINT_VARIABLE
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S, wait_until
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from fleettrio.api.views.times import via_label
+from fleettrio.daemon.api.views.times import via_label
 from fleettrio.schema import Hook
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet

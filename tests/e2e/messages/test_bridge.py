@@ -6,9 +6,9 @@ import time
 
 import pytest
 
+from fleettrio._util.files import list_messages
 from fleettrio.demo.workers import WorkerLog
 from fleettrio.errors import NO_BROKER
-from fleettrio.files import list_messages
 from fleettrio.schema import Empty, Inbox
 from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, find_sent, root_of
 from fleettrio.testing.fleet import Fleet

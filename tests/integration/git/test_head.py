@@ -6,10 +6,10 @@ import shutil
 import pytest
 import trio
 
-from fleettrio.git import repository
-from fleettrio.git.command import GitError
-from fleettrio.git.head import read_head
-from fleettrio.git.repository import compare_worktree, inspect_worktree, mentioned_paths, take_snapshot
+from fleettrio.daemon.git import repository
+from fleettrio.daemon.git.command import GitError
+from fleettrio.daemon.git.head import read_head
+from fleettrio.daemon.git.repository import compare_worktree, inspect_worktree, mentioned_paths, take_snapshot
 from tests.support.repositories import Repo
 
 
@@ -119,7 +119,7 @@ async def test_unusual_head_is_left_to_git(repo, how, monkeypatch):
     elif how == "symlink":
         repo.git("-c", "core.preferSymlinkRefs=true", "checkout", "-b", "other")
     else:
-        monkeypatch.setattr("fleettrio.git.files.MAX_BYTES", 50)
+        monkeypatch.setattr("fleettrio.daemon.git.files.MAX_BYTES", 50)
     for minute in (1, 2):
         repo.commit(minute, "ann")
         repo.git("pack-refs", "--all")

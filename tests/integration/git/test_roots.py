@@ -7,9 +7,9 @@ import shutil
 import pytest
 import trio
 
-from fleettrio.git import repository, roots
-from fleettrio.git.command import GitError, git_output
-from fleettrio.git.repository import inspect_worktree
+from fleettrio.daemon.git import repository, roots
+from fleettrio.daemon.git.command import GitError, git_output
+from fleettrio.daemon.git.repository import inspect_worktree
 from fleettrio.testing.histories import make_history
 from tests.support.repositories import Repo
 

@@ -14,8 +14,8 @@ import pytest
 
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.profiles import Profile
+from fleettrio.daemon.launch.launcher import Launcher, LaunchSpec
 from fleettrio.ids import Gid
-from fleettrio.launch.launcher import Launcher, LaunchSpec
 
 __all__ = ("LaunchHost", "git", "host")
 

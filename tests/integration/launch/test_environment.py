@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio._util.environment import decode_environment, encode_environment, login_environment
 from fleettrio.cli.admin.lifecycle import daemon_environment
 from fleettrio.core.model.rows import Entity
-from fleettrio.environment import decode_environment, encode_environment, login_environment
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import PrivateTmuxServer
 from fleettrio.testing.agents.room import until

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 
-from fleettrio.launch.errors import LaunchError
-from fleettrio.launch.herdr import HerdrRuntime
-from fleettrio.launch.launcher import Launcher
+from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.launch.herdr import HerdrRuntime
+from fleettrio.daemon.launch.launcher import Launcher
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.herdr_server import HerdrServer
 from tests.integration.launch.conftest import LaunchHost

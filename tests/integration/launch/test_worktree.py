@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from fleettrio.git.repository import compare_worktree, take_snapshot
-from fleettrio.launch.errors import LaunchError
-from fleettrio.launch.worktree import make_worktree, remove_worktree
-from fleettrio.processes import environment_of
+from fleettrio._util.processes import environment_of
+from fleettrio.daemon.git.repository import compare_worktree, take_snapshot
+from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.launch.worktree import make_worktree, remove_worktree
 from fleettrio.testing.agents.room import until
 from fleettrio.wire.causal import Causal
 from tests.integration.launch.conftest import AUTHOR, COMMITTER, LaunchHost, git
@@ -162,7 +162,7 @@ async def test_commits_stay_reachable(host: LaunchHost, before: str, after: str,
 async def test_worktree_is_kept_while_the_agents_command_runs_in_it(
     host: LaunchHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fleettrio.launch.worktree.EXIT_LIMIT_S", 0)
+    monkeypatch.setattr("fleettrio.daemon.launch.worktree.EXIT_LIMIT_S", 0)
     _, path = await worktree_of(host)
     command = await trio.lowlevel.open_process(
         ["/bin/cat"], stdin=subprocess.PIPE, cwd=path, env={"FLEETTRIO_MSG_ID": "1"}

@@ -11,7 +11,7 @@ SCRIPT = """
 import json, os, socket, ssl, psutil
 from fleettrio.cli.admin.managed_broker import set_up_broker, start_broker, stop_broker
 from fleettrio.config.paths import resolve_paths
-from fleettrio.managed.admin import find_broker
+from fleettrio.deploy.broker.admin import find_broker
 
 paths = resolve_paths(os.environ)
 set_up_broker(["192.0.2.7"], None)

@@ -15,25 +15,25 @@ from concurrent.futures import ThreadPoolExecutor
 import psutil
 import pytest
 
+from fleettrio._util.environment import HARNESS_MARKS
+from fleettrio._util.processes import is_running, suspend
 from fleettrio.cli.admin.checks import offline_checks
 from fleettrio.cli.admin.managed_broker import broker_pid, set_up_broker, start_broker, stop_broker, wait_for_broker
-from fleettrio.clock import SystemClock
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.topology import DEAD_LETTERS, DLX, Permissions, permissions_of
-from fleettrio.environment import HARNESS_MARKS
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.daemon.routing.topology import LINK_PERMISSIONS, relay_permissions_of
+from fleettrio.deploy.broker.admin import find_broker, password_hash
+from fleettrio.deploy.broker.certificates import RENEW_BEFORE, SERVER_LIFE
+from fleettrio.deploy.broker.logins import Mismatches, reconcile, set_host_login
+from fleettrio.deploy.broker.node import answers_amqp, binary
+from fleettrio.deploy.broker.running import read_record
+from fleettrio.deploy.broker.settings import VHOST, files_of
+from fleettrio.deploy.broker.supervisor import Supervisor
 from fleettrio.errors import FAILED
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.invitations import issue
 from fleettrio.identity.owner import add_host, change_grants, remove_host, revoke_host
-from fleettrio.managed.admin import find_broker, password_hash
-from fleettrio.managed.certificates import RENEW_BEFORE, SERVER_LIFE
-from fleettrio.managed.logins import Mismatches, reconcile, set_host_login
-from fleettrio.managed.node import answers_amqp, binary
-from fleettrio.managed.running import read_record
-from fleettrio.managed.settings import VHOST, files_of
-from fleettrio.managed.supervisor import Supervisor
-from fleettrio.processes import is_running, suspend
-from fleettrio.routing.topology import LINK_PERMISSIONS, relay_permissions_of
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
 from fleettrio.testing.waiting import BOUND_S, wait_until
@@ -178,7 +178,7 @@ def test_second_supervisor_is_refused(paths):
 @pytest.mark.parametrize("has_erl_call", [True, False])
 def test_logins_are_set_changed_and_removed(paths, monkeypatch, has_erl_call):
     if not has_erl_call:
-        monkeypatch.setattr("fleettrio.managed.node.shutil.which", lambda *_, **__: None)
+        monkeypatch.setattr("fleettrio.deploy.broker.node.shutil.which", lambda *_, **__: None)
     commands, run = [], subprocess.run
     monkeypatch.setattr(
         subprocess, "run", lambda command, **options: commands.append(command) or run(command, **options)

@@ -10,16 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.api.agents.names import Location
-from fleettrio.api.agents.panes import check_free
-from fleettrio.api.auth.callers import Process
-from fleettrio.api.server.listener import CallError
 from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.api.agents.names import Location
+from fleettrio.daemon.api.agents.panes import check_free
+from fleettrio.daemon.api.auth.callers import Process
+from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.agents.room import SOURCE, StandIn, TmuxRoom, until
 from fleettrio.testing.herdr_server import HerdrServer
 from tests.support.macos import each_system, macos
-from tests.unit.api.agents.test_attach import HARNESS, OPERATOR, ApiFactory, attach_api, in_pane, room
+from tests.unit.daemon.api.agents.test_attach import HARNESS, OPERATOR, ApiFactory, attach_api, in_pane, room
 
 __all__ = ("attach_api", "each_system", "macos", "room")  # the fixtures
 

@@ -4,12 +4,12 @@ import contextlib
 
 import trio
 
-from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.config.settings import load_config
+from fleettrio.daemon.api.admin.hosts import TrustReloader
+from fleettrio.daemon.runtime.rotation import KeyRotator
+from fleettrio.daemon.runtime.tasks.consume import MAX_BATCH, Consumer
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_identity
-from fleettrio.runtime.rotation import KeyRotator
-from fleettrio.runtime.tasks.consume import MAX_BATCH, Consumer
 from fleettrio.wire.rotation import ROTATE_KEY
 from fleettrio.wire.signing import Verifier
 from tests.sim.host import Host
@@ -79,7 +79,7 @@ class MemberProcess(Process):
 
 
 class _MemberSessions(Sessions):
-    """Adds the tasks of `fleettrio.runtime.distribution` and `fleettrio.runtime.rotation` to each session."""
+    """Adds the tasks of `daemon.runtime.distribution` and `daemon.runtime.rotation` to each session."""
 
     async def _open(self, session, control, *, is_last_try):
         if self.current is session and not session.path.is_cut and not is_last_try:

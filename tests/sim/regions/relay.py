@@ -1,21 +1,21 @@
 """A simulated relay process: the real state machine on model brokers, over connections that delay and fail.
 
-This is a step-by-step version of `fleettrio.runtime.relay`.
+This is a step-by-step version of `fleettrio.daemon.runtime.relay`.
 """
 
 import dataclasses
 import functools
 
-from fleettrio.broker.port import PublishResult, PublishStatus, RawDelivery
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import EXCHANGES
+from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelivery
+from fleettrio.daemon.routing import model, topology
+from fleettrio.daemon.routing.context import Context
+from fleettrio.daemon.routing.links import wanted_connections
+from fleettrio.daemon.routing.relay import Relay
+from fleettrio.daemon.routing.sender import PREFETCH
 from fleettrio.ids import Tag
-from fleettrio.routing import model, topology
-from fleettrio.routing.context import Context
-from fleettrio.routing.links import wanted_connections
-from fleettrio.routing.relay import Relay
-from fleettrio.routing.sender import PREFETCH
 from fleettrio.testing.broker_model.broker import ModelConnection
 from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
 from fleettrio.testing.broker_model.message import Message

@@ -12,8 +12,8 @@ from fleettrio.config.regions import LinkSection
 from fleettrio.core.model.requests import ForgetRequested
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG
-from fleettrio.routing.model import Connection
-from fleettrio.routing.status import describe_route
+from fleettrio.daemon.routing.model import Connection
+from fleettrio.daemon.routing.status import describe_route
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.fleetfile import read_fleet
 from tests.sim.regions.member import Member, signed

@@ -5,11 +5,11 @@ from collections import Counter
 import pytest
 
 from fleettrio.core.model.actions import Ack
-from fleettrio.routing import routes
-from fleettrio.routing.fleet_sync import FleetFileSync
-from fleettrio.routing.links import Links
-from fleettrio.routing.receiver import Receiver
-from fleettrio.routing.sender import Sender
+from fleettrio.daemon.routing import routes
+from fleettrio.daemon.routing.fleet_sync import FleetFileSync
+from fleettrio.daemon.routing.links import Links
+from fleettrio.daemon.routing.receiver import Receiver
+from fleettrio.daemon.routing.sender import Sender
 from fleettrio.wire.relay import Hop
 from tests.sim.mutants import Mutant
 from tests.sim.regions.run import LINK_FAULTS, run_regions

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from fleettrio import __version__
-from fleettrio.build_id import build_id
+from fleettrio._util.build_id import build_id
 from fleettrio.schema import (
     AgentView,
     Fleet,

@@ -7,10 +7,10 @@ from typing import Protocol, TypeVar
 
 import trio
 
-from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.port import BrokerSession
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import Binding, Queue
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.port import BrokerSession
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope

@@ -20,11 +20,11 @@ MAY_SKIP: frozenset[str] = frozenset()
 """Ids of tests that may be skipped on this system. Empty in CI, which runs as root on Linux."""
 if sys.platform != "linux" or os.geteuid() != 0:
     MAY_SKIP |= {  # they mount a small disk
-        "tests/unit/store/test_file.py::test_store_reports_full_disk_and_recovers",
+        "tests/unit/daemon/store/test_file.py::test_store_reports_full_disk_and_recovers",
         "tests/e2e/admin/test_failures.py::test_sends_fail_on_a_full_disk_and_recover",
     }
 if sys.platform != "linux":
-    MAY_SKIP |= {"tests/unit/store/test_file.py::test_filesystem_of"}  # reads Linux's table of mounts
+    MAY_SKIP |= {"tests/unit/daemon/store/test_file.py::test_filesystem_of"}  # reads Linux's table of mounts
 IS_PURE = os.environ.get("FLEETTRIO_EXPECT") == "pure"
 NO_CASES = "[NOTSET]"
 """The id suffix of a test without parameter sets, such as a test of the extension in a pure-Python build."""

@@ -8,9 +8,9 @@ import re
 import subprocess
 import sys
 
-import fleettrio
+from fleettrio import _accel
 
-SOURCE = pathlib.Path(fleettrio.__file__).with_name("_fast.pyx")
+SOURCE = pathlib.Path(_accel.__file__).with_name("_fast.pyx")
 
 
 def test_no_loop_calls_into_python(tmp_path: pathlib.Path) -> None:

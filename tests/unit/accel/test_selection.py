@@ -13,7 +13,10 @@ def test_accel_exports_the_implementation_that_it_reports() -> None:
     expected = os.environ.get("FLEETTRIO_EXPECT", _accel.IMPLEMENTATION)
     assert expected == _accel.IMPLEMENTATION, f"expected {expected}: {_accel.PROBLEM}"
     module = IMPLEMENTATIONS[-1]
-    assert module.__name__ == {"compiled": "fleettrio._fast", "pure": "fleettrio._pure"}[_accel.IMPLEMENTATION]
+    assert (
+        module.__name__
+        == {"compiled": "fleettrio._accel._fast", "pure": "fleettrio._accel._pure"}[_accel.IMPLEMENTATION]
+    )
     for name in COMPILED[0].__all__ if COMPILED else ("SeenSet", "decode_header", "verify_many"):
         assert getattr(_accel, name) is getattr(module, name)
 

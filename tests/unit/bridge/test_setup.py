@@ -3,9 +3,9 @@ import textwrap
 
 import pytest
 
-from fleettrio.bridge.cli.rendezvous import rendezvous
 from fleettrio.bridge.keys import parse_public_line
 from fleettrio.bridge.settings import load_settings, url_problem
+from fleettrio.cli.bridge.rendezvous import rendezvous
 from fleettrio.cli.main import run as fleettrio
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
@@ -244,7 +244,7 @@ def test_every_invalid_setting_is_reported_by_key(home):
 )
 def test_status_warnings(home, monkeypatch, filesystem, expected):
     near, _ = pair(home)
-    monkeypatch.setattr("fleettrio.bridge.cli.status.filesystem_of", lambda _: filesystem)
+    monkeypatch.setattr("fleettrio.cli.bridge.status.filesystem_of", lambda _: filesystem)
     assert [each["reason"] for each in near.json("status")["warnings"]] == expected
     near.root.identity_file.chmod(0o644)
     (near.root.trusted / "far").unlink()

@@ -7,8 +7,8 @@ from typing import Annotated, Any
 import msgspec
 import pytest
 
-from fleettrio.api.server.jsonrpc import BadRequest, parse_params, parse_request
 from fleettrio.config.decoding import describe_error
+from fleettrio.daemon.api.server.jsonrpc import BadRequest, parse_params, parse_request
 
 
 @pytest.mark.parametrize(

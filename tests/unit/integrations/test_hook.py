@@ -118,7 +118,8 @@ def test_hook_imports_only_builtin_modules() -> None:
         "fleettrio.clients.hook",
         "fleettrio.integrations",
         "fleettrio.integrations.hook",
-        "fleettrio.locations",
+        "fleettrio._util",
+        "fleettrio._util.locations",
     }
 
 

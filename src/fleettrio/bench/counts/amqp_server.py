@@ -18,8 +18,8 @@ from pamqp.commands import Basic, Channel, Confirm, Connection, Exchange, Queue
 
 from fleettrio.bench.counts.cachegrind import CountingFailed
 from fleettrio.bench.counts.streams import Stream
-from fleettrio.broker.connection import Refused
-from fleettrio.managed.definitions import topology_definitions
+from fleettrio.daemon.broker.connection import Refused
+from fleettrio.deploy.broker.definitions import topology_definitions
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel
 from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
 from fleettrio.testing.broker_model.message import Message

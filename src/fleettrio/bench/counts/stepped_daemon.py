@@ -189,7 +189,7 @@ def main(control: str, broker: str, began: str, mode: str) -> int:
         asyncio.BaseEventLoop, "create_connection", lambda loop, make, *_: loop.create_unix_connection(make, broker)
     )
 
-    from fleettrio import daemon
+    from fleettrio.daemon import main as daemon
 
     return daemon.main()
 

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import httpx2
 
 from fleettrio import __version__
-from fleettrio.amq.root import TRANSPORT_ACCEPTED
+from fleettrio.bridge.amq.root import TRANSPORT_ACCEPTED
 from fleettrio.bridge.envelope import Envelope, encode
 from fleettrio.bridge.receipts import Receipt
 from fleettrio.bridge.rendezvous import protocol

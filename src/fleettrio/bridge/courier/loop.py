@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Collection, Iterator
 from typing import NoReturn
 
-from fleettrio.amq.root import Root
+from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.courier.client import Client
 from fleettrio.bridge.courier.transfer import Poller, connect, courier_id, push_spools
 from fleettrio.bridge.outgoing import spool_handles

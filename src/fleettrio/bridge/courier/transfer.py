@@ -8,7 +8,9 @@ import socket
 from collections.abc import Container, Iterator
 from pathlib import Path
 
-from fleettrio.amq.root import TRANSPORT_ACCEPTED
+from fleettrio._util.files import list_names
+from fleettrio._util.observe import failpoint
+from fleettrio.bridge.amq.root import TRANSPORT_ACCEPTED
 from fleettrio.bridge.apply import Applied, apply, confirm, unconfirmed
 from fleettrio.bridge.courier.client import Client, RendezvousError
 from fleettrio.bridge.outgoing import Outgoing, outgoing, record_accepted
@@ -17,8 +19,6 @@ from fleettrio.bridge.refusals import Refusal, Refused
 from fleettrio.bridge.rendezvous.protocol import fingerprint
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import ConfigError
-from fleettrio.files import list_names
-from fleettrio.observe import failpoint
 
 __all__ = ("Poller", "connect", "courier_id", "push_spools")
 

@@ -13,7 +13,7 @@ from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from fleettrio.amq.root import TRANSPORT_ACCEPTED
+from fleettrio.bridge.amq.root import TRANSPORT_ACCEPTED
 from fleettrio.bridge.receipts import COMMITTED
 from fleettrio.bridge.rendezvous import protocol
 from fleettrio.bridge.rendezvous.store import Store

@@ -6,9 +6,9 @@ import ssl
 from pathlib import Path
 from typing import Any
 
+from fleettrio._util.httpserver import HttpConnection
 from fleettrio.bridge.rendezvous.protocol import MAX_BODY_BYTES, PROGRESS_BYTES, TIMEOUT_S
 from fleettrio.errors import FleetTrioError
-from fleettrio.httpserver import HttpConnection
 
 __all__ = ("BoundedConnection", "load_certificate")
 

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from fleettrio._util.files import SQLITE_DURABILITY
 from fleettrio.bridge.rendezvous.protocol import MAX_ITEM_BYTES, Label, Receipt, fingerprint
 from fleettrio.errors import StoreError
-from fleettrio.files import SQLITE_DURABILITY
 
 __all__ = ("DEFER_S", "LEASE_S", "RETENTION_S", "Store", "open_store")
 

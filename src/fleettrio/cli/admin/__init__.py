@@ -1,1 +1,1 @@
-"""Commands that configure, run and diagnose a host, its fleet and its broker."""
+"""Commands that configure, run and diagnose a host and its broker."""

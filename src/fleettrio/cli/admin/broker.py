@@ -42,6 +42,7 @@ from fleettrio.core.model.topology import (
     roster_queue,
     shared_queues,
 )
+from fleettrio.daemon.routing.topology import LINK_PERMISSIONS, RELAY_EXCHANGE, dead_letter_queue, relay_permissions_of
 from fleettrio.errors import (
     FAILED,
     NODE_DOWN_FIX,
@@ -53,7 +54,6 @@ from fleettrio.errors import (
 )
 from fleettrio.identity.keys import read_host_key
 from fleettrio.ids import Gid, HostId
-from fleettrio.routing.topology import LINK_PERMISSIONS, RELAY_EXCHANGE, dead_letter_queue, relay_permissions_of
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 __all__ = ("broker",)
@@ -370,7 +370,7 @@ def _local_inboxes(host: HostId) -> list[Queue] | None:
 
 def _declare_shared(settings: BrokerSettings, shared: _Shared) -> None:
     """Declare the exchanges and queues that all hosts share. Raise `FleetTrioError` if one cannot be used."""
-    from fleettrio.broker.amqp import open_adapter, open_topology_channel
+    from fleettrio.daemon.broker.amqp import open_adapter, open_topology_channel
 
     problems: list[FleetTrioError] = []
 
@@ -390,7 +390,7 @@ def _declare_shared(settings: BrokerSettings, shared: _Shared) -> None:
 
 def _check_resources(settings: BrokerSettings, host: HostId, inboxes: list[Queue]) -> list[ResourceView]:
     """Compare the shared resources and the queues of `host` with the plan. May raise `BrokerUnavailable`."""
-    from fleettrio.broker.amqp import open_adapter, open_topology_channel
+    from fleettrio.daemon.broker.amqp import open_adapter, open_topology_channel
 
     shared, _ = shared_queues()
     control, _ = control_queue(host)
@@ -456,7 +456,7 @@ def _run(function: Callable[[], Awaitable[None]]) -> None:
     """Run `function` under Trio, and raise its error without a group. A failed connection is `BrokerUnavailable`."""
     import trio
 
-    from fleettrio.broker.port import ConsumerLocked
+    from fleettrio.daemon.broker.port import ConsumerLocked
 
     error: BaseException | None = None
     try:

@@ -12,12 +12,19 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping
 
-from fleettrio.api.admin.store_checks import disk_problems, incident_problems, store_problem
+from fleettrio._util.locations import SocketAddress
+from fleettrio._util.locks import lock_holder
 from fleettrio.cli.admin.config import broker_config_problems
 from fleettrio.cli.admin.setup import display_path
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.uris import parse_uri
+from fleettrio.daemon.api.admin.store_checks import disk_problems, incident_problems, store_problem
+from fleettrio.daemon.store.health import StoreHealth
+from fleettrio.daemon.store.integrity import check_store
+from fleettrio.deploy.broker import running
+from fleettrio.deploy.broker.installation import server_folder
+from fleettrio.deploy.broker.settings import BrokerFiles, files_of
 from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.private_files import private_problem
 from fleettrio.integrations.harnesses.programs import can_run, hook_argv, mcp_command
@@ -25,14 +32,7 @@ from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.conflicts import find_conflicts
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
-from fleettrio.locations import SocketAddress
-from fleettrio.managed import running
-from fleettrio.managed.installation import server_folder
-from fleettrio.managed.settings import BrokerFiles, files_of
 from fleettrio.schema import Check
-from fleettrio.store.health import StoreHealth
-from fleettrio.store.integrity import check_store
-from fleettrio.store.lock import lock_holder
 
 __all__ = ("offline_checks",)
 
@@ -186,7 +186,7 @@ def _check_managed_broker(paths: Paths) -> Iterator[Check]:
 
 
 def _check_broker_certificate(files: BrokerFiles) -> Check:
-    from fleettrio.managed.certificates import RENEW_BEFORE, server_expiry  # slow to import
+    from fleettrio.deploy.broker.certificates import RENEW_BEFORE, server_expiry  # slow to import
 
     name, expiry = "broker certificate", server_expiry(files)
     if expiry is not None and expiry - dt.datetime.now(dt.UTC) > RENEW_BEFORE / 2:

@@ -101,7 +101,7 @@ def check() -> None:
 
     Lists every problem and exits with 3 if there are any.
     """
-    from fleettrio.api.admin.config_checks import file_problems, relay_trust_problems, setting_warnings
+    from fleettrio.daemon.api.admin.config_checks import file_problems, relay_trust_problems, setting_warnings
     from fleettrio.identity.host import load_fleet
 
     checked = load_config(os.environ)
@@ -148,7 +148,7 @@ def path(which: str | None, as_json: bool) -> None:
 def broker_config_problems(config_: Config) -> list[str]:
     """List the connection settings that the daemon would reject, for every configured broker."""
     # Imported lazily because it loads Trio, which the other commands in this module do not need.
-    from fleettrio.api.admin.config_checks import connection_problems
+    from fleettrio.daemon.api.admin.config_checks import connection_problems
 
     return [line for name, section in config_.broker_sections.items() for line in connection_problems(section, name)]
 
@@ -158,8 +158,8 @@ def add_broker(paths: Paths, text: str) -> None:
 
     Raise `ConfigError`, without changing anything, if a broker is already configured or the URI is invalid.
     """
-    from fleettrio.broker.login import uri_problems
-    from fleettrio.cli.admin.editing import edit_toml
+    from fleettrio.config.editing import edit_toml
+    from fleettrio.daemon.broker.login import uri_problems
 
     if not load_config(os.environ).is_standalone:
         raise ConfigError(["a broker is already configured"], hint=f"edit [broker] in {paths.config_file}")

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 import click
 
+from fleettrio._util.environment import login_environment
 from fleettrio.cli.admin.lifecycle import (
     POLL_S,
     START_TIMEOUT_S,
@@ -23,9 +24,8 @@ from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, w
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import Paths, make_run_dir, resolve_paths
 from fleettrio.config.settings import load_config
-from fleettrio.environment import login_environment
+from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
-from fleettrio.managed.admin import find_broker
 from fleettrio.schema import KEPT_OFF, Empty, Status
 
 __all__ = ("demo", "down", "restart", "restart_daemon", "start_host", "stop_daemon", "up")
@@ -82,7 +82,7 @@ def up(
     if login_env:
         os.environ.update(login_environment(os.environ))
     # Imported lazily: only foreground mode needs Trio and the rest of the daemon.
-    from fleettrio.daemon import main as run_daemon
+    from fleettrio.daemon.main import main as run_daemon
 
     return run_daemon()
 

@@ -29,10 +29,10 @@ def dashboard(port: int) -> None:
 
     Only the operator can start the dashboard.
     """
+    from fleettrio._util.httpserver import listen, serve
     from fleettrio.cli.common.lifetime import until_stopped
     from fleettrio.dashboard.app import make_app
     from fleettrio.dashboard.daemon import Daemon
-    from fleettrio.httpserver import listen, serve
 
     paths = resolve_paths(os.environ)
     require_operator(paths)

@@ -11,22 +11,22 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 
+from fleettrio._util.environment import inheritable, login_environment
+from fleettrio._util.locks import lock_holder, lock_path
+from fleettrio._util.logfile import log_tail
+from fleettrio._util.processes import has_open, is_running
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import ProgressLine, note, warn, warn_ignored
 from fleettrio.client.connection import Client, ConnectionLost
 from fleettrio.config.paths import Paths, resolve_paths
-from fleettrio.environment import inheritable, login_environment
+from fleettrio.deploy.broker.admin import find_broker
+from fleettrio.deploy.broker.settings import files_of
+from fleettrio.deploy.services.catalogue import describe_service, log_file, platform_manager
+from fleettrio.deploy.services.manager import Manager
 from fleettrio.errors import BrokerUnavailable, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder
-from fleettrio.logfile import log_tail
-from fleettrio.managed.admin import find_broker
-from fleettrio.managed.settings import files_of
-from fleettrio.processes import has_open, is_running
 from fleettrio.schema import Done, Empty
-from fleettrio.services.catalogue import describe_service, log_file, platform_manager
-from fleettrio.services.manager import Manager
-from fleettrio.store.lock import lock_holder, lock_path
 
 __all__ = (
     "POLL_S",

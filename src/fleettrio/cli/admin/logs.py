@@ -17,18 +17,18 @@ from pathlib import Path
 
 import click
 
+from fleettrio._util.locks import lock_holder
+from fleettrio._util.logfile import LogReader
+from fleettrio._util.processes import has_open
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.log_view import LEVELS, Entry, format_json, format_text, parse_lines
 from fleettrio.cli.common.output import note, warn
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import load_config
+from fleettrio.daemon.store.queries import MIN_ID_CHARS
 from fleettrio.errors import USAGE, ConfigError, FleetTrioError
 from fleettrio.ids import short_id
-from fleettrio.logfile import LogReader
-from fleettrio.processes import has_open
 from fleettrio.schema import Trace, Traced
-from fleettrio.store.lock import lock_holder
-from fleettrio.store.queries import MIN_ID_CHARS
 from fleettrio.wire.gids import is_msg_id, is_trace_id
 
 __all__ = ("logs",)

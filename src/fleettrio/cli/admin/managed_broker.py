@@ -16,17 +16,17 @@ from collections.abc import Callable, Sequence
 import click
 import msgspec
 
+from fleettrio._util.environment import inheritable
+from fleettrio._util.files import locked
+from fleettrio._util.logfile import log_tail
 from fleettrio.cli.common.output import ProgressLine, echo, note
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
-from fleettrio.environment import inheritable
+from fleettrio.deploy.broker import running
+from fleettrio.deploy.broker.installation import server_folder
+from fleettrio.deploy.broker.settings import BrokerFiles, Settings, advertised_name, files_of
 from fleettrio.errors import BrokerUnavailable, ConfigError, FleetTrioError
-from fleettrio.files import locked
 from fleettrio.identity.private_files import make_private_folder, read_private, write_private
-from fleettrio.logfile import log_tail
-from fleettrio.managed import running
-from fleettrio.managed.installation import server_folder
-from fleettrio.managed.settings import BrokerFiles, Settings, advertised_name, files_of
 
 __all__ = ("broker_pid", "run", "set_up_broker", "start_broker", "stop_broker", "wait_for_broker")
 
@@ -43,7 +43,7 @@ def run() -> int:
     Set it up first with `fleettrio up --with-broker`. Stops cleanly on SIGTERM or Ctrl-C, and exits with 3 if RabbitMQ
     fails.
     """
-    from fleettrio.managed.supervisor import Supervisor
+    from fleettrio.deploy.broker.supervisor import Supervisor
 
     def log(text: str) -> None:
         with contextlib.suppress(OSError):  # the terminal may be gone
@@ -64,8 +64,8 @@ def set_up_broker(advertise: Sequence[str] | None, port: int | None) -> None:
     checks precede the first change, and an interrupted set-up can be repeated.
     """
     from fleettrio.cli.common.operator import require_operator
-    from fleettrio.managed.certificates import ensure_certificates
-    from fleettrio.managed.configuration import check_port
+    from fleettrio.deploy.broker.certificates import ensure_certificates
+    from fleettrio.deploy.broker.configuration import check_port
 
     config = load_config(os.environ)
     paths, files = config.paths, files_of(config.paths)
@@ -147,7 +147,7 @@ def _choose_settings(
 
 def _write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None:
     """Point `[broker]` at the managed broker, and keep the section's other settings."""
-    from fleettrio.cli.admin.editing import edit_toml, subtable
+    from fleettrio.config.editing import edit_toml, subtable
 
     wanted = {
         "uris": [settings.uri("127.0.0.1")],
@@ -162,7 +162,7 @@ def _write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None
 
 
 def _found_fleet(paths: Paths, host: str) -> None:
-    from fleettrio.clock import SystemClock
+    from fleettrio.daemon.clock import SystemClock
     from fleettrio.identity.host import load_fleet
     from fleettrio.identity.keys import make_host_key, make_operator_token
     from fleettrio.identity.owner import create_fleet

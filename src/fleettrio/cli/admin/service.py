@@ -9,7 +9,7 @@ import signal
 import click
 import msgspec
 
-from fleettrio.amq.root import Root
+from fleettrio.bridge.amq.root import Root
 from fleettrio.cli.admin.daemon import start_host
 from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker, wait_for_exit
 from fleettrio.cli.common.group import Group
@@ -18,12 +18,12 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, note, print_json, print_table, warn
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
+from fleettrio.deploy.broker.admin import find_broker
+from fleettrio.deploy.services.catalogue import describe_service, log_file, platform_manager
+from fleettrio.deploy.services.courier import has_rendezvous, replaceable_courier
+from fleettrio.deploy.services.manager import ROLES, Manager, ManagerError, Role, State
 from fleettrio.errors import FAILED
 from fleettrio.identity.private_files import make_private_folder
-from fleettrio.managed.admin import find_broker
-from fleettrio.services.catalogue import describe_service, log_file, platform_manager
-from fleettrio.services.courier import has_rendezvous, replaceable_courier
-from fleettrio.services.manager import ROLES, Manager, ManagerError, Role, State
 
 __all__ = ("remove_services", "service")
 

@@ -8,18 +8,18 @@ import pathlib
 
 import click
 
+from fleettrio._util.locks import lock_holder
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo
-from fleettrio.clock import SystemClock
 from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.daemon.store import backup as backups
+from fleettrio.daemon.store.health import StoreHealth
+from fleettrio.daemon.store.integrity import check_store
+from fleettrio.daemon.store.repair import repair
+from fleettrio.daemon.store.snapshot import pending_work
 from fleettrio.errors import FleetTrioError, StoreError
 from fleettrio.identity.keys import HostKeyFile, read_host_key
-from fleettrio.store import backup as backups
-from fleettrio.store.health import StoreHealth
-from fleettrio.store.integrity import check_store
-from fleettrio.store.lock import lock_holder
-from fleettrio.store.repair import repair
-from fleettrio.store.snapshot import pending_work
 
 __all__ = ("backup", "fix_store", "restore")
 

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import click
 
-from fleettrio.amq.root import Root
+from fleettrio._util.files import list_messages, list_names
+from fleettrio.bridge.amq.root import Root
 from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker
 from fleettrio.cli.admin.service import remove_services
 from fleettrio.cli.admin.setup import confirm, display_path, undo_setup
@@ -18,15 +19,14 @@ from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import load_config
+from fleettrio.daemon.store.rollback import counter_path
+from fleettrio.daemon.store.snapshot import pending_work
+from fleettrio.deploy.broker.settings import files_of
+from fleettrio.deploy.services.catalogue import log_file
 from fleettrio.errors import FAILED, ConfigError, StoreError
-from fleettrio.files import list_messages, list_names
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
-from fleettrio.managed.settings import files_of
-from fleettrio.services.catalogue import log_file
-from fleettrio.store.rollback import counter_path
-from fleettrio.store.snapshot import pending_work
 
 __all__ = ("uninstall",)
 

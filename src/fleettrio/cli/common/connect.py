@@ -56,7 +56,7 @@ def attach_with_env(client: Client, request: Attach, env: Mapping[str, str]) -> 
     """Attach an agent whose command or transport is to use `env`."""
     import msgspec
 
-    from fleettrio.environment import encode_environment, inheritable
+    from fleettrio._util.environment import encode_environment, inheritable
 
     encoded = encode_environment(inheritable(env))
     try:

@@ -6,7 +6,7 @@ import os
 import subprocess
 from collections.abc import Mapping
 
-from fleettrio.processes import status_of
+from fleettrio._util.processes import status_of
 
 __all__ = ("current_pane", "qualify_pane")
 

@@ -7,8 +7,7 @@ import signal
 import sys
 from collections.abc import Iterator
 
-from fleettrio.config.settings import LogSection
-from fleettrio.observe import set_up_log
+from fleettrio._util.observe import set_up_log
 
 __all__ = ("until_stopped",)
 
@@ -23,7 +22,7 @@ def until_stopped(*, json_log: bool = False) -> Iterator[None]:
         if not isinstance(sys.exception(), KeyboardInterrupt):  # a second signal must not interrupt the clean-up
             raise KeyboardInterrupt
 
-    set_up_log(LogSection(format="json" if json_log else "console"))
+    set_up_log(form="json" if json_log else "console")
     with contextlib.ExitStack() as stack, contextlib.suppress(KeyboardInterrupt):
         for number in _SIGNALS:
             stack.callback(signal.signal, number, signal.signal(number, stop))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from fleettrio.api.views.times import via_label
 from fleettrio.cli.common.output import echo, format_time, print_json, print_table
+from fleettrio.daemon.api.views.times import via_label
 from fleettrio.schema import JournalLine, MessageView, Shown
 from fleettrio.transports.text.sanitise import one_line
 

@@ -7,7 +7,7 @@ import contextlib
 import msgspec
 
 from fleettrio import __version__
-from fleettrio.build_id import build_id
+from fleettrio._util.build_id import build_id
 from fleettrio.cli.common.connect import connect
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import FleetTrioError

@@ -11,12 +11,12 @@ from collections.abc import Sequence
 
 import trio
 
+from fleettrio._util.environment import HARNESS_MARKS, inheritable
 from fleettrio.cli.common.output import note
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
-from fleettrio.environment import HARNESS_MARKS, inheritable
+from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.errors import FleetTrioError
-from fleettrio.launch.launcher import server_name
 from fleettrio.panes.processes import process_of, scope_prefix
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 from fleettrio.schema import AgentView, Empty, Fleet

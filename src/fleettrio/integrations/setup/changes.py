@@ -19,9 +19,9 @@ from pathlib import Path
 import msgspec
 
 from fleettrio import __version__
+from fleettrio._util.dotfiles import Dotfile, missing_folders, read_dotfile, write_dotfile, write_error
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.programs import Style, finds_programs
-from fleettrio.integrations.setup.dotfiles import Dotfile, missing_folders, read_dotfile, write_dotfile, write_error
 from fleettrio.integrations.setup.entries import Created, Edit, FileEdit
 from fleettrio.integrations.setup.plans import HARNESSES, Plan, plan
 from fleettrio.integrations.setup.undo_log import FileRecord, Record, UndoLog, digest

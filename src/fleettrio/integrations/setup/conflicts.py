@@ -16,8 +16,8 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.dotfiles import Dotfile, as_text, read_dotfile
 from fleettrio.integrations.harnesses.programs import MCP_NAME
-from fleettrio.integrations.setup.dotfiles import Dotfile, as_text, read_dotfile
 from fleettrio.integrations.setup.json_edit import EditError, read_json
 from fleettrio.integrations.setup.plans import Plan
 from fleettrio.integrations.setup.toml_edit import read_toml

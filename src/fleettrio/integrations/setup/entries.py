@@ -17,8 +17,8 @@ from typing import Any, Protocol
 
 import msgspec
 
+from fleettrio._util.dotfiles import SHEBANG, Dotfile, as_bytes, as_text
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.setup.dotfiles import SHEBANG, Dotfile, as_bytes, as_text
 from fleettrio.integrations.setup.json_edit import EditError, Entry, add_entries, containers, has_all, remove_entries
 from fleettrio.integrations.setup.toml_edit import has_table, table_of, with_table, without_table
 

@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.usertext import character_name
+from fleettrio._util.usertext import character_name
 
 __all__ = (
     "EditError",

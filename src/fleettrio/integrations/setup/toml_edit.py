@@ -16,9 +16,9 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.usertext import UnreadableText, parse_toml
 from fleettrio.integrations.harnesses.codex import toml
 from fleettrio.integrations.setup.json_edit import EditError
-from fleettrio.usertext import UnreadableText, parse_toml
 
 __all__ = ("has_table", "read_toml", "table_of", "with_table", "without_table")
 

@@ -27,7 +27,7 @@ from typing import TypeVar
 
 import msgspec
 
-from fleettrio.broker.connection import Refused
+from fleettrio.daemon.broker.connection import Refused
 from fleettrio.testing.broker_model.frames import (
     Blocked,
     Cancelled,

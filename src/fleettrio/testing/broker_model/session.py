@@ -14,8 +14,9 @@ from typing import Any
 
 import trio
 
-from fleettrio.broker.connection import AmqpChannel, DeliveryCallback, ResultCallback
-from fleettrio.broker.port import (
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.connection import AmqpChannel, DeliveryCallback, ResultCallback
+from fleettrio.daemon.broker.port import (
     Lanes,
     LinkBlocked,
     LinkUnblocked,
@@ -26,8 +27,7 @@ from fleettrio.broker.port import (
     SessionEvent,
     Traffic,
 )
-from fleettrio.broker.session import AmqpSession
-from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.session import AmqpSession
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Seconds, Tag
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, Unanswered
@@ -57,7 +57,7 @@ def _ignore(*_: object) -> None:
 
 
 class MemoryChannel:
-    """A `fleettrio.broker.connection.AmqpChannel` backed by a `ModelChannel`."""
+    """A `fleettrio.daemon.broker.connection.AmqpChannel` backed by a `ModelChannel`."""
 
     def __init__(
         self,
@@ -303,7 +303,7 @@ class MemorySession(AmqpSession):
 
 
 class MemoryLink:
-    """A `fleettrio.broker.connection.Link` backed by a `ModelConnection`."""
+    """A `fleettrio.daemon.broker.connection.Link` backed by a `ModelConnection`."""
 
     io_path = ("model", "in-memory broker")
 

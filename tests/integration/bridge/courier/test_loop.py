@@ -7,8 +7,8 @@ import threading
 
 import pytest
 
+from fleettrio._util.files import list_names
 from fleettrio.errors import FAILED
-from fleettrio.files import list_names
 from fleettrio.testing.waiting import wait_until
 from tests.support.rendezvous import response
 

@@ -7,10 +7,10 @@ import sys
 
 import pytest
 
+from fleettrio._util.files import list_names
+from fleettrio._util.observe import FAILPOINT_EXIT, FAILPOINT_VARIABLE
 from fleettrio.bridge.rendezvous.protocol import format_batch
 from fleettrio.errors import FAILED
-from fleettrio.files import list_names
-from fleettrio.observe import FAILPOINT_EXIT, FAILPOINT_VARIABLE
 from fleettrio.testing.rendezvous import RendezvousProcess
 from tests.support.bridge import pair
 from tests.support.rendezvous import response

@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.port import BrokerSession
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import EXCHANGES, shared_queues
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.port import BrokerSession
 from fleettrio.testing.broker_node import BrokerNode
 from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS
 from tests.support.amqp_paths import IO_PATHS, expected_io_path

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import trio
 
-from fleettrio.broker.amqp import open_adapter, open_lanes, open_session, open_topology_channel
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.amqp import open_adapter, open_lanes, open_session, open_topology_channel
 from fleettrio.testing.proxy import Proxy
 
 

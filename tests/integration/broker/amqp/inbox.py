@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 import trio
 
-from fleettrio.broker.port import BrokerSession, PublishResult, RawDelivery, RawPublish
 from fleettrio.core.model.topology import MSG, InboxQueue, inbox_queue
+from fleettrio.daemon.broker.port import BrokerSession, PublishResult, RawDelivery, RawPublish
 from fleettrio.ids import Gid, HostId
 from tests.support.session_items import ItemReceiver, consume_items, receive_results
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fleettrio.broker.port import BrokerSession
+from fleettrio.daemon.broker.port import BrokerSession
 from fleettrio.wire.deaths import read_deaths
 from tests.integration.broker.amqp.inbox import INBOX, consume, message, next_delivery, send, wait_for_count
 

@@ -8,9 +8,9 @@ import pytest
 import trio
 import trustme
 
-from fleettrio.broker.amqp import open_session
-from fleettrio.broker.port import ConsumerLocked
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.amqp import open_session
+from fleettrio.daemon.broker.port import ConsumerLocked
 from fleettrio.errors import (
     CertificateRejected,
     HostNotFound,

@@ -9,10 +9,10 @@ import pytest
 import trio
 from aiormq.connection import Connection
 
-from fleettrio.broker import amqp
-from fleettrio.broker.port import PublishStatus
-from fleettrio.broker.streams import Streams
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker import amqp
+from fleettrio.daemon.broker.port import PublishStatus
+from fleettrio.daemon.broker.streams import Streams
 from fleettrio.errors import SessionLost
 from fleettrio.testing.proxy import Proxy
 from tests.integration.broker.amqp.inbox import LIMIT_S, message, next_result

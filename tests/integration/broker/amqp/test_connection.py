@@ -9,9 +9,10 @@ import msgspec
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_session
-from fleettrio.broker.library_compat import UNRESPONSIVE
-from fleettrio.broker.port import (
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.amqp import open_session
+from fleettrio.daemon.broker.library_compat import UNRESPONSIVE
+from fleettrio.daemon.broker.port import (
     BrokerSession,
     LinkBlocked,
     LinkUnblocked,
@@ -20,8 +21,7 @@ from fleettrio.broker.port import (
     RawDelivery,
     RawPublish,
 )
-from fleettrio.broker.session import CLOSED
-from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.session import CLOSED
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Tag
 from fleettrio.testing.broker_node import BrokerNode

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_session
-from fleettrio.broker.port import (
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.core.model.topology import MSG, Binding, InboxQueue, Queue, inbox_queue, roster_queue
+from fleettrio.daemon.broker.amqp import open_session
+from fleettrio.daemon.broker.port import (
     BrokerSession,
     ConsumerCancelled,
     ConsumerLocked,
@@ -14,9 +16,7 @@ from fleettrio.broker.port import (
     RawDelivery,
     SessionEvent,
 )
-from fleettrio.broker.session import QUEUE_DELETED
-from fleettrio.config.broker import BrokerSettings
-from fleettrio.core.model.topology import MSG, Binding, InboxQueue, Queue, inbox_queue, roster_queue
+from fleettrio.daemon.broker.session import QUEUE_DELETED
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import Gid, HostId, Tag
 from tests.integration.broker.amqp.inbox import (

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.broker.amqp import open_session
-from fleettrio.broker.port import BrokerSession, ConsumerLocked, PublishStatus
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import (
     EXCHANGES,
@@ -15,6 +13,8 @@ from fleettrio.core.model.topology import (
     permissions_of,
     shared_queues,
 )
+from fleettrio.daemon.broker.amqp import open_session
+from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, PublishStatus
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Gid, HostId
 from fleettrio.testing.broker_node import BrokerNode

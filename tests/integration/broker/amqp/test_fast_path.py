@@ -18,8 +18,8 @@ from pamqp.commands import Basic
 from pamqp.header import ContentHeader
 from pamqp.heartbeat import Heartbeat
 
-from fleettrio.broker.fast_path import Consumer, FastPath, Publisher
-from fleettrio.broker.port import PublishResult, PublishStatus, RawDelivery, RawPublish
+from fleettrio.daemon.broker.fast_path import Consumer, FastPath, Publisher
+from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawDelivery, RawPublish
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
 from tests.integration.broker.amqp.inbox import message

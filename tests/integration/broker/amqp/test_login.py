@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.login import Failover, addresses
-from fleettrio.broker.port import is_login_refused
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.login import Failover, addresses
+from fleettrio.daemon.broker.port import is_login_refused
 from fleettrio.errors import ConfigError, LoginRefused, PortRefused, ProtocolMisuse, SessionLost
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.broker_node import BrokerNode

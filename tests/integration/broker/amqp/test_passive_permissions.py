@@ -5,13 +5,13 @@ import contextlib
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_session, open_topology_channel
-from fleettrio.broker.declare import ResourceState
-from fleettrio.broker.port import PublishStatus, QueueForbidden
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model import topology
+from fleettrio.daemon.broker.amqp import open_session, open_topology_channel
+from fleettrio.daemon.broker.declare import ResourceState
+from fleettrio.daemon.broker.port import PublishStatus, QueueForbidden
+from fleettrio.daemon.routing import topology as relays
 from fleettrio.errors import TOPOLOGY_FIX, TopologyMissing
-from fleettrio.routing import topology as relays
 from tests.integration.broker.amqp.inbox import INBOX, LIMIT_S, message, send
 from tests.support.strict_broker import RULES, strict_proxy
 

@@ -12,12 +12,12 @@ import pytest
 import trio
 from aiormq.connection import Connection
 
-from fleettrio.broker import library_compat
-from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.library_compat import connection_fallback_reason
-from fleettrio.broker.port import PublishStatus
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import EXCHANGES, shared_queues
+from fleettrio.daemon.broker import library_compat
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.library_compat import connection_fallback_reason
+from fleettrio.daemon.broker.port import PublishStatus
 from fleettrio.errors import ConfigError
 from fleettrio.testing.broker_node import BrokerNode
 from tests.architecture.sources import ROOT

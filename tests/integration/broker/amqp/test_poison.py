@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 import trio
 
-from fleettrio.broker.port import BrokerSession
 from fleettrio.core.model.topology import MSG, ROSTER, Queue, roster_queue
+from fleettrio.daemon.broker.port import BrokerSession
 from fleettrio.ids import HostId
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.raw_client import RawClient, field, nested_arrays, properties, table

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_session
-from fleettrio.broker.port import BrokerSession, PublishStatus
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import MSG, Binding, Queue
+from fleettrio.daemon.broker.amqp import open_session
+from fleettrio.daemon.broker.port import BrokerSession, PublishStatus
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.wire.headers import MAX_TABLE
 from tests.integration.broker.amqp.inbox import (

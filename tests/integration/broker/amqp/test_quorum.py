@@ -4,10 +4,10 @@ import msgspec
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_session
-from fleettrio.broker.declare import QueueCounts, TopologyChannel
-from fleettrio.broker.port import ConsumerLocked, QueueMismatch
 from fleettrio.core.model.topology import DEAD_LETTERS, MSG, OPS, REPORTED_DEAD_LETTERS, REPORTED_KEY, Binding, Queue
+from fleettrio.daemon.broker.amqp import open_session
+from fleettrio.daemon.broker.declare import QueueCounts, TopologyChannel
+from fleettrio.daemon.broker.port import ConsumerLocked, QueueMismatch
 from tests.integration.broker.amqp.inbox import INBOX, PREFETCH, consume, message, next_delivery, send, wait_for_count
 
 

@@ -5,7 +5,7 @@ import msgspec
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_lanes, open_session
+from fleettrio.daemon.broker.amqp import open_lanes, open_session
 from fleettrio.errors import SessionLost
 from fleettrio.testing.proxy import Proxy
 from tests.integration.broker.amqp.inbox import INBOX, consume, message, next_delivery, next_result, send

@@ -10,9 +10,9 @@ import msgspec
 import trio
 import trio.testing
 
-from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.port import BrokerSession
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.port import BrokerSession
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, ModelConnection
 from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Returned
 from fleettrio.testing.broker_model.message import Message, Value, encode_table

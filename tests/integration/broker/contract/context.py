@@ -15,8 +15,9 @@ from typing import Protocol, TypeAlias
 import msgspec
 import trio
 
-from fleettrio._pure.tables import take_counted, take_value
-from fleettrio.broker.port import (
+from fleettrio._accel._pure.tables import take_counted, take_value
+from fleettrio.core.model.topology import Binding, Exchange, Queue
+from fleettrio.daemon.broker.port import (
     BrokerSession,
     ConsumerCancelled,
     ConsumerLocked,
@@ -26,8 +27,7 @@ from fleettrio.broker.port import (
     RawDelivery,
     RawPublish,
 )
-from fleettrio.broker.session import QUEUE_DELETED
-from fleettrio.core.model.topology import Binding, Exchange, Queue
+from fleettrio.daemon.broker.session import QUEUE_DELETED
 from fleettrio.errors import SessionLost
 from fleettrio.testing.broker_model.message import Value
 from fleettrio.wire.deaths import read_deaths

@@ -7,8 +7,8 @@ import pytest
 import trio
 import trio.testing
 
-from fleettrio.broker.port import PublishStatus, RawDelivery, RawPublish
 from fleettrio.core.model.topology import Queue
+from fleettrio.daemon.broker.port import PublishStatus, RawDelivery, RawPublish
 from fleettrio.errors import SessionLost
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, ModelConnection, Unanswered
 from fleettrio.testing.broker_model.frames import (

@@ -8,9 +8,9 @@ import random
 import pytest
 import trio
 
-from fleettrio.broker.port import ConsumerCancelled, ConsumerLocked, RawDelivery
-from fleettrio.broker.session import QUEUE_DELETED
 from fleettrio.core.model.topology import Binding
+from fleettrio.daemon.broker.port import ConsumerCancelled, ConsumerLocked, RawDelivery
+from fleettrio.daemon.broker.session import QUEUE_DELETED
 from fleettrio.testing.broker_node import BrokerNode
 from tests.integration.broker.contract.backends import ModelRunner, RabbitRunner
 from tests.integration.broker.contract.context import Client, Context, Scenario

@@ -15,9 +15,9 @@ from collections.abc import Iterator
 import pytest
 
 from fleettrio import schema
+from fleettrio._util.locks import lock_path
 from fleettrio.cli.admin.lifecycle import daemon_environment
 from fleettrio.config.paths import resolve_paths
-from fleettrio.store.lock import lock_path
 from fleettrio.testing.ports import held_port
 from tests.support.cli.canned import status
 from tests.support.cli.fake_daemon import Cli, FakeDaemon

@@ -4,8 +4,8 @@ import textwrap
 
 import pytest
 
-from fleettrio.broker.login import addresses
 from fleettrio.config.settings import load_config
+from fleettrio.daemon.broker.login import addresses
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.private_files import write_private
 from fleettrio.wire.hostline import host_line

@@ -6,10 +6,9 @@ import signal
 
 import pytest
 
+from fleettrio._util.observe import get_logger, set_up_log
 from fleettrio.config.paths import resolve_paths
-from fleettrio.config.settings import LogSection
-from fleettrio.observe import get_logger, set_up_log
-from fleettrio.store.lock import hold_lock
+from fleettrio.daemon.store.lock import hold_lock
 
 TRACE, OTHER_TRACE = "aaaa" + "1" * 24 + "bbbb", "aaaa" + "2" * 24 + "cccc"
 FIRST, REPLY, OTHER = (f"019a0000-0000-7000-8000-00000000{end}" for end in ("d001", "d002", "d003"))
@@ -23,7 +22,7 @@ def path(home):
 
 
 def write_conversations(path, form="json"):
-    target = set_up_log(LogSection(level="debug", format=form, file=str(path)))
+    target = set_up_log(level="debug", form=form, file=str(path))
     log = get_logger("test")
     log.info("unrelated")
     log.info("only-message", msg_id=FIRST)

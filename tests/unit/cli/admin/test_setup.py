@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 import pytest
 
-from fleettrio.api.mcp.registry import TOOLS
 from fleettrio.config.paths import resolve_paths
+from fleettrio.daemon.api.mcp.registry import TOOLS
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.json_edit import read_json
 from fleettrio.integrations.setup.plans import plan

@@ -10,8 +10,8 @@ from json import loads
 import pytest
 
 from fleettrio import schema
+from fleettrio._util.dotfiles import read_dotfile, write_dotfile
 from fleettrio.integrations.harnesses import programs
-from fleettrio.integrations.setup.dotfiles import read_dotfile, write_dotfile
 from fleettrio.integrations.setup.plans import HARNESSES, plan
 from fleettrio.integrations.setup.toml_edit import read_toml
 

@@ -12,8 +12,8 @@ import pytest
 from rich.cells import cell_len
 
 from fleettrio import schema
-from fleettrio.api.server.listener import CallError
 from fleettrio.cli.common.fleet_view import format_trust
+from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.canned import HOSTILE, MSG, TRACE, fleet, host, journal, message, status, view
 from tests.support.cli.fake_daemon import Cli, CliResult, FakeDaemon
 

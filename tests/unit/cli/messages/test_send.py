@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from fleettrio import schema
-from fleettrio.api.server.listener import CallError
 from fleettrio.cli.messages.sending import FILE_HINT, QUOTING_HINT
+from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.canned import MSG, answered, message, not_yet, sent, view
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
 

@@ -13,9 +13,9 @@ import msgspec
 import pytest
 
 from fleettrio import schema
-from fleettrio.api.server.listener import CallError
 from fleettrio.cli.messages.send_lines import _read_batches
 from fleettrio.client.connection import REQUEST_LIMIT
+from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
 
 

@@ -8,7 +8,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from fleettrio.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.core.control.claims import key_problem
 from fleettrio.core.control.rpc import RpcResult
 from fleettrio.core.model import actions as do
@@ -16,6 +15,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
+from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.ids import HostId, Tag
 from fleettrio.wire.bodies import RpcBody, RpcCall
 from fleettrio.wire.envelope import Kind

@@ -5,13 +5,13 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from fleettrio.api.views.status_text import sent_status_text
 from fleettrio.core.control.pause import NOTHING_TO_RESUME
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control
 from fleettrio.core.model.requests import AttachRequested, PauseRequested
 from fleettrio.core.model.rows import SentState
+from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.ids import HostId, MsgId, TraceId
 from fleettrio.wire.bodies import PauseBody
 from fleettrio.wire.envelope import Kind

@@ -2,9 +2,9 @@
 
 import pytest
 
-from fleettrio.api.views.messages import sent_view
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.actions import EndSession
+from fleettrio.daemon.api.views.messages import sent_view
 from tests.support.core.builders import pair
 
 

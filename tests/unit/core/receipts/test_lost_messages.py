@@ -2,10 +2,10 @@
 
 import pytest
 
-from fleettrio.api.views.messages import sent_view
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.errors import FAILED
 from tests.support.core.builders import pair
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.api.views.status_text import sent_status_text
 from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.inbound.tombstones import RECALL_RATE
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.events import Event, Loaded, LoadFailed
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH
+from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.ids import Leaf
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, pair, summarise

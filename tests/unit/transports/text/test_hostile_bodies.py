@@ -7,11 +7,10 @@ import json
 
 import pytest
 
-from fleettrio.config.settings import LogSection
+from fleettrio._util.observe import get_logger, set_up_log
 from fleettrio.core.model.actions import Nudge
+from fleettrio.daemon.runtime.tasks.deliver import nudge_text
 from fleettrio.ids import Gid
-from fleettrio.observe import get_logger, set_up_log
-from fleettrio.runtime.tasks.deliver import nudge_text
 from fleettrio.transports.text.digest import DIGEST_LIMIT, DigestInfo, digest
 from fleettrio.transports.text.frame import MARK, FrameInfo, frame
 from fleettrio.transports.text.sanitise import clean, one_line
@@ -121,7 +120,7 @@ def test_digest_and_nudge_have_no_leaks(name: str) -> None:
 @pytest.mark.parametrize("form", ["json", "console"])
 def test_log_entry_is_one_line_without_leaks(name: str, form: str) -> None:
     stream = io.StringIO()
-    set_up_log(LogSection(format=form), stream, clean=lambda text: one_line(text, 500))  # type: ignore[arg-type]
+    set_up_log(stream, form=form, clean=lambda text: one_line(text, 500))
     hostile = HOSTILE[name].decode("utf-8", "surrogateescape")[:2_000]
     get_logger("corpus").error("refused", reason=hostile, detail=hostile, peer=hostile)
     (written,) = stream.getvalue().removesuffix("\n").split("\n")

@@ -1,0 +1,1 @@
+"""Files, processes, environments, logging and text. This file imports nothing, because every hook loads it."""

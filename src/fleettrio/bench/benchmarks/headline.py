@@ -1,0 +1,50 @@
+"""The short default run: compiled against pure Python, the local bus, and the hop against the baseline.
+
+It needs only the installed package. A row that lacks the extension, the broker or pika says what to install.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterator
+
+from fleettrio import _accel
+from fleettrio.bench.benchmarks import hop, local, micro
+from fleettrio.bench.context import Context
+from fleettrio.bench.hop_rounds import Rounds
+from fleettrio.bench.host_pair import HostPair
+from fleettrio.bench.peers import BASELINE, Peers
+from fleettrio.bench.results import Row, failed_row
+from fleettrio.bench.traffic import SendPattern
+from fleettrio.testing.broker_process import BrokerNodeError
+
+__all__ = ("measure",)
+
+_LOCAL_MESSAGES = 2_560
+_ROUND_S = 1.0
+_WINDOW, _GROUP = 1024, 256
+"""Both sides keep the same number of messages in flight, because there is no time to tune each."""
+_QUICK_START = "[timers]\nbeat_s = 1\n"
+"""With the default heartbeat interval, the hosts would take several seconds longer to find each other."""
+
+
+def measure(context: Context) -> Iterator[Row]:
+    yield from micro.measure_pipelines(context)
+    yield from local.measure(context, _LOCAL_MESSAGES)
+    try:
+        context.broker()
+    except BrokerNodeError as error:
+        reason = f"{error}; {error.hint}" if error.hint else str(error)
+        yield failed_row("hop.baseline", hop.TITLE, "msg/s", reason, implementation=_accel.IMPLEMENTATION)
+    else:
+        yield from _hop(context)
+
+
+def _hop(context: Context) -> Iterator[Row]:
+    ours, rounds = _accel.IMPLEMENTATION, Rounds(context, _ROUND_S, warmup=2 * _WINDOW)
+    pattern = SendPattern(1, _WINDOW // _GROUP, _GROUP)
+    with HostPair(context, ours, pattern=pattern, extra_config=_QUICK_START) as pair:
+        rounds.add_pair(ours, pair)
+        rounds.add(BASELINE.name, functools.partial(Peers(context).hop, BASELINE, window=_WINDOW))
+        rounds.run()
+    return hop.baseline_rows(rounds, ours)

@@ -1,0 +1,200 @@
+"""Latency of single messages: request and reply against the peers, and each delivery path."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import pathlib
+import sqlite3
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+from fleettrio.bench.benchmarks.hop import implementations
+from fleettrio.bench.context import Context
+from fleettrio.bench.delivery_paths import PATHS, Agent, DeliveryPath, run_agent
+from fleettrio.bench.host_pair import BODY, HostPair
+from fleettrio.bench.peers import BASELINE, PEERS, Peer, PeerMissing, Peers
+from fleettrio.bench.processes import MeasurementFailed
+from fleettrio.bench.results import Goal, Row, at_most, failed_row, ratio_at_least, row
+from fleettrio.bench.samples import Samples, alternate, quantile
+from fleettrio.client.connection import Client
+from fleettrio.schema import Confirm, Send, Show, Wait
+from fleettrio.testing.agents.room import TmuxRoom
+
+__all__ = ("measure", "measure_round_trips", "time_delivery")
+
+CALLS = 100
+_WARMUP = 10
+_READS = 60
+_ROWS = {
+    BASELINE.name: "latency.baseline{}",
+    "aio-pika": "G8{}",
+    "raw socket": "G8{}.raw",
+    "pika": "G8{}.pika",
+    "aio-pika/uvloop": "G8{}.uvloop",
+}
+"""Peer name → row id, with a place for the percentile."""
+_GOAL = ratio_at_least(1 / 2.3)
+"""The median round trip may take 2.3 times as long as the baseline's."""
+_TRIP = "request and reply round trip"
+_DISK = "SQLite commits"
+_COMMITS = 4
+"""Number of sequential commits in a round trip. Each depends on the previous one, so they cannot be grouped."""
+
+
+def measure(context: Context) -> Iterator[Row]:
+    with contextlib.ExitStack() as stack:
+        room = stack.enter_context(TmuxRoom())
+        pairs = {
+            implementation: stack.enter_context(HostPair(context, implementation, agents=0, env=room.env))
+            for implementation in implementations()
+        }
+        yield from measure_round_trips(context, pairs, [PEERS[name] for name in _ROWS])
+        yield from _measure_paths(context, pairs[implementations()[0]], room)
+
+
+# --- round trips
+
+
+def measure_round_trips(context: Context, pairs: Mapping[str, HostPair], with_peers: Sequence[Peer]) -> Iterator[Row]:
+    """Time a 1 KiB request and its 1 KiB reply on each running pair of hosts, in alternation with the peers."""
+    peers, trips, failures = Peers(context), dict[str, list[list[float]]](), dict[str, str]()
+    with contextlib.ExitStack() as stack:
+        cases: dict[str, Callable[[int], list[float]]] = {}
+        for implementation, pair in pairs.items():
+            answering = stack.enter_context(run_agent(pair.beta, PATHS["stream"], context.folder, answers=True))
+            pair.wait_known(answering.address)
+            client = stack.enter_context(pair.alpha.client())
+            cases[implementation] = functools.partial(_round_trips, client, answering)
+        for peer in with_peers:
+            cases[peer.name] = functools.partial(peers.trips, peer)
+        if PEERS["aio-pika"] in with_peers:
+            cases[_DISK] = functools.partial(_commits, context.folder / "commits.db")
+        for name in list(cases):
+            context.progress.step(f"{name}: warming up")
+            try:
+                cases[name](_WARMUP)
+                trips[name] = []
+            except (MeasurementFailed, PeerMissing) as error:
+                failures[name] = str(error)
+                del cases[name]
+        bound = {name: functools.partial(run, CALLS) for name, run in cases.items()}
+        for number, name, found in alternate(bound, context.rounds):
+            trips[name].append(found)
+            context.progress.step(f"{name}: {1e3 * quantile(found, 0.5):.2f} ms", number + 1, context.rounds)
+    for pair in pairs.values():
+        yield from _round_trip_rows(trips, failures, pair, with_peers)
+    if _DISK in trips:
+        theirs = None if "aio-pika" in failures else _ms(trips["aio-pika"], 0.5)
+        title = f"{_COMMITS} sequential 1 KiB commits in plain SQLite: median"
+        yield row("room.commits", title, "ms", _ms(trips[_DISK], 0.5), theirs, peer_name="aio-pika")
+
+
+def _round_trip_rows(
+    trips: dict[str, list[list[float]]], failures: dict[str, str], pair: HostPair, peers: Sequence[Peer]
+) -> Iterator[Row]:
+    ours, labels = pair.implementation, pair.labels
+    for suffix, label, share in (("", "median", 0.5), (".p99", "p99", 0.99)):
+        for peer in peers:
+            row_id, title = _ROWS[peer.name].format(suffix), f"{_TRIP}: {label}"
+            goal = _GOAL if peer is BASELINE and ours == "compiled" and not suffix else None
+            common = {"peer_name": peer.name, "goal": goal, **labels}
+            if ours in failures:
+                yield failed_row(row_id, title, "ms", failures[ours], **common)
+            elif peer.name in failures:
+                yield row(row_id, title, "ms", _ms(trips[ours], share), notes=[failures[peer.name]], **common)
+            else:
+                yield row(row_id, title, "ms", _ms(trips[ours], share), _ms(trips[peer.name], share), **common)
+
+
+def _ms(rounds: list[list[float]], share: float) -> Samples:
+    return Samples(tuple(1e3 * quantile(found, share) for found in rounds))
+
+
+def _round_trips(client: Client, agent: Agent, count: int) -> list[float]:
+    """Time `count` round trips in seconds, checking that each request is injected and answered exactly once."""
+    body, seconds, sent = os.urandom(BODY), list[float](), list[str]()
+    for _ in range(count):
+        began = time.perf_counter()
+        (message,) = client.call("send", Send(to=[agent.address], body=body, wants_reply=True)).messages
+        result = client.call("wait", Wait(ids=[message.msg_id]))
+        seconds.append(time.perf_counter() - began)
+        if not result.done or [answer.re for answer in result.answers] != [message.msg_id]:
+            raise MeasurementFailed(f"a request got no reply within a minute: {message.sentence}")
+        if len(result.answers[0].body) != BODY:
+            raise MeasurementFailed(f"a reply has {len(result.answers[0].body)} bytes instead of {BODY}")
+        client.call("confirm", Confirm(result.cursor))
+        sent.append(message.msg_id)
+    for msg_id in sent:
+        (shown,) = client.call("show", Show(id=msg_id)).messages
+        if shown.state not in ("injected", "answered"):
+            raise MeasurementFailed(f"an answered request is in the unexpected state {shown.state}")
+    return seconds
+
+
+def _commits(file: pathlib.Path, count: int) -> list[float]:
+    """Time the commits of `count` round trips in plain SQLite, with the store's fsync setting."""
+    seconds = list[float]()
+    with contextlib.closing(sqlite3.connect(file, isolation_level=None)) as connection:
+        for statement in ("PRAGMA journal_mode = WAL", "PRAGMA synchronous = FULL", _CREATE_TABLE):
+            connection.execute(statement)
+        for _ in range(count):
+            began = time.perf_counter()
+            for _ in range(_COMMITS):
+                connection.execute("INSERT INTO body(body) VALUES (?)", (os.urandom(BODY),))
+            seconds.append(time.perf_counter() - began)
+    return seconds
+
+
+_CREATE_TABLE = "CREATE TABLE IF NOT EXISTS body(id INTEGER PRIMARY KEY, body BLOB NOT NULL)"
+
+
+# --- delivery paths
+
+
+def _measure_paths(context: Context, pair: HostPair, room: TmuxRoom) -> Iterator[Row]:
+    for path in PATHS.values():
+        context.progress.step(f"delivery by {path.name}")
+        with run_agent(pair.beta, path, context.folder, room=room) as agent:
+            pair.wait_known(agent.address)
+            for origin, host in (("local", pair.beta), ("remote", pair.alpha)):
+                with host.client() as client:
+                    yield from _path_rows(context, path, origin, client, agent, pair)
+
+
+def _path_rows(
+    context: Context, path: DeliveryPath, origin: str, client: Client, agent: Agent, pair: HostPair
+) -> Iterator[Row]:
+    goal: Goal = at_most(path.goal_ms)
+    labels: dict[str, Any] = {"implementation": pair.implementation, "lane": pair.lane, "fsync": "FULL"}
+    title, prefix = (f"send to read by {path.name}, {origin}", "here." if origin == "local" else "")
+    seconds = list[float]()
+    try:
+        for number in range(_READS):
+            seconds.append(time_delivery(client, agent))
+            context.progress.step(f"delivery by {path.name}, {origin}", number + 1, _READS)
+    except MeasurementFailed as error:
+        yield failed_row(f"G14.{prefix}{path.name}", title, "ms", str(error), goal=goal, **labels)
+        return
+    ms = [1e3 * one for one in seconds]
+    row_id, median, p99 = f"G14.{prefix}{path.name}", Samples((quantile(ms, 0.5),)), Samples((quantile(ms, 0.99),))
+    yield row(row_id, f"{title}: median", "ms", median, goal=goal, **labels)
+    yield row(f"{row_id}.p99", f"{title}: p99", "ms", p99, **labels)
+
+
+def time_delivery(client: Client, agent: Agent) -> float:
+    """Send a message to an idle agent and return the seconds until the agent reads it.
+
+    Waits for the delivery to be confirmed, and first for the previous turn to end if the agent reports that. This keeps
+    the agent's own processing time out of the measurement.
+    """
+    agent.wait_idle()
+    before = agent.turns()
+    began = time.time()
+    (message,) = client.call("send", Send(to=[agent.address], body=b"please look at it\n" * 57)).messages
+    elapsed = agent.wait_turn(len(before)) - began
+    if not client.call("wait", Wait(ids=[message.msg_id], until="delivered")).done:
+        raise MeasurementFailed(f"{agent.address} read a message that its host reports as undelivered")
+    return elapsed

@@ -1,0 +1,1 @@
+"""Records, tables, plots and flame graphs of benchmark results."""

@@ -1,0 +1,1 @@
+"""Commands that create a fleet and change its hosts and regions."""

@@ -1,0 +1,89 @@
+"""`fleettrio init`: create the host key and, optionally, a fleet and the broker configuration."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from fleettrio.cli.admin.config import add_broker
+from fleettrio.cli.common.connect import reload_daemon
+from fleettrio.cli.common.operator import require_operator
+from fleettrio.cli.common.output import echo
+from fleettrio.config.paths import Paths
+from fleettrio.config.settings import Config, load_config
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.errors import ConfigError
+from fleettrio.identity.host import load_fleet
+from fleettrio.identity.keys import make_operator_token, read_host_key, read_owner_key, rename_host
+from fleettrio.identity.owner import create_fleet
+from fleettrio.ids import FleetId, HostId
+from fleettrio.wire.fingerprint import words
+from fleettrio.wire.gids import NAME_RULE, is_fleet_id, is_name
+from fleettrio.wire.hostline import host_line, read_host_line
+
+__all__ = ("init",)
+
+_NEXT_INDENT = " " * len("next: ")
+
+
+@click.command(epilog="\b\nExamples:\n  fleettrio init --host laptop\n  fleettrio init --host hub --new-fleet prod")
+@click.option("--host", "host_id", metavar="ID", help="Id for this host (default: derived from the host name).")
+@click.option("--new-fleet", metavar="NAME", help="Create a fleet owned by this host.")
+@click.option(
+    "--broker", metavar="URI", help="Add this broker to the configuration. Its password is stored in a separate file."
+)
+def init(host_id: str | None, new_fleet: str | None, broker: str | None) -> None:
+    """Create this host's key and, optionally, a new fleet.
+
+    Prints the public key line to pass to `fleettrio host add`. Running it again keeps the key and prints the same line.
+    """
+    config = load_config(os.environ)
+    require_operator(config.paths)
+    paths = config.paths
+    name = _choose_host_id(config, host_id)
+    if new_fleet is not None and (not is_fleet_id(new_fleet) or new_fleet.startswith("solo-")):
+        raise click.UsageError(
+            f"invalid fleet name {new_fleet!r}: use up to 63 lower-case letters, digits and hyphens, "
+            "not starting with 'solo-'"
+        )
+    existing = read_host_key(paths)
+    key = rename_host(paths, name)
+    if broker is not None:
+        add_broker(paths, broker)
+    make_operator_token(paths)
+    line = host_line(HostId(key.host), key.gen, key.seed_bytes)
+    click.echo(f"host {key.host}: key {'already exists' if existing else 'created'} in {paths.keys_dir}")
+    click.echo(f"  {words(read_host_line(line).key)}")
+    if new_fleet is not None:
+        fleet = create_fleet(paths, FleetId(new_fleet), SystemClock().wall())
+        click.echo(f"fleet {fleet.fleet_id}: created, revision {fleet.rev}, owned by this host. Owner phrase:")
+        click.echo(f"  {words(fleet.owner_key)}")
+    click.echo("\nPublic key line for this host (safe to share):\n")
+    click.echo(line)
+    click.echo()
+    echo(_next_step(paths), indent=_NEXT_INDENT)
+    reload_daemon()
+
+
+def _choose_host_id(config: Config, requested: str | None) -> HostId:
+    """Choose the host id from `requested`, the existing key, the configuration or the host name, in that order."""
+    if requested is not None and not is_name(requested):
+        raise click.UsageError(f"invalid host id {requested!r} ({NAME_RULE})")
+    if requested is not None and config.host.id and requested != config.host.id:
+        raise ConfigError([f"--host {requested!r} conflicts with host.id = {config.host.id!r} in the configuration"])
+    key = read_host_key(config.paths)
+    if requested is None:
+        return HostId(key.host) if key is not None else config.host_id
+    return HostId(requested)
+
+
+def _next_step(paths: Paths) -> str:
+    if read_owner_key(paths) is not None:
+        return "next: run `fleettrio host add LINE` with each other host's key line, then `fleettrio up`"
+    if load_fleet(paths) is not None:
+        return "next: `fleettrio up`"
+    return (
+        "next: have the fleet's owner run `fleettrio host add LINE`, then run `fleettrio host import FILE` here; "
+        "to use only this machine, run `fleettrio up`"
+    )

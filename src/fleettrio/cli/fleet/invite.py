@@ -1,0 +1,159 @@
+"""`fleettrio invite`: issue the line with which one host can join the fleet."""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import ssl
+from pathlib import Path
+
+import click
+import msgspec
+
+from fleettrio._util.usertext import decode_text
+from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.grants import parse_grants
+from fleettrio.cli.common.operator import require_operator
+from fleettrio.cli.common.options import json_option
+from fleettrio.cli.common.output import note, print_json
+from fleettrio.cli.fleet.host_logins import reconcile_logins
+from fleettrio.cli.fleet.join import read_password_file
+from fleettrio.config.addresses import is_loopback
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.config.settings import Config, load_config
+from fleettrio.config.uris import AMBIGUITY, ENCODING_FIX, parse_uri
+from fleettrio.core.model.topology import Permissions
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.deploy.broker.admin import find_broker, password_hash
+from fleettrio.errors import BrokerUnavailable, ConfigError
+from fleettrio.identity.invitations import issue
+from fleettrio.identity.keys import read_host_key
+from fleettrio.identity.owner import owned_fleet
+from fleettrio.ids import HostId, WallMs
+from fleettrio.schema import Empty, Status
+from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.gids import NAME_RULE, is_name
+from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
+
+__all__ = ("invite",)
+
+_CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
+
+
+class InviteResult(msgspec.Struct):
+    """The output of `invite --json`."""
+
+    host: str
+    line: str
+    expires_at: int
+
+
+@click.command(epilog="\b\nExamples:\n  fleettrio invite laptop\n  fleettrio invite laptop --user laptop")
+@click.argument("host_id", metavar="HOST")
+@click.option("--grants", metavar="LIST", help="Comma-separated permissions (default: ask,broadcast,reply,send).")
+@click.option("--user", metavar="NAME", help="The new host's existing login on an external broker.")
+@click.option(
+    "--password-file", metavar="FILE", help="Put that login's password in the line. Otherwise `join` asks for it."
+)
+@click.option("--broker", "uri", metavar="URI", help="The broker's address for the new host, if it is not this host's.")
+@json_option
+def invite(
+    host_id: str, grants: str | None, user: str | None, password_file: str | None, uri: str | None, as_json: bool
+) -> None:
+    """Invite a host to the fleet.
+
+    Run this on the fleet owner's host, and pass the printed line to `fleettrio join` on the new one. The line is a
+    secret. It works once, expires after 15 minutes, and replaces any earlier invitation for HOST.
+    """
+    from fleettrio.daemon.broker.login import uri_problems  # loads Trio
+
+    config = load_config(os.environ)
+    require_operator(config.paths)
+    if not is_name(host_id):
+        raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
+    granted = None if grants is None else parse_grants(grants)
+    fleet, section = _fleet_to_join(config, HostId(host_id)), config.broker_section
+    if uri and (problems := uri_problems(BrokerSettings(uris=(uri,), allow_plaintext=section.allow_plaintext))):
+        raise ConfigError([problem.replace("broker.uris[0]", "--broker") for problem in problems])
+    managed = find_broker(config.paths)
+    addresses = [parse_uri(each) for each in ([uri] if uri else [managed.public_uri] if managed else section.uris)]
+    if any(address.is_ambiguous for address in addresses):
+        raise ConfigError([f"the broker's URI is ambiguous: {AMBIGUITY}"], hint=ENCODING_FIX)
+    user = user or (addresses[0].user if uri else "")
+    password = read_password_file(password_file) if password_file else addresses[0].password if uri else ""
+    if managed and (user or password):
+        raise click.UsageError("the managed broker creates the host's login; omit the user and password")
+    if not managed and not user:
+        raise click.UsageError(
+            f"with an external broker, create a login for {host_id} (`fleettrio broker permissions {host_id}`) "
+            "and name it with --user"
+        )
+    invitation = Invitation(
+        fleet_id=fleet.fleet_id,
+        host=HostId(host_id),
+        owner=fleet.owner_key,
+        secret=secrets.token_bytes(32),
+        expires_at=WallMs(SystemClock().wall() + INVITATION_LIFE_MS),
+        uris=tuple(address.without_login for address in addresses),
+        ca=_certificates(section.ca_file),
+        user=user,
+        password=password,
+        allow_plaintext=section.allow_plaintext,
+        quorum=section.queue_type == "quorum",
+    )
+    line = invitation.line()
+    _require_connection()
+    issue(config.paths, invitation, granted)  # first, so that the daemon removes the login whatever happens next
+    if managed:
+        reconcile_logins(config)  # withdraws the login of an earlier line
+        login, secret = invitation.temporary_login
+        managed.set_login(login, password_hash(secret), _temporary_permissions(host_id))
+    if as_json:
+        print_json(InviteResult(host_id, line, invitation.expires_at))
+    else:
+        click.echo(line)
+    _advise(invitation, fleet)
+
+
+def _fleet_to_join(config: Config, host: HostId) -> Fleet:
+    if config.is_standalone:
+        raise ConfigError(["this host has no broker to invite hosts to"], hint="fleettrio up --with-broker --help")
+    fleet, own = owned_fleet(config.paths)[1], read_host_key(config.paths)
+    if own is not None and own.host == host:
+        raise ConfigError([f"{host!r} is this host"], hint="choose another id for the new host")
+    if fleet.is_revoked(host):
+        raise ConfigError([f"host {host!r} was revoked, and its id cannot be used again"], hint="choose another id")
+    return fleet
+
+
+def _require_connection() -> None:
+    with connect() as client:
+        status: Status = client.call("status", Empty())
+    if status.broker != "connected":
+        message = "this host's daemon answers the new host, but it is not connected to the broker"
+        raise BrokerUnavailable(message, hint="fleettrio up --wait-ready")
+
+
+def _certificates(ca_file: str) -> tuple[bytes, ...]:
+    """Return the certificates in a PEM file, and nothing else that it may contain, such as a private key."""
+    text = decode_text(Path(ca_file).read_bytes()) if ca_file else ""
+    return tuple(map(ssl.PEM_cert_to_DER_cert, _CERTIFICATE.findall(text)))
+
+
+def _temporary_permissions(host: str) -> Permissions:
+    """Return the permissions to send a request and receive its response."""
+    own = rf"^roster\.{re.escape(host)}\.join-"
+    return Permissions(configure=own, write=rf"{own}|^fleet\.control$", read=rf"{own}|^fleet\.control$")
+
+
+def _advise(invitation: Invitation, fleet: Fleet) -> None:
+    note(f"next: run `fleettrio join LINE` on {invitation.host} within 15 minutes")
+    note("Keep the line secret, and this host online until then.")
+    if invitation.host in fleet.hosts:
+        note(f"note: {invitation.host} is already in the fleet; only the machine that has its key can use the line")
+    if all(is_loopback(parse_uri(uri).host) for uri in invitation.uris):
+        fix = "pass --broker URI" if invitation.user else "run `fleettrio up --with-broker --advertise NAME`"
+        note(f"note: the line has a loopback address; for another machine, {fix} and invite it again")
+    if invitation.password:
+        note(f"note: the line contains the password of {invitation.user}, which stays valid after the line is used")

@@ -1,0 +1,227 @@
+"""`fleettrio join`: join a fleet with an invitation. Nothing is installed until the owner has accepted this host."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import secrets
+import ssl
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from fleettrio._util.files import locked
+from fleettrio._util.observe import failpoint
+from fleettrio._util.usertext import decode_text
+from fleettrio.cli.admin.daemon import restart_daemon, stop_daemon
+from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.operator import require_operator
+from fleettrio.cli.common.options import json_option
+from fleettrio.cli.common.output import echo, print_json
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.config.editing import edit_toml, subtable
+from fleettrio.config.settings import Config, load_config
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.deploy.broker.admin import password_hash
+from fleettrio.identity.host import load_fleet
+from fleettrio.identity.joining import JoinProgress, begin_join, install_identity, read_progress, save_progress
+from fleettrio.identity.keys import HostKeyFile, public_key, read_host_key
+from fleettrio.identity.private_files import make_private_folder, read_secret, write_private
+from fleettrio.schema import Empty, Status
+from fleettrio.wire.enrolment import JoinRequest
+from fleettrio.wire.invitation import MAX_PASTE, Invitation, JoinRefused, read_invitation
+
+__all__ = ("join", "read_password_file")
+
+_ROSTER_WAIT_S = 12.0
+
+
+class JoinResult(msgspec.Struct, omit_defaults=True):
+    """The output of `join --json`."""
+
+    joined: bool
+    fleet: str = ""
+    host: str = ""
+    reason: str = ""
+    detail: str = ""
+
+
+@click.command(epilog="\b\nExamples:\n  fleettrio join ft-invite-1:…\n  fleettrio join < invitation.txt")
+@click.argument("line", metavar="[LINE]", nargs=-1)
+@click.option("--password-file", metavar="FILE", help="Read the password for an external broker from FILE.")
+@json_option
+def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int:
+    """Join a fleet with an invitation.
+
+    LINE is the line that `fleettrio invite` printed on the owner's host. Without it, the line is read from standard
+    input. This host takes the invited host id, keeps its agents and messages, and starts its daemon. If the command is
+    interrupted, run it again.
+    """
+    config = load_config(os.environ)
+    require_operator(config.paths)
+    try:
+        with contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout):
+            invitation = read_invitation(" ".join(line)) if line not in ((), ("-",)) else _read_from_stdin()
+            _join(config, invitation, password_file)
+            echo(f"joined fleet {invitation.fleet_id} as {invitation.host}")
+            code = restart_daemon(wait_ready=True)
+            if code == 0:
+                save_progress(config.paths, JoinProgress(invitation.id))
+                _wait_for_agents()
+    except JoinRefused as refusal:
+        if as_json:
+            print_json(JoinResult(False, reason=refusal.reason, detail=str(refusal)))
+        raise
+    if as_json:
+        print_json(JoinResult(True, invitation.fleet_id, invitation.host))
+    return code
+
+
+def _wait_for_agents() -> None:
+    """Wait briefly until the other hosts' agents are known, so that the next command can address them."""
+    deadline = time.monotonic() + _ROSTER_WAIT_S
+    with connect() as client:
+        while time.monotonic() < deadline:
+            status: Status = client.call("status", Empty())
+            online = [host for host in status.fleet.hosts if host.status == "up" and not host.is_self]
+            if online and all(host.agents for host in online):
+                return
+            time.sleep(0.1)
+
+
+def _read_from_stdin() -> Invitation:
+    """Read all input, or at a terminal until the invitation is complete or an empty line follows it."""
+    if not sys.stdin.isatty():
+        return read_invitation(decode_text(sys.stdin.buffer.read(MAX_PASTE)))
+    with contextlib.suppress(ImportError):
+        importlib.import_module("readline")  # without it, macOS limits a typed line to 1,024 characters
+    click.echo("Paste the invitation, then press Enter:", err=True)
+    pasted = ""
+    while len(pasted) < MAX_PASTE and (more := input()).strip():
+        pasted += more
+        with contextlib.suppress(JoinRefused):
+            return read_invitation(pasted)
+    return read_invitation(pasted)
+
+
+def _join(config: Config, invitation: Invitation, password_file: str | None) -> None:
+    paths = config.paths
+    earlier = read_progress(paths)
+    if earlier == JoinProgress(invitation.id):
+        raise JoinRefused("used", "this host has already joined with this invitation", "fleettrio status")
+    progress = begin_join(paths, invitation, earlier)
+    key = progress.key
+    assert key is not None
+    _check_settings(config, invitation)
+    if not progress.fleet_file:
+        if SystemClock().wall() > invitation.expires_at:
+            hint = f"run `fleettrio invite {invitation.host}` on the owner's host, or correct this machine's clock"
+            raise JoinRefused("expired", "the invitation has expired: it is valid for 15 minutes", hint)
+        if invitation.user:
+            progress = msgspec.structs.replace(progress, password=_external_password(invitation, password_file))
+        elif password_file:
+            raise click.UsageError("--password-file applies only to an invitation for an external broker")
+        progress = msgspec.structs.replace(progress, fleet_file=_enrol(config, invitation, key, progress, earlier))
+        save_progress(paths, progress)
+    failpoint("J2-accepted")
+    stop_daemon()
+    with locked(paths.state_dir):  # `up` takes this lock, so no daemon starts with half of the files
+        install_identity(paths, invitation, key, progress.fleet_file)
+        failpoint("J3-identity")
+        _write_settings(config, invitation, progress.password)
+
+
+def _check_settings(config: Config, invitation: Invitation) -> None:
+    """Refuse to overwrite another broker's settings, or to change a host id that something else depends on."""
+    paths, key = config.paths, read_host_key(config.paths)
+    if not config.is_standalone and config.broker_section.uris != invitation.uris and load_fleet(paths) is None:
+        hint = f"remove [broker] from {paths.config_file}, then run the same command again"
+        raise JoinRefused("other-broker", "this host is configured for another broker", hint)
+    is_known_elsewhere = key is not None and bool(config.bridge.hosts or load_fleet(paths.of_coordinator))
+    fixed = config.host.id or (key.host if key and is_known_elsewhere else "")
+    if fixed and fixed != invitation.host:
+        message = f"the invitation is for {invitation.host}, but this host's settings depend on the id {fixed}"
+        raise JoinRefused("other-host", message, f"run `fleettrio invite {fixed}` on the owner's host")
+
+
+def _external_password(invitation: Invitation, password_file: str | None) -> str:
+    if password_file:
+        return read_password_file(password_file)
+    if invitation.password:
+        return invitation.password
+    if not sys.stdin.isatty():
+        raise click.UsageError(f"the broker user {invitation.user!r} needs a password; use --password-file")
+    return str(click.prompt(f"Broker password for {invitation.user}", hide_input=True, err=True))
+
+
+def read_password_file(file: str) -> str:
+    return decode_text(read_secret(Path(file).absolute())).rstrip("\r\n")
+
+
+def _enrol(
+    config: Config, invitation: Invitation, key: HostKeyFile, progress: JoinProgress, earlier: JoinProgress | None
+) -> bytes:
+    """Ask the owner to add this host, and return the fleet file. A refusal leaves the home as it was."""
+    import trio  # with the AMQP libraries, too slow to import for `--help`
+
+    from fleettrio.daemon.runtime.join_request import request_join
+
+    request = JoinRequest(
+        invitation=invitation.id,
+        digest=invitation.digest,
+        key=public_key(key).key,
+        gen=key.gen,
+        password_hash="" if invitation.user else password_hash(progress.password),
+        nonce=secrets.token_hex(8),
+    )
+    user, password = (invitation.user, progress.password) if invitation.user else invitation.temporary_login
+    try:
+        with tempfile.TemporaryDirectory() as folder:
+            settings = BrokerSettings(**_write_login(Path(folder), invitation, user, password), connect_limit_s=15)
+            response = trio.run(
+                request_join,
+                settings,
+                invitation,
+                request,
+                key.seed_bytes,
+                lambda: save_progress(config.paths, progress),
+            )
+        failpoint("J1-requested")
+        if response.reason:
+            again = "run the same command again" if response.reason == "owner-failed" else "ask for a new invitation"
+            raise JoinRefused(response.reason, response.detail, again)
+    except JoinRefused as refusal:
+        if refusal.reason not in ("no-answer", "owner-failed"):
+            save_progress(config.paths, earlier)
+        raise
+    return response.fleet_file
+
+
+def _write_login(folder: Path, invitation: Invitation, user: str, password: str) -> dict[str, Any]:
+    """Write the password and the CA certificates to `folder`, and return the `[broker]` settings that use them."""
+    password_file, ca_file = folder / "broker.password", folder / "broker-ca.pem"
+    write_private(password_file, f"{password}\n".encode(), replace=True)
+    settings: dict[str, Any] = {"uris": invitation.uris, "user": user, "password_file": str(password_file)}
+    if invitation.ca:
+        write_private(ca_file, "".join(map(ssl.DER_cert_to_PEM_cert, invitation.ca)).encode(), replace=True)
+        settings["ca_file"] = str(ca_file)
+    if invitation.allow_plaintext:
+        settings["allow_plaintext"] = True
+    if invitation.quorum:
+        settings["queue_type"] = "quorum"
+    return settings
+
+
+def _write_settings(config: Config, invitation: Invitation, password: str) -> None:
+    settings = _write_login(config.paths.keys_dir, invitation, invitation.user or invitation.host, password)
+    make_private_folder(config.paths.config_dir)
+    with edit_toml(config.paths.config_file) as document:
+        section = subtable(document, "broker")
+        section.pop("ca_file", None)
+        section.update({**settings, "uris": list(invitation.uris)})

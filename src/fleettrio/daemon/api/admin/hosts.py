@@ -1,0 +1,117 @@
+"""Operator actions that clear a host's fault states, forget peers and reload the fleet file."""
+
+from __future__ import annotations
+
+from fleettrio import schema
+from fleettrio.config.settings import Config
+from fleettrio.core.model import events as ev
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.events import FromCoordinator, TrustChanged
+from fleettrio.daemon.api.admin.logins import LoginReconciler
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.runtime.distribution import Distributor
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.errors import FAILED
+from fleettrio.identity.host import Identity, load_fleet, load_identity, update_fleet
+from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private
+from fleettrio.ids import HostId
+from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.signing import Verifier
+
+__all__ = ("HostMethods", "TrustReloader", "require_operator")
+
+
+class HostMethods:
+    """Handlers for `doctor --fix` and for forgetting a host. Only the operator may call them."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+
+    def methods(self) -> dict[str, Handler]:
+        return {
+            "accept_clock": self.accept_clock,
+            "copy_ended": self.copy_ended,
+            "leave_safe": self.leave_safe,
+            "forget_host": self.forget_host,
+        }
+
+    async def accept_clock(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
+        require_operator(caller, "accept a clock change")
+        await self._executor.handle(ev.ClockAccepted())
+        return schema.Done("accepted the current clock; delivery has resumed")
+
+    async def copy_ended(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
+        require_operator(caller, "clear a clone alert")
+        if not self._executor.gateway.clone_error:
+            return schema.Done("no clone of this host was detected: nothing to do")
+        await self._request(ask.CloneCleared(call := self._executor.calls.new()), call)
+        return schema.Done("reconnecting to the broker")
+
+    async def leave_safe(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
+        require_operator(caller, "turn off safe mode")
+        if not self._executor.gateway.safe_mode_reason:
+            return schema.Done("this host is not in safe mode: nothing to do")
+        self._executor.store.crash_guard.leave_safe_mode()
+        self._executor.gateway.set_safe_mode("")
+        return schema.Done("reconnecting to the broker")
+
+    async def forget_host(self, params: schema.ForgetHost, caller: Caller, _connection: Connection) -> schema.Done:
+        require_operator(caller, "forget a host")
+        host = HostId(params.host)
+        await self._request(ask.ForgetRequested(call := self._executor.calls.new(), host), call)
+        return schema.Done(f"forgot {host} and its agents; they will reappear if that host comes online")
+
+    async def _request(self, request: ask.Request, call: int) -> None:
+        await self._executor.handle(request)
+        await self._executor.calls.result(call)
+
+
+def require_operator(caller: Caller, action: str) -> None:
+    if not caller.is_operator:
+        raise CallError(FAILED, "not-a-person", f"only the operator can {action}", "run it at a terminal")
+
+
+class TrustReloader:
+    """Reloads the fleet files into a running daemon. Changes apply from the next delivery."""
+
+    def __init__(self, config: Config, identity: Identity, verifier: Verifier, executor: Executor) -> None:
+        self.problem = identity.problem
+        """The reason other hosts will refuse this one; empty if the local fleet file trusts its key."""
+        self._config = config
+        self._applied = read_private(config.paths.fleet_file, FLEET_FILE_LIMIT)
+        self._verifier = verifier
+        self._executor = executor
+        coordinator = executor.gateway.settings.coordinator
+        self.coordinator = Verifier(coordinator.fleet) if coordinator else None
+        """Verifies messages from the coordinator's broker."""
+        self.logins = LoginReconciler(config, executor)
+        self.distributor = Distributor(
+            config.paths, executor, self._apply, config.timers.beat_s, self.logins.before_publish
+        )
+
+    async def reload(self) -> Fleet:
+        """Reload the fleet files, and publish a new revision to the other hosts.
+
+        If a file is invalid, raise `ConfigError` and change nothing. Once the files have been read, the new trust
+        applies even if the call is cancelled.
+        """
+        fleet = await self._apply()
+        await self.distributor.publish()
+        return fleet
+
+    async def _apply(self) -> Fleet:
+        paths = self._config.paths
+        if self._applied and (on_disk := load_fleet(paths)) and on_disk.owner_key == self._executor.fleet.owner_key:
+            update_fleet(paths, self._applied)  # an older copy may have been put in its place
+        identity = load_identity(paths, self._config)
+        self._applied = read_private(paths.fleet_file, FLEET_FILE_LIMIT)
+        leads = load_fleet(self._config.paths.of_coordinator) if self.coordinator else None
+        self.problem = identity.problem
+        self._verifier.set_fleet(identity.fleet)
+        if self.coordinator and leads:
+            self.coordinator.set_fleet(leads)
+            await self._executor.handle(FromCoordinator(TrustChanged(leads)))
+        await self._executor.handle(TrustChanged(identity.fleet))
+        self.logins.request()
+        return identity.fleet

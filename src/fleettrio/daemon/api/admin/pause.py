@@ -1,0 +1,180 @@
+"""The `pause` and `resume` methods: resolve the target and send the request to each affected host.
+
+A fleet-wide request (everything, or a trace) succeeds once every host that allows it has applied it. A host that has
+not granted `pause` is listed as refusing, which is not a failure. If the target is a single agent or host, a refusal is
+a failure.
+"""
+
+from __future__ import annotations
+
+import trio
+
+from fleettrio.core.control.pause import ALL
+from fleettrio.core.fleet.roster import Target
+from fleettrio.core.model.calls import Accepted
+from fleettrio.core.model.requests import PauseRequested, WaitRequested
+from fleettrio.core.model.rows import SentRow, SentState
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.views import reasons
+from fleettrio.daemon.api.views.lookup import Lookup
+from fleettrio.daemon.api.views.reasons import NOT_GRANTED, refusal_of, why_refused
+from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.errors import FAILED, USAGE
+from fleettrio.ids import Gid, HostId, TraceId, short_id
+from fleettrio.schema import pauses as schema
+from fleettrio.wire.gids import is_trace_id
+
+__all__ = ("PauseMethods",)
+
+RECEIPT_TIMEOUT_S = 4.0
+"""How long to wait for a host's receipt. A host that is asleep applies the request when it wakes."""
+
+
+class PauseMethods:
+    """Handlers for pausing and resuming delivery."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._me = executor.gateway.settings.me.host
+        self._lookup = Lookup(executor)
+
+    def methods(self) -> dict[str, Handler]:
+        return {"pause": self.pause, "resume": self.resume}
+
+    async def pause(self, params: schema.Pause, caller: Caller, connection: Connection) -> schema.Paused:
+        return await self._set_paused(params, caller, connection, on=True)
+
+    async def resume(self, params: schema.Pause, caller: Caller, connection: Connection) -> schema.Paused:
+        return await self._set_paused(params, caller, connection, on=False)
+
+    # --- helpers
+
+    async def _set_paused(
+        self, params: schema.Pause, caller: Caller, connection: Connection, *, on: bool
+    ) -> schema.Paused:
+        if not caller.gid:
+            raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
+        if params.all == bool(params.target):
+            example = f"fleettrio {'pause' if on else 'resume'} worker"
+            raise CallError(USAGE, "usage", "name an agent, a host or a trace, or give --all", example)
+        target, label, hosts, is_broad = await self._target(params, Gid(caller.gid))
+        if not caller.is_operator and (not on or is_broad):
+            text = "only the operator can " + ("pause a host or the whole fleet" if on else "resume delivery")
+            raise CallError(FAILED, "not-a-person", text, "ask this host's operator")
+        trace_id = self._executor.new_trace_id()
+        remote = "" if target == ALL or is_trace_id(target) else label.removeprefix("host ")
+        results = [
+            await self._send_to(
+                host, target, Gid(caller.gid), trace_id, connection, on=on, remote=remote if host != hosts[-1] else ""
+            )
+            for host in hosts
+        ]
+        return schema.Paused(label, results)
+
+    async def _target(self, params: schema.Pause, gid: Gid) -> tuple[str, str, list[HostId], bool]:
+        """Resolve the target of a request.
+
+        Return its wire value, its display name, the hosts to notify (this host first, the target's host last), and
+        whether it covers more than one agent or trace.
+        """
+        if params.all:
+            return ALL, "everything", self._all_hosts(), True
+        name, roster = params.target, self._gateway.roster
+        found = roster.resolve_local(name)
+        if isinstance(found, Target):
+            hosts = list(dict.fromkeys((self._me, found.host)))
+            return found.gid, roster.address(found.gid, found.host), hosts, False
+        if (host := HostId(name.removeprefix("@"))) in {self._me, *roster.fleet_hosts, *roster.peers}:
+            return host, f"host {host}", list(dict.fromkeys((self._me, host))), True
+        if "@" not in name and (trace_id := await self._trace(name, gid)):
+            return trace_id, f"trace {trace_id}", self._all_hosts(), False
+        raise CallError(
+            FAILED,
+            "no-such-target",
+            f"{name!r} is not a known agent, host, trace or message",
+            found.hint,
+            found.tool_hint,
+        )
+
+    async def _trace(self, name: str, gid: Gid) -> str:
+        if is_trace_id(name):
+            return name
+        inbox, sent = await self._executor.store.by_trace(name)
+        traces = {row.trace_id for row in inbox} | {row.trace_id for row in sent}
+        if len(traces) == 1:
+            return traces.pop()
+        try:
+            inbox, sent = await self._lookup.both(name, gid)
+        except CallError as problem:
+            if problem.reason in ("no-such-message", "usage"):
+                return ""
+            raise
+        return inbox[0].trace_id if inbox else sent[0].trace_id
+
+    def _all_hosts(self) -> list[HostId]:
+        fleet = self._gateway.fleet
+        return [self._me, *sorted(host for host in fleet.hosts if host != self._me and fleet.trusts(host))]
+
+    async def _send_to(
+        self,
+        host: HostId,
+        target: str,
+        sender: Gid,
+        trace_id: TraceId,
+        connection: Connection,
+        *,
+        on: bool,
+        remote: str,
+    ) -> schema.PausedAt:
+        """Send the request to `host`.
+
+        `remote` names the target if it is on a different host, and is otherwise empty.
+        """
+        executor = self._executor
+        msg_id = executor.new_msg_id()
+        call = executor.calls.new()
+        await executor.handle(
+            PauseRequested(call=call, sender=sender, host=host, target=target, on=on, msg_id=msg_id, trace_id=trace_id)
+        )
+        try:
+            result = await executor.calls.result(call)
+        except CallFailed as problem:
+            if host == self._me:
+                raise
+            return schema.PausedAt(host, "failed", str(problem))
+        assert isinstance(result, Accepted)
+        row = await self._await_receipt(result.rows[0], sender, connection)
+        is_fleet_wide = target == ALL or is_trace_id(target)
+        done = "paused; new messages are queued"
+        if remote:
+            done = f"paused; new messages from {remote} are queued"
+        return self._host_result(row, host, done if on else row.detail or "resumed", is_fleet_wide=is_fleet_wide)
+
+    async def _await_receipt(self, row: SentRow, sender: Gid, connection: Connection) -> SentRow:
+        """Wait a limited time for the host's receipt, then return the row's current version."""
+        executor = self._executor
+        call = executor.calls.new()
+        await executor.handle(WaitRequested(call, connection.session, sender, (row,), "delivered"))
+        with trio.move_on_after(RECEIPT_TIMEOUT_S):
+            await executor.calls.result(call)
+        return await self._lookup.refresh(row)
+
+    def _host_result(self, row: SentRow, host: HostId, done: str, *, is_fleet_wide: bool) -> schema.PausedAt:
+        match row.state:
+            case SentState.DONE:
+                return schema.PausedAt(host, "done", done)
+            case SentState.FAILED:
+                if refusal := refusal_of(row):
+                    state = "refused" if is_fleet_wide and refusal == NOT_GRANTED else "failed"
+                    return schema.PausedAt(host, state, why_refused(row, host, self._gateway))
+                about, short = (reasons.FAILED, row.reason, row.detail), short_id(row.msg_id)
+                why = reasons.reason_text(*about, who=host, host=host, short=short)
+                return schema.PausedAt(host, "failed", why)
+            case _:
+                why = "the request applies once the host is online"
+                if host in self._gateway.roster.bridged:
+                    why = f"the request must cross the bridge; for its outcome: fleettrio show {short_id(row.msg_id)}"
+                return schema.PausedAt(host, "waiting", f"no response yet; {why}")

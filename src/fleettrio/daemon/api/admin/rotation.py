@@ -1,0 +1,25 @@
+"""The operator's method for replacing this host's signing key."""
+
+from __future__ import annotations
+
+from fleettrio.daemon.api.admin.hosts import require_operator
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import Connection, Handler
+from fleettrio.daemon.runtime.rotation import KeyRotator
+from fleettrio.schema.rotation import Rotate, RotationStatus
+
+__all__ = ("RotationMethods",)
+
+
+class RotationMethods:
+    """The handler for `host rotate`."""
+
+    def __init__(self, rotator: KeyRotator) -> None:
+        self._rotator = rotator
+
+    def methods(self) -> dict[str, Handler]:
+        return {"rotate": self.rotate}
+
+    async def rotate(self, params: Rotate, caller: Caller, _connection: Connection) -> RotationStatus:
+        require_operator(caller, "rotate this host's key")
+        return await self._rotator.rotate(params)

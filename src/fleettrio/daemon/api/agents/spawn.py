@@ -1,0 +1,131 @@
+"""The `spawn` and `stop` methods. The core of the target host, local or remote, authorises each request."""
+
+from __future__ import annotations
+
+import difflib
+import secrets
+from pathlib import PurePath
+
+from fleettrio import schema
+from fleettrio.core.fleet.roster import Target
+from fleettrio.core.model import calls
+from fleettrio.core.model import requests as ask
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.views.lookup import Lookup
+from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.errors import FAILED, USAGE
+from fleettrio.ids import Gid, HostId, MsgId, TraceId
+from fleettrio.wire.envelope import Kind, decode_envelope
+from fleettrio.wire.gids import derive_gid, is_gid, is_name
+
+__all__ = ("SpawnMethods",)
+
+
+class SpawnMethods:
+    """Handlers for starting and stopping agents."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._lookup = Lookup(executor)
+
+    def methods(self) -> dict[str, Handler]:
+        return {"spawn": self.spawn, "stop": self.stop}
+
+    async def spawn(self, params: schema.Spawn, caller: Caller, connection: Connection) -> schema.ControlResult:
+        """Send a SPAWN request and return its publish result. Clients wait for the outcome as for any message."""
+        sender, host = _identity(caller), self._host(params.host)
+        if params.name and not is_name(params.name):
+            text = f"invalid agent name {params.name!r}: use at most 32 of a-z, 0-9 and -"
+            hint, tool_hint = "omit --name to name it after its profile", "omit name to name it after its profile"
+            raise CallError(USAGE, "bad-name", text, hint, tool_hint)
+        if params.cwd and not PurePath(params.cwd).is_absolute():
+            raise CallError(USAGE, "usage", f"{params.cwd!r} is a relative path", f"use an absolute path on {host}")
+        salt, brief_id = secrets.token_bytes(16), self._new_id()
+        request = ask.SpawnRequested(
+            call=self._executor.calls.new(),
+            sender=sender,
+            host=host,
+            profile=params.profile,
+            salt=salt,
+            msg_id=self._new_id(),
+            trace_id=TraceId(secrets.token_hex(16)),
+            brief_id=brief_id,
+            name=params.name,
+            cwd=params.cwd,
+            worktree=params.worktree,
+            groups=tuple(params.groups),
+            brief=params.brief,
+        )
+        gid = derive_gid(self._gateway.settings.me.fleet_id, host, salt)
+        result = await self._submit(request, gid, caller)
+        result.brief = brief_id if params.brief is not None else ""
+        return result
+
+    async def stop(self, params: schema.Stop, caller: Caller, connection: Connection) -> schema.ControlResult:
+        sender = _identity(caller)
+        gid, host = await self._target(params.target, sender)
+        request = ask.StopRequested(
+            call=self._executor.calls.new(),
+            sender=sender,
+            host=host,
+            gid=gid,
+            msg_id=self._new_id(),
+            trace_id=TraceId(secrets.token_hex(16)),
+            reason=params.reason,
+        )
+        return await self._submit(request, gid, caller)
+
+    async def _submit(
+        self, request: ask.SpawnRequested | ask.StopRequested, gid: Gid, caller: Caller
+    ) -> schema.ControlResult:
+        await self._executor.handle(request)
+        accepted = await self._executor.calls.result(request.call)
+        assert isinstance(accepted, calls.Accepted)
+        row = await self._lookup.refresh(accepted.rows[0])
+        view = sent_view(row, self._gateway, self._executor.clock.now().wall, tools=caller.uses_tools)
+        return schema.ControlResult(view, gid, request.host)
+
+    async def _target(self, target: str, sender: Gid) -> tuple[Gid, HostId]:
+        """Resolve `target` to a gid and host, including agents that cannot receive messages yet."""
+        me, roster = self._gateway.settings.me, self._gateway.roster
+        found = roster.resolve_local(target)
+        if isinstance(found, Target):
+            return found.gid, found.host
+        name, _, host = target.partition("@")
+        local = roster.by_name(name)
+        if local is not None and host in ("", me.host):
+            return local.gid, me.host
+        if is_gid(name) and host:
+            return Gid(name), self._host(host)
+        try:
+            row = await self._lookup.sent(target, sender)
+        except CallError as problem:
+            if problem.reason == "ambiguous":
+                raise
+            raise CallError(FAILED, "no-such-recipient", found.message, found.hint, found.tool_hint) from None
+        spawn_id = decode_envelope(row.header).spawn_id if row.kind == Kind.SPAWN else None
+        if spawn_id is None:
+            hint, tool_hint = "`fleettrio list` shows the agents", "fleet_list shows the agents"
+            raise CallError(USAGE, "usage", f"{target} is a message, not an agent", hint, tool_hint)
+        return self._executor.store.former_gids.current(Gid(spawn_id)), row.to_host
+
+    def _host(self, host: str) -> HostId:
+        me = self._gateway.settings.me
+        known = {me.host, *self._gateway.fleet.hosts, *self._gateway.roster.peers}
+        if host in ("", *known):
+            return HostId(host or me.host)
+        near = difflib.get_close_matches(host, known, 1)
+        hint = f"did you mean {near[0]}?" if near else f"known hosts: {', '.join(sorted(known))}"
+        raise CallError(FAILED, "no-such-host", f"unknown host {host!r}", hint)
+
+    def _new_id(self) -> MsgId:
+        return self._executor.new_msg_id()
+
+
+def _identity(caller: Caller) -> Gid:
+    if caller.problem or not caller.gid:
+        raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
+    return Gid(caller.gid)

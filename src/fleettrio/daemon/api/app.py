@@ -1,0 +1,137 @@
+"""Assemble all method handlers and serve them on the local socket."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Mapping
+
+import trio
+
+from fleettrio._util.processes import is_hidden_from
+from fleettrio.config.settings import Config
+from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.api.admin.dead_letters import DeadLetterMethods
+from fleettrio.daemon.api.admin.hosts import HostMethods, TrustReloader
+from fleettrio.daemon.api.admin.metrics import MetricsMethods
+from fleettrio.daemon.api.admin.operator import OperatorMethods
+from fleettrio.daemon.api.admin.overview import OverviewMethods
+from fleettrio.daemon.api.admin.pause import PauseMethods
+from fleettrio.daemon.api.admin.regions import RegionMethods
+from fleettrio.daemon.api.admin.relay import RelayAdmin
+from fleettrio.daemon.api.admin.rotation import RotationMethods
+from fleettrio.daemon.api.admin.status import StatusMethods
+from fleettrio.daemon.api.agents.attach import AttachMethods
+from fleettrio.daemon.api.agents.claims import ClaimMethods
+from fleettrio.daemon.api.agents.prune import PruneMethods
+from fleettrio.daemon.api.agents.spawn import SpawnMethods
+from fleettrio.daemon.api.auth.callers import CallerRules, TokenUse, hash_token
+from fleettrio.daemon.api.auth.processes import read_process
+from fleettrio.daemon.api.hooks.handler import HookMethods
+from fleettrio.daemon.api.mcp.context import McpContext
+from fleettrio.daemon.api.mcp.endpoint import McpEndpoint
+from fleettrio.daemon.api.messages.ask import AskMethods
+from fleettrio.daemon.api.messages.inspect import InspectMethods
+from fleettrio.daemon.api.messages.trace import TraceMethods
+from fleettrio.daemon.api.server.listener import serve
+from fleettrio.daemon.api.server.sessions import Sessions
+from fleettrio.daemon.launch.launcher import Launcher
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.rotation import KeyRotator
+from fleettrio.daemon.runtime.tasks.notify import Notifier
+from fleettrio.daemon.store.former_gids import FormerGids
+from fleettrio.ids import Gid
+from fleettrio.transports.environments import Environments
+from fleettrio.transports.worker_token import worker_token
+
+__all__ = ("run_local_socket",)
+
+
+async def run_local_socket(
+    config: Config,
+    executor: Executor,
+    trust: TrustReloader,
+    rotator: KeyRotator,
+    relay: RelayAdmin | None,
+    launcher: Launcher,
+    notifier: Notifier,
+    sessions: Sessions,
+    hooks: HookMethods,
+    environments: Environments,
+    scrape: Callable[[], Awaitable[bytes]],
+    stop: Callable[[], None],
+    operator_token: str,
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Serve local clients until cancelled. The `down` method calls `stop` to shut the daemon down.
+
+    See `api.server.listener.serve` for start-up and errors.
+    """
+    uses = TokenUse()
+    messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
+    attach = AttachMethods(executor, uses, environments)
+    handlers = (
+        messages,
+        attach,
+        StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen, relay),
+        RegionMethods(executor, relay),
+        HostMethods(executor),
+        RotationMethods(rotator),
+        TraceMethods(executor),
+        ClaimMethods(executor),
+        AskMethods(executor, messages),
+        SpawnMethods(executor),
+        PruneMethods(executor, launcher),
+        DeadLetterMethods(executor),
+        PauseMethods(executor),
+        OverviewMethods(executor),
+        MetricsMethods(scrape),
+        operator,
+        hooks,
+    )
+    methods = {name: method for handler in handlers for name, method in handler.methods().items()}
+    methods["pull"] = attach.reviving(methods["pull"])
+    on_disconnect = messages.waiting.on_disconnect
+    mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect))
+    methods["attach"] = mcp.preloading(methods["attach"])
+    await serve(
+        config.paths.socket,
+        methods,
+        _callers(config, executor.gateway, executor.store.former_gids, uses, operator_token),
+        batch_handlers=messages.sending.batch_handlers(),
+        streams={"mcp": mcp.serve},
+        on_close=on_disconnect,
+        on_call=operator.on_call,
+        task_status=task_status,
+    )
+
+
+def _callers(config: Config, gateway: Gateway, former: FormerGids, uses: TokenUse, operator_token: str) -> CallerRules:
+    """Build the rules that identify the operator and the local agents, including agents that are still starting."""
+    roster, started = gateway.roster, gateway.spawns.active_row
+
+    def entities() -> tuple[Entity, ...]:
+        return (*roster.entities.values(), *roster.starting.values())
+
+    def extra_tokens() -> Mapping[bytes, Gid]:
+        return {
+            hash_token(token): entity.gid
+            for entity in entities()
+            for gid in former.all_of(entity.gid)
+            if (token := worker_token(operator_token, entity, started=started(entity.gid) is not None, gid=gid))
+        }
+
+    has_sandboxes = any(profile.sandbox for profile in config.profiles)
+    token_file = os.path.realpath(config.paths.token_file)
+    read_process(os.getpid())  # on macOS the first look-up imports psutil, which a hook has no time for
+    return CallerRules(
+        uid=os.getuid(),
+        human=gateway.settings.me.human,
+        entities=entities,
+        read=read_process,
+        operator_hash=hash_token(operator_token) if operator_token else b"",
+        extra_tokens=extra_tokens,
+        uses=uses,
+        is_sandboxed=lambda pid: has_sandboxes and is_hidden_from(pid, token_file),
+    )

@@ -1,0 +1,426 @@
+"""Handle hook calls: report each event to the core and return deliverable messages as the hook's output.
+
+1. `api.server.sessions` determines the agent. Hooks of unattached sessions have no effect and no output.
+2. No input makes a hook fail. Unreadable input is logged, counted and gets an empty response.
+3. A hook may run twice for one event. Identical input within `DUPLICATE_WINDOW_S` is applied and answered once.
+4. An operator's prompt delivers queued messages; a turn end or tool result delivers those whose `when` allows it. A
+   session start delivers nothing, nor does a queued prompt, which the operator may withdraw.
+5. A turn is continued at most `MAX_CONTINUATIONS` times, and only for new messages.
+6. `api.hooks.turn_tracker` assigns events to turns and decides which deliveries they confirm. Output for a prompt can
+   be lost with that prompt, so `api.hooks.transcript` verifies it. Saved events (`api.hooks.spool`) are applied before
+   newer ones.
+7. Output never contains the hook's command line or a token, because the harness may show it to the model.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import time
+from collections import OrderedDict
+from pathlib import Path
+
+import trio
+
+from fleettrio import schema
+from fleettrio._util.observe import COUNTERS, get_logger
+from fleettrio.core.inbound.hook_delivery import REWAKE
+from fleettrio.core.inbound.inbox import ALL_WHENS
+from fleettrio.core.model.events import AgentSeen, TurnSeen
+from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.api.auth.callers import Caller, below_server
+from fleettrio.daemon.api.hooks.claude import Claude
+from fleettrio.daemon.api.hooks.codex import Codex
+from fleettrio.daemon.api.hooks.delivery import FramedMessage
+from fleettrio.daemon.api.hooks.events import Dialect, EventType, HookEvent, Unreadable
+from fleettrio.daemon.api.hooks.opencode import OpenCode
+from fleettrio.daemon.api.hooks.spool import Spool
+from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher
+from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_typed
+from fleettrio.daemon.api.server.listener import Connection, Handler
+from fleettrio.daemon.api.server.sessions import Sessions
+from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools
+from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.errors import FleetTrioError
+from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.transports.base import AgentState
+from fleettrio.transports.nonces import nonces_in, short_ids_in
+from fleettrio.transports.session_files import find_status_file
+
+__all__ = ("DIALECTS", "MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
+
+DUPLICATE_WINDOW_S = 1.0
+"""Duplicate hooks run concurrently, and no model turn is this short."""
+MAX_RECENT_EVENTS = 1024
+
+MAX_CONTEXT_CHARS = 9_000
+"""From 10,000 characters, Claude Code shows only the beginning of the context and Codex cuts out the middle."""
+MAX_MESSAGES = 20
+MAX_CONTINUATIONS = 4
+REPLAY_S = 1.0
+APPLY_LIMIT_S = 30.0
+TOOLS_POLL_S, SCREEN_POLL_S = 0.1, 1.0
+
+DIALECTS: dict[str, Dialect] = {"claude": Claude(), "codex": Codex(), "opencode": OpenCode()}
+
+_WHENS = {
+    EventType.PROMPT: ALL_WHENS,
+    EventType.TOOL_USE: frozenset({"now"}),
+    EventType.TURN_ENDED: frozenset({"turn", "now"}),
+}
+_STATES = {
+    EventType.SESSION_STARTED: AgentState.IDLE,
+    EventType.PROMPT: AgentState.WORKING,
+    EventType.TOOL_USE: AgentState.WORKING,
+    EventType.NEEDS_INPUT: AgentState.BLOCKED,
+    EventType.IDLE: AgentState.IDLE,
+    EventType.TURN_ENDED: AgentState.IDLE,
+    EventType.INTERRUPTED: AgentState.IDLE,
+    EventType.FAILED: AgentState.IDLE,
+    EventType.SESSION_ENDED: AgentState.GONE,
+}
+_NOTHING = schema.HookAnswer()
+_SAVED = Connection(pid=0, uid=-1)
+"""A placeholder connection for spooled events, whose hook has already exited."""
+
+log = get_logger("hooks")
+
+
+class DuplicateFilter:
+    """Detects hooks that run twice for the same event."""
+
+    def __init__(self) -> None:
+        self._seen: OrderedDict[bytes, float] = OrderedDict()
+
+    def is_duplicate(self, gid: Gid, data: bytes, now_s: float) -> bool:
+        """Record a hook input, and return whether `gid` sent the same input within `DUPLICATE_WINDOW_S`."""
+        key = hashlib.blake2b(data, digest_size=16, key=gid.encode()[:64]).digest()
+        at = self._seen.get(key)
+        if at is not None and abs(now_s - at) < DUPLICATE_WINDOW_S:
+            return True
+        self._seen[key] = now_s
+        self._seen.move_to_end(key)
+        while len(self._seen) > MAX_RECENT_EVENTS:
+            self._seen.popitem(last=False)
+        return False
+
+
+@dataclasses.dataclass(slots=True)
+class _Agent:
+    turns: TurnTracker
+    digest_session: str
+    """The session that has received the start-up digest."""
+    lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
+    continuations: int = 0
+    """The number of times the turn was continued since the last prompt."""
+    transcript: str = ""
+    status_file: Path | None = None
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Call:
+    entity: Entity
+    event: HookEvent
+    dialect: Dialect
+    connection: Connection
+    program: int
+    at: float
+    """The monotonic time at which the hook started."""
+
+    @property
+    def accepts_context(self) -> bool:
+        return self.connection is not _SAVED and self.dialect.accepts_context(self.event)
+
+
+class HookMethods:
+    """Handlers for `hook` and `hook.wait`."""
+
+    def __init__(
+        self,
+        executor: Executor,
+        sessions: Sessions,
+        transcripts: TranscriptWatcher,
+        digests: Digests,
+        spool: Spool | None = None,
+    ) -> None:
+        self._executor = executor
+        self._sessions = sessions
+        self._deliverer = transcripts.deliverer
+        self._transcripts = transcripts
+        self._digests = digests
+        self._spool = spool
+        self._replaying = trio.Lock()
+        self._agents: dict[Gid, _Agent] = {}
+        self._duplicates = DuplicateFilter()
+        self._waiting: dict[Gid, trio.CancelScope] = {}
+        self.last_seen: dict[str, WallMs] = {}
+        """The time of each harness's latest hook call for an attached agent."""
+
+    def methods(self) -> dict[str, Handler]:
+        return {"hook": self.hook, "hook.wait": self.wait}
+
+    async def hook(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
+        await self._replay()
+        return await self._handle(params, caller, connection)
+
+    async def run_replay(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Apply saved events until cancelled. Report `started` after those that are already there."""
+        self._watch_sessions()
+        await self._replay()
+        task_status.started()
+        while True:
+            await trio.sleep(REPLAY_S)
+            await self._replay()
+
+    async def wait(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
+        """Wait for messages that should wake the agent.
+
+        Only an agent's newest call keeps waiting. An older call returns any messages that it has already taken.
+        """
+        call = self._identify(params, caller, connection)
+        if call is None or call.event.is_subagent:
+            return _NOTHING
+        gid, agent_states = call.entity.gid, self._executor.agent_states
+        agent_states.record_waiting_hook(gid)
+        if before := self._waiting.get(gid):
+            before.cancel()
+        # opencode does not report which session is on the screen, so typing is safer while that is recognised.
+        is_fallback = call.dialect.name == "opencode"
+        messages: list[FramedMessage] = []
+        self._waiting[gid] = scope = trio.CancelScope()
+        try:
+            while not messages and self._waiting.get(gid) is scope:
+                self._waiting[gid] = scope = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
+                if is_fallback and gid not in agent_states.screen_problems:
+                    await trio.sleep(SCREEN_POLL_S)
+                elif awaits_tools(gid, self._executor, lead_s=3 * TOOLS_POLL_S):  # ahead of typing
+                    await trio.sleep(TOOLS_POLL_S)
+                else:
+                    messages = await self._deliverer.take(
+                        gid,
+                        whens=ALL_WHENS,
+                        budget=MAX_CONTEXT_CHARS,
+                        limit=MAX_MESSAGES,
+                        via=REWAKE,
+                        connection=connection,
+                        wait_scope=scope,
+                    )
+        finally:
+            if self._waiting.get(gid) is scope:
+                del self._waiting[gid]
+        return schema.HookAnswer(stderr=_joined(messages).encode(), code=2) if messages else _NOTHING
+
+    async def _replay(self) -> None:
+        async with self._replaying:
+            for params in self._spool.drain() if self._spool else ():
+                with isolated("hook replay"):
+                    await self._handle(params, Caller(), _SAVED)
+
+    def _watch_sessions(self) -> None:
+        if self._spool:
+            entities = self._executor.gateway.roster.entities.values()
+            self._spool.watch({entity.session for entity in entities if entity.session and not entity.is_detached})
+
+    def _identify(self, params: schema.Hook, caller: Caller, connection: Connection) -> _Call | None:
+        dialect = DIALECTS.get(params.harness)
+        if dialect is None:
+            log.warning("hook of an unknown harness", harness=params.harness[:40])
+            COUNTERS.count("hook-unreadable", "harness")
+            return None
+        try:
+            event = dialect.read(params.input)
+        except Unreadable as problem:
+            log.warning("hook cannot be read", harness=dialect.name, reason=str(problem)[:200])
+            COUNTERS.count("hook-unreadable", dialect.name)
+            return None
+        program, ancestors = _number(params.env, b"CLAUDE_PID"), connection.ancestors
+        entity = self._sessions.entity_of(
+            caller, connection, harness=dialect.name, session=event.session, program=program
+        )
+        if entity is None and (connection is _SAVED or below_server(ancestors) != ancestors):
+            entity = self._sessions.recipient_of(event.prompt, dialect.name)
+        COUNTERS.count("hook" if entity else "hook-dormant", dialect.name)
+        at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
+        return _Call(entity, event, dialect, connection, program, at) if entity else None
+
+    async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
+        call = self._identify(params, caller, connection)
+        if call is None:
+            return _NOTHING
+        entity, dialect = call.entity, call.dialect
+        if entity.gid not in self._agents:
+            turn = self._executor.gateway.current_turn(entity.gid)
+            self._agents[entity.gid] = _Agent(TurnTracker(entity.gid, entity.session, turn), entity.session)
+        agent = self._agents[entity.gid]
+        async with agent.lock:
+            if self._duplicates.is_duplicate(entity.gid, params.input, call.at):
+                COUNTERS.count("hook-repeated", dialect.name)
+                if connection is _SAVED:
+                    agent.turns.output_lost()
+                return _NOTHING
+            self.last_seen[dialect.name] = self._executor.clock.now().wall
+            text = ""
+            # The event counts as applied from here on, even if the hook hangs up.
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
+                try:
+                    text = await self._apply(call, agent)
+                except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
+                    log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
+                    COUNTERS.count("hook-failed", dialect.name)
+        return schema.HookAnswer(dialect.context(call.event, text)) if text else _NOTHING
+
+    # --- events
+
+    async def _apply(self, call: _Call, agent: _Agent) -> str:
+        """Report the event to the core and return the text for the agent, if any."""
+        gid, event = call.entity.gid, call.event
+        if event.is_subagent:
+            if event.kind is EventType.NEEDS_INPUT:  # a subagent's dialog blocks the whole agent
+                await self._report(call, EventType.NEEDS_INPUT)
+            return ""
+        ids = self._messages_in(event.prompt, gid)
+        step = agent.turns.observe(
+            event, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids)
+        )
+        if step.is_late:
+            await self._executor.handle(*step.events)
+            self._executor.echoes.confirm(event.prompt)
+            await self._end_turn(gid, step)
+            return ""
+        if event.kind in (EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT) and not step.is_queued:
+            await self._report(call, event.kind)  # first, so that the confirmation releases no further message
+        await self._executor.handle(*step.events)
+        self._executor.echoes.confirm(event.prompt)
+        await self._follow(call, agent)
+        if event.kind in (EventType.TOOL_USE, EventType.TURN_ENDED):
+            await self._sessions.confirm_tool_results(gid)
+        return await self._respond(call, agent, step)
+
+    async def _respond(self, call: _Call, agent: _Agent, step: Step) -> str:
+        gid, event = call.entity.gid, call.event
+        match event.kind:
+            case EventType.SESSION_STARTED:
+                if call.dialect.begins_idle:
+                    await self._report(call, event.kind)
+                agent.digest_session = ""
+                return await self._digest(call, agent)
+            case EventType.PROMPT if not step.is_queued and call.accepts_context:
+                agent.continuations = 0
+                notes = await self._digest(call, agent) or await self._digests.framed_failures(gid)
+                return await self._context(call, agent, step, notes[: MAX_CONTEXT_CHARS // 2])
+            case EventType.TOOL_USE if call.accepts_context:
+                return await self._context(call, agent, step)
+            case EventType.TURN_ENDED | EventType.INTERRUPTED | EventType.FAILED:
+                return await self._on_turn_end(call, agent, step)
+            case EventType.IDLE:
+                await self._report(call, event.kind)
+            # Codex and opencode also end sessions while they keep running; their terminal shows when they exit.
+            case EventType.SESSION_ENDED if not event.is_clear and (call.dialect.begins_idle or not call.entity.pid):
+                await self._report(call, event.kind)
+        return ""
+
+    def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
+        """Identify the messages in a prompt. Nonces do not survive a restart; the ids of open tasks do."""
+        shorts, unbound = short_ids_in(prompt), self._executor.gateway.tasks_without_turn(gid)
+        drawn = self._executor.nonces.delivered(nonces_in(prompt) | shorts, gid)
+        return tuple(sorted({*drawn, *(row.msg_id for row in unbound if short_id(row.msg_id) in shorts)}))
+
+    def _is_mid_turn(self, call: _Call, ids: tuple[MsgId, ...]) -> bool:
+        """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
+        gid, executor = call.entity.gid, self._executor
+        if not call.event.turn:
+            return executor.agent_states.reported_state(gid) is AgentState.WORKING
+        row = executor.gateway.being_injected(gid)
+        is_working = call.entity.status == "working" and executor.agent_states.reported_state(gid) is None
+        return is_working and row is not None and row.when == "now" and row.msg_id in ids
+
+    async def _follow(self, call: _Call, agent: _Agent) -> None:
+        """Record the agent's current session and the file that holds its state."""
+        entity, event = call.entity, call.event
+        if event.session not in ("", entity.session) or event.api not in ("", entity.api):
+            await self._sessions.record(entity.gid, session=event.session, api=event.api)
+        self._watch_sessions()
+        if call.dialect.name == "codex":
+            file = Path(event.transcript) if event.transcript else None
+        elif (
+            event.transcript != agent.transcript or agent.status_file is None or event.kind is EventType.SESSION_STARTED
+        ):
+            pids = (entity.process, *(process.pid for process in call.connection.ancestors))
+            file = await trio.to_thread.run_sync(find_status_file, event.transcript, call.program, pids)
+            agent.transcript, agent.status_file = event.transcript, file
+        else:
+            return
+        self._executor.agent_states.set_session_file(entity.gid, event.session, file)
+
+    async def _digest(self, call: _Call, agent: _Agent) -> str:
+        """Return the start-up digest at the first event of a session that can carry it."""
+        was_missed = call.entity.harness and agent.digest_session != call.event.session
+        if not (call.event.kind is EventType.SESSION_STARTED or was_missed) or not call.accepts_context:
+            return ""
+        agent.digest_session = call.event.session
+        return await self._digests.digest_of(call.entity.gid)
+
+    async def _on_turn_end(self, call: _Call, agent: _Agent, step: Step) -> str:
+        """Settle the turn's tasks, then continue it with the next message that may be delivered here."""
+        gid, may_continue = call.entity.gid, agent.continuations < MAX_CONTINUATIONS and call.accepts_context
+        await self._transcripts.search(gid)
+        text = await self._deliverer.reply_reminder(gid) if may_continue else ""
+        if not text:
+            await self._end_turn(gid, step)
+            text = await self._context(call, agent, step) if may_continue else ""
+        if text:
+            agent.continuations += 1
+            await self._executor.handle(TurnSeen(gid, step.turn))
+        await self._report(call, EventType.TOOL_USE if text or agent.turns.has_queued else call.event.kind)
+        return text
+
+    async def _end_turn(self, gid: Gid, step: Step) -> None:
+        if end := step.end:
+            await self._deliverer.turn_ended(
+                gid, end.final_output.encode() if end.final_output else None, ENDS[end.kind], step.turn
+            )
+
+    async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
+        """Take and frame the messages that may be delivered at this event, after `notes`."""
+        gid, event = call.entity.gid, call.event
+        messages = await self._deliverer.take(
+            gid,
+            whens=_WHENS[event.kind],
+            budget=MAX_CONTEXT_CHARS - len(notes),
+            limit=MAX_MESSAGES,
+            via="hook",
+            connection=call.connection,
+            takes_task=event.kind is not EventType.PROMPT or is_typed(event.prompt),
+        )
+        if messages and event.transcript:
+            self._transcripts.watch(gid, event.transcript, [message.nonce for message in messages], step.turn)
+        if agent.status_file is None or event.kind is not EventType.PROMPT:
+            agent.turns.returned(message.msg_id for message in messages)
+        texts = [
+            message.text.tagged_notice if call.dialect.alters(event, message.text.framed) else message.text.framed
+            for message in messages
+        ]
+        return "\n\n".join(filter(None, (notes, *texts)))
+
+    async def _report(self, call: _Call, kind: EventType) -> None:
+        """Record the agent's state, for the core and for the transports."""
+        gid, state = call.entity.gid, _STATES[kind]
+        age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
+        self._executor.agent_states.record_hook(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
+        status = "away" if state is AgentState.GONE else str(state)
+        await self._executor.handle(AgentSeen(gid, status, observed=True))
+
+
+def _joined(messages: list[FramedMessage]) -> str:
+    return "\n\n".join(message.text.framed for message in messages)
+
+
+def _number(env: bytes, variable: bytes) -> int:
+    """Return a number that the hook passed on, or 0."""
+    for entry in env.split(b"\0"):
+        name, _, value = entry.partition(b"=")
+        if name == variable and value.isdigit() and len(value) <= 20:
+            return int(value)
+    return 0

@@ -1,0 +1,90 @@
+"""Confirm hook deliveries by finding their nonces in the session transcript.
+
+If another hook blocks a prompt or the user withdraws it, the context added for that prompt is silently lost. The
+transcript records only the text that reached the model.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+
+import trio
+
+from fleettrio._util.observe import get_logger
+from fleettrio.daemon.api.hooks.delivery import HookDeliverer
+from fleettrio.errors import FleetTrioError
+from fleettrio.ids import Gid
+from fleettrio.transports.session_files import read_tail
+
+__all__ = ("TranscriptWatcher", "run_transcript_watcher")
+
+MAX_SEARCHES = 256
+SEARCH_TIMEOUT_S = 30.0
+"""How long to keep searching. After that, confirmation is left to the next hook."""
+POLL_S = 0.25
+TAIL_BYTES = 1024 * 1024
+"""The number of bytes to search at the end of a transcript."""
+
+log = get_logger("hooks")
+
+
+@dataclasses.dataclass(slots=True)
+class _Search:
+    gid: Gid
+    path: str
+    nonces: set[str]
+    turn: str
+    until: float
+
+
+class TranscriptWatcher:
+    """A bounded list of pending transcript searches. When it is full, confirmation is left to the next hook."""
+
+    def __init__(self, deliverer: HookDeliverer) -> None:
+        self.deliverer = deliverer
+        self._searches: list[_Search] = []
+        self._added = trio.Event()
+
+    def watch(self, gid: Gid, transcript: str, nonces: Iterable[str], turn: str) -> None:
+        if len(self._searches) >= MAX_SEARCHES:
+            log.warning("too many pending transcript searches", gid=gid)
+            return
+        self._searches.append(_Search(gid, transcript, set(nonces), turn, trio.current_time() + SEARCH_TIMEOUT_S))
+        self._added.set()
+
+    async def wait(self) -> None:
+        """Return once there is something to search for."""
+        if not self._searches:
+            self._added = trio.Event()
+            await self._added.wait()
+
+    async def search(self, gid: Gid | None = None) -> None:
+        """Search the transcripts of all agents, or of one, and report what is found."""
+        for search in [search for search in self._searches if gid in (None, search.gid)]:
+            found = await trio.to_thread.run_sync(_find, search.path, frozenset(search.nonces))
+            search.nonces -= found
+            try:
+                await self.deliverer.confirm(search.gid, nonces=found, turn=search.turn)
+            except FleetTrioError as problem:
+                log.error("cannot record delivery confirmation", gid=search.gid, reason=str(problem))
+        now = trio.current_time()
+        self._searches = [search for search in self._searches if search.nonces and search.until > now]
+
+
+async def run_transcript_watcher(
+    watcher: TranscriptWatcher, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+) -> None:
+    """Poll transcripts while searches are pending. Cancellation is safe, since later hooks can still confirm."""
+    task_status.started()
+    while True:
+        await watcher.wait()
+        await watcher.search()
+        await trio.sleep(POLL_S)
+
+
+def _find(path: str, nonces: frozenset[str]) -> set[str]:
+    """Return the nonces that the end of a Claude Code or Codex transcript records as model input."""
+    lines = read_tail(path, TAIL_BYTES).split(b"\n")
+    inputs = [line for line in lines if b"hook_additional_context" in line or b'"type":"response_item"' in line]
+    return {nonce for nonce in nonces if any(nonce.encode() in line for line in inputs)}

@@ -1,0 +1,154 @@
+"""Assign an agent's hook events to turns. No I/O.
+
+Events can arrive late, out of order or not at all. Rules:
+
+1. An event belongs to the turn whose id it carries; without an id, to the latest turn.
+2. An event is late if a newer one was already applied, or if its turn or session has been replaced. It still counts for
+   its own turn, but says nothing about what the agent is doing now.
+3. A turn has received a message if the frame is in its prompt, or if one of its hooks returned the message and a later
+   hook of the same turn ran.
+4. Claude Code reports a prompt when it is queued, under the running turn's id. The prompt joins that turn at its next
+   tool result. Otherwise it starts the next turn, for which no prompt hook runs.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import deque
+from collections.abc import Iterable
+
+from fleettrio.core.model.events import Event, HookDeliveryObserved, PromptTyped, TurnSeen
+from fleettrio.daemon.api.hooks.events import EventType, HookEvent
+from fleettrio.ids import Gid, MsgId
+from fleettrio.transports.nonces import carries_frame
+
+__all__ = ("ENDS", "Step", "TurnTracker", "is_typed")
+
+ENDS = {EventType.TURN_ENDED: "done", EventType.INTERRUPTED: "interrupt", EventType.FAILED: "error"}
+"""Events that end a turn, with their `TurnEnded.how`."""
+_TURN_EVENTS = {EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT, *ENDS}
+_HISTORY = 32
+
+
+@dataclasses.dataclass(slots=True)
+class Step:
+    """The meaning of one hook event."""
+
+    turn: str
+    is_late: bool
+    events: list[Event] = dataclasses.field(default_factory=list)
+    end: HookEvent | None = None
+    """The end of `turn`, to be applied after `events`."""
+    is_queued: bool = False
+
+
+@dataclasses.dataclass(slots=True)
+class _Turn:
+    began_at: float
+    prompted_at: float = 0.0
+    is_typed: bool = False
+    end: HookEvent | None = None
+    returned: list[MsgId] = dataclasses.field(default_factory=list)
+    """Messages that its hooks returned, until a later hook confirms them."""
+
+
+class TurnTracker:
+    """The hook history of one agent. `session` and `turn` are what the store knows at start-up."""
+
+    def __init__(self, gid: Gid, session: str = "", turn: str = "") -> None:
+        self._gid = gid
+        self.session = session
+        self._turn = turn
+        self._turns = {turn: _Turn(0.0)} if turn else {}
+        self._old_sessions = deque[str](maxlen=_HISTORY)
+        self._newest = 0.0
+        self._queued: list[MsgId] = []
+        self._queued_typed = False
+
+    @property
+    def has_queued(self) -> bool:
+        """Whether the harness has a prompt with which it will start the next turn."""
+        return bool(self._queued) or self._queued_typed
+
+    def returned(self, ids: Iterable[MsgId]) -> None:
+        """Record messages that a hook of the running turn is returning."""
+        self._turns[self._turn].returned += ids
+
+    def output_lost(self) -> None:
+        """Forget the unconfirmed messages: the hook gave up before it could print them."""
+        for turn in self._turns.values():
+            turn.returned.clear()
+
+    def observe(
+        self, event: HookEvent, at: float, ids: tuple[MsgId, ...] = (), *, queues: bool = False, mid_turn: bool = False
+    ) -> Step:
+        """Interpret an event whose hook started at the monotonic time `at`.
+
+        `ids` are the messages in its prompt. `queues` enables rule 4. `mid_turn` says that the agent is known to have
+        been working when the prompt was submitted.
+        """
+        is_prompt = event.kind is EventType.PROMPT
+        name = event.turn or (self._turn if mid_turn or not is_prompt else "") or f"@{at}"
+        step = Step(name, self._is_late(event, name, at))
+        if not step.is_late:
+            self._newest = at
+            if event.session not in ("", self.session):
+                self._old_sessions.append(self.session)
+                self.session = event.session
+                self._queued, self._queued_typed = [], False
+        if event.kind not in _TURN_EVENTS:
+            return step
+        is_new = name not in self._turns
+        turn = self._turns.setdefault(name, _Turn(at))
+        if len(self._turns) > _HISTORY:
+            del self._turns[next(old for old in self._turns if old not in (name, self._turn))]
+        if not step.is_late:
+            self._turn = name
+            step.events.append(TurnSeen(self._gid, name))
+        if is_prompt:
+            step.is_queued = queues and (mid_turn or turn.began_at < at)
+            self._prompt(step, turn, event, at, ids)
+        else:
+            self._progress(step, turn, event, at, is_new=is_new)
+        return step
+
+    def _is_late(self, event: HookEvent, turn: str, at: float) -> bool:
+        if at < self._newest:
+            return True
+        is_elsewhere = bool(self.session) and event.session not in ("", self.session)
+        if is_elsewhere and event.kind not in (EventType.SESSION_STARTED, EventType.PROMPT):
+            return event.kind is EventType.SESSION_ENDED or event.session in self._old_sessions
+        return event.kind in _TURN_EVENTS and turn != self._turn and turn in self._turns
+
+    def _prompt(self, step: Step, turn: _Turn, event: HookEvent, at: float, ids: tuple[MsgId, ...]) -> None:
+        if is_typed(event.prompt):
+            turn.is_typed = True
+            step.events.append(PromptTyped(self._gid, step.turn, step.is_queued and not step.is_late))
+        if ids:
+            step.events.append(HookDeliveryObserved(self._gid, ids, "" if step.is_queued else step.turn))
+        if step.is_late:
+            step.end = turn.end if ids and not (step.is_queued or turn.prompted_at or turn.is_typed) else None
+        elif step.is_queued:
+            self._queued += ids
+            self._queued_typed |= is_typed(event.prompt)
+        else:
+            turn.prompted_at = at
+            self._queued, self._queued_typed = [], False
+
+    def _progress(self, step: Step, turn: _Turn, event: HookEvent, at: float, *, is_new: bool) -> None:
+        received: list[MsgId] = []
+        if not step.is_late and (is_new or event.kind is EventType.TOOL_USE):
+            if self._queued_typed:
+                step.events.append(PromptTyped(self._gid, step.turn))
+            received, self._queued, self._queued_typed = self._queued, [], False
+        if not step.is_late and event.kind not in (EventType.INTERRUPTED, EventType.FAILED):
+            received, turn.returned = [*received, *turn.returned], []
+        if received:
+            step.events.append(HookDeliveryObserved(self._gid, tuple(received), step.turn))
+        if event.kind in ENDS and at >= turn.prompted_at:
+            step.end, turn.end = event, turn.end or event
+
+
+def is_typed(prompt: str) -> bool:
+    """Return whether the operator wrote this prompt, rather than fleettrio or the harness."""
+    return not carries_frame(prompt) and not prompt.lstrip().startswith("<task-notification>")

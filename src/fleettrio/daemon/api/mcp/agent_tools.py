@@ -1,0 +1,116 @@
+"""Tools for listing, spawning and stopping agents, tracing messages and claiming work."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from fleettrio.daemon.api.mcp import arguments as args
+from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
+from fleettrio.daemon.api.mcp.formatting import all_failed, report, sent_entries
+from fleettrio.daemon.api.mcp.message_tools import wait_for
+from fleettrio.schema import AgentView, ControlResult, Fleet, HostView, MessageView, Traced
+from fleettrio.schema.claims import Claimed
+from fleettrio.transports.text.sanitise import one_line
+
+__all__ = ("claim", "list_fleet", "spawn", "stop", "trace")
+
+MAX_TRACED = 50
+
+
+async def list_fleet(call: Call, _params: args.ListArgs) -> ToolResult:
+    fleet: Fleet = await call.request("list")
+    agents = [_agent(view) for view in fleet.agents]
+    hosts = [_host(view) for view in fleet.hosts]
+    data: dict[str, Any] = {"you": f"{call.caller.name}@{fleet.host}", "agents": agents, "hosts": hosts}
+    if fleet.coordination is not None:
+        data["leads"] = fleet.coordination.others
+    lines = [f"you are {data['you']}", *(_line(entry) for entry in agents), *(_line(entry) for entry in hosts)]
+    return ToolResult(data, "\n".join(lines))
+
+
+def _agent(view: AgentView) -> dict[str, Any]:
+    data: dict[str, Any] = {"name": view.address, "status": view.status}
+    more = {"role": view.role, "groups": view.groups, "waiting": view.waiting, "paused": view.paused}
+    return {**data, **{key: value for key, value in more.items() if value}}
+
+
+def _host(view: HostView) -> dict[str, Any]:
+    return {"host": view.host, "status": view.status, **({"profiles": view.profiles} if view.profiles else {})}
+
+
+def _line(entry: dict[str, Any]) -> str:
+    first, *rest = entry.values()
+    columns = (", ".join(str(item) for item in value) if isinstance(value, list) else str(value) for value in rest)
+    return f"{first}: {' · '.join(columns)}"
+
+
+async def trace(call: Call, params: args.TraceArgs) -> ToolResult:
+    traced: Traced = await call.request("trace", id=params.id, local=False)
+    messages = [_trace_entry(call, view) for view in _deduplicate(traced.messages)][:MAX_TRACED]
+    data: dict[str, Any] = {"trace": traced.trace_id, "messages": messages}
+    if traced.others:
+        data["between_others"] = traced.others
+    if traced.silent:
+        data["no_word_from"] = traced.silent
+    lines = [f"{m['id']} {m['kind']} {m['from']} to {m['to']}: {m['says']}" for m in messages]
+    return ToolResult(data, "\n".join(lines) or "No messages found.")
+
+
+def _deduplicate(views: list[MessageView]) -> list[MessageView]:
+    """Keep one view per message and recipient, preferring the sender's view."""
+    found: dict[tuple[str, str], MessageView] = {}
+    for view in views:
+        known = found.get((view.msg_id, view.gid))
+        if known is None or (known.direction == "in" and view.direction == "out"):
+            found[view.msg_id, view.gid] = view
+    return list(found.values())
+
+
+def _trace_entry(call: Call, view: MessageView) -> dict[str, Any]:
+    (sent,) = sent_entries(call, [view])
+    return {"id": view.short, "kind": view.kind.lower(), "from": view.sender, **sent}
+
+
+async def spawn(call: Call, params: args.SpawnArgs) -> ToolResult:
+    ordered: ControlResult = await call.request(
+        "spawn",
+        profile=params.profile,
+        host=params.host,
+        name=params.name,
+        cwd=params.cwd,
+        worktree=params.worktree,
+        groups=params.groups,
+        brief=params.brief.encode() if params.brief else None,
+    )
+    result = await _await_outcome(call, ordered, params.wait_s)
+    if not ordered.brief or result.is_error:
+        return result
+    return ToolResult(
+        {**result.data, "brief": ordered.brief[-8:]}, f"{result.text}\nIts first message has id={ordered.brief[-8:]}"
+    )
+
+
+async def stop(call: Call, params: args.StopArgs) -> ToolResult:
+    ordered: ControlResult = await call.request("stop", target=params.target, reason=params.reason)
+    return await _await_outcome(call, ordered, params.wait_s)
+
+
+async def _await_outcome(call: Call, ordered: ControlResult, wait_s: float) -> ToolResult:
+    """Wait for the outcome of a spawn or stop. An agent that stops itself loses its identity, so it cannot wait."""
+    if not wait_s or all_failed([ordered.message]) or ordered.gid == ordered.message.sender_gid:
+        return report(call, [ordered.message])
+    return await wait_for(call, [ordered.message.msg_id], "delivered", wait_s)
+
+
+async def claim(call: Call, params: args.ClaimArgs) -> ToolResult:
+    if params.release and params.lapsed:
+        raise Refusal("usage", "release and lapsed cannot be combined", "claim first, release when you are done")
+    if params.release:
+        done = await call.request("release", key=params.key)
+        return ToolResult({"key": params.key, "released": True}, one_line(done.detail, 400))
+    held: Claimed = await call.request("claim", key=params.key, lapsed=params.lapsed)
+    data = {"key": held.key, "yours": held.granted, "holder": held.holder, "fence": held.fence, "host": held.arbiter}
+    if held.granted:
+        return ToolResult(data, f"{held.key} is yours (fence {held.fence}, decided by {held.arbiter})")
+    more = ", who has been offline for 10 minutes: lapsed=true takes it over" if held.lapsed else ""
+    return ToolResult({**data, "lapsed": held.lapsed}, f"{held.key} is held by {held.holder}{more}", is_error=True)

@@ -1,0 +1,171 @@
+"""Format compact tool results. All text written by other agents is sanitised and framed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+import msgspec
+
+from fleettrio.core.model.rows import InboxRow
+from fleettrio.daemon.api.mcp.context import Call, ToolResult
+from fleettrio.daemon.runtime.tasks.framing import frame_metadata
+from fleettrio.errors import is_failure
+from fleettrio.ids import Gid, MsgId, short_id
+from fleettrio.schema import InboxMessage, MessageView, SendResult
+from fleettrio.transports.text.frame import frame
+from fleettrio.transports.text.sanitise import one_line
+from fleettrio.wire.envelope import Kind
+
+__all__ = (
+    "NOT_DELIVERED",
+    "POLL_AGAIN",
+    "all_failed",
+    "budget_for",
+    "max_messages",
+    "messages_result",
+    "page",
+    "report",
+    "sent_entries",
+    "timeout_result",
+    "wakes",
+    "with_warnings",
+)
+
+POLL_AGAIN = "nothing yet, call again"
+NOT_DELIVERED = "not_delivered"
+"""Result key for the caller's failed messages, which come first in the text."""
+DEFAULT_BUDGET = 60_000
+"""Size of all messages in one result (see `_size`) for a client whose limit is not known."""
+_BUDGETS = {"claude": 24_000, "codex": 9_000, "opencode": 40_000}
+"""Below each client's limit for tool output: 25,000 tokens; 10,000 bytes; 50 KiB or 2,000 lines."""
+MIN_MESSAGE_BUDGET = 1_000
+"""Reserved for each message of a result."""
+_LINE_SIZE = 21
+"""Keeps a result for opencode below 2,000 lines."""
+
+
+def budget_for(call: Call) -> int:
+    return _BUDGETS.get(call.interface.harness, DEFAULT_BUDGET)
+
+
+def max_messages(call: Call, limit: int) -> int:
+    """Lower `limit` to the number of frames that the client shows without truncation."""
+    return min(limit, budget_for(call) // MIN_MESSAGE_BUDGET) if call.interface.harness else limit
+
+
+def _size(call: Call, value: object) -> int:
+    """Count the bytes of `value` as JSON, which is how clients show structured results."""
+    data = msgspec.json.encode(value)
+    return max(len(data), data.count(b"\\n") * _LINE_SIZE) if call.interface.harness == "opencode" else len(data)
+
+
+def page(
+    call: Call, row: InboxRow, body: bytes | str, nonce: str, budget: int, offset: int = 0, *, escaped: bool = False
+) -> str:
+    """Frame as much of a message as fits in `budget`, starting at `offset`."""
+    executor = call.context.executor
+    header = msgspec.structs.replace(
+        frame_metadata(row, executor, executor.clock.now(), nonce), interface=call.interface
+    )
+    return frame(header, body, budget, offset=offset, escaped=escaped, size=lambda text: _size(call, text)).framed
+
+
+async def messages_result(
+    call: Call, messages: Sequence[InboxMessage], cursor: int, extra: dict[str, Any] | None = None
+) -> ToolResult:
+    """Build a result that delivers messages. The caller's next call acknowledges them."""
+    call.offered(cursor)
+    listed = await _frame_all(call, messages, budget_for(call) - _size(call, extra))
+    data = {"messages": listed, **({"cursor": cursor} if cursor else {}), **(extra or {})}
+    questions = [message.short for message in messages if message.kind == Kind.ASK]
+    if questions:
+        data["next"] = call.interface.qualify(f'Answer the question first: fleet_answer(id="{questions[0]}", text=...)')
+    return ToolResult(data, "\n\n".join([*_failure_lines(data), *(m["text"] for m in listed), *_lines(data)]))
+
+
+async def _frame_all(call: Call, messages: Sequence[InboxMessage], budget: int) -> list[dict[str, Any]]:
+    """Frame each message, truncating bodies so that all of them fit in `budget`."""
+    executor = call.context.executor
+    rows = await executor.store.lookup_inbox([(MsgId(message.msg_id), Gid(message.gid)) for message in messages])
+    listed = []
+    for number, (message, row) in enumerate(zip(messages, rows, strict=True), 1):
+        assert row is not None, "an offered message must be in the store"
+        data: dict[str, Any] = {"id": message.short, "from": message.sender, "kind": message.kind.lower()}
+        if message.re:
+            data["re"] = short_id(MsgId(message.re))
+        if message.repeat:
+            data["repeat"] = True
+        nonce = executor.nonces.issue(row.msg_id, row.gid)
+        budget -= _size(call, data)
+        text = page(
+            call,
+            row,
+            message.body,
+            nonce,
+            max(MIN_MESSAGE_BUDGET, budget - MIN_MESSAGE_BUDGET * (len(messages) - number)),
+        )
+        budget -= _size(call, text)
+        listed.append({**data, "text": text})
+    return listed
+
+
+def timeout_result(extra: dict[str, Any], next_step: str) -> ToolResult:
+    """Build the result of a wait that timed out."""
+    data = {**extra, "next": next_step}
+    return ToolResult(data, "\n".join([*_failure_lines(data), *_lines(data)]))
+
+
+def wakes(call: Call) -> bool:
+    """Return whether new messages start a turn for the caller, so that it need not poll."""
+    entity = call.context.executor.gateway.roster.entities.get(Gid(call.caller.gid))
+    return entity is not None and entity.takes == "push" and entity.wakes
+
+
+def sent_entries(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any]]:
+    """Describe the current state of sent messages."""
+    return [
+        {
+            "id": view.short,
+            "to": view.recipient,
+            "state": view.state,
+            "says": call.interface.qualify(one_line(view.sentence, 400)),
+        }
+        for view in views
+    ]
+
+
+def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
+    """Report a send; the result is an error if every message failed."""
+    data: dict[str, Any] = {"sent": sent_entries(call, views)}
+    for view, entry in zip(views, data["sent"], strict=True):
+        if view.exit_code:
+            continue
+        if view.kind in (Kind.REPLY, Kind.ANSWER):  # delivery details would invite a retry
+            entry["says"] = f"{view.kind.capitalize()} sent."
+        elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
+            entry["says"] = f"Sent; {entry['says']}"
+    return ToolResult(data, "\n".join(_lines(data)), is_error=bool(views) and all(view.exit_code for view in views))
+
+
+def with_warnings(result: ToolResult, sent: SendResult) -> ToolResult:
+    """Add the warnings of a send, if any, to the result of its tool call."""
+    warnings = [one_line(warning, 400) for warning in sent.warnings]
+    if not warnings:
+        return result
+    text = "\n".join([*(f"warning: {warning}" for warning in warnings), result.text])
+    return ToolResult({**result.data, "warnings": warnings}, text, result.is_error)
+
+
+def all_failed(views: Sequence[MessageView]) -> bool:
+    """Return whether there is at least one message and all of them failed."""
+    return bool(views) and all(is_failure(view.exit_code) for view in views)
+
+
+def _failure_lines(data: dict[str, Any]) -> list[str]:
+    return [f"not delivered: {line}" for line in data.get(NOT_DELIVERED, ())]
+
+
+def _lines(data: dict[str, Any]) -> list[str]:
+    sent = [f"{entry['id']} to {entry['to']}: {entry['says']}" for entry in data.get("sent", ())]
+    return [*sent, *([data["next"]] if "next" in data else [])]

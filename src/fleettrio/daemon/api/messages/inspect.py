@@ -1,0 +1,155 @@
+"""The methods that list, show and cancel messages."""
+
+from __future__ import annotations
+
+import trio
+
+from fleettrio import schema
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.rows import InboxRow, ScheduledJob
+from fleettrio.core.state.outbox import RECALLABLE_KINDS
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.messages.scheduled import ScheduledSends
+from fleettrio.daemon.api.messages.send import SendMethods
+from fleettrio.daemon.api.messages.wait import WaitMethods
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.server.results import result_of
+from fleettrio.daemon.api.views.lookup import FIND_RECEIVED_ID, Lookup
+from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.framing import frame_for_display
+from fleettrio.errors import FAILED
+from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.transports.text.sanitise import clean
+from fleettrio.wire.envelope import Kind
+
+__all__ = ("InspectMethods",)
+
+CANCEL_WAIT_S = 4.0
+_UNDO_HINTS: dict[str, tuple[str, str]] = {
+    Kind.SPAWN: ("fleettrio stop {id}", "fleet_stop with target {id}"),
+    Kind.PAUSE: ("fleettrio resume TARGET", ""),
+}
+"""The command, and the tool if there is one, that undoes each control request."""
+_SHOW_HINTS = ("fleettrio show {id}", "fleet_trace with id {id}")
+
+
+class InspectMethods:
+    """Handlers for inspecting messages. `methods` also includes the send and wait handlers."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._store = executor.store
+        self._lookup = Lookup(executor)
+        self._scheduled = ScheduledSends(executor)
+        self._viewer = Viewer(executor, self._lookup)
+        self.waiting = WaitMethods(executor, self._lookup, self._viewer)
+        self.sending = SendMethods(executor, self._lookup, self._scheduled, self._viewer)
+
+    def methods(self) -> dict[str, Handler]:
+        return {
+            **self.sending.methods(),
+            "inbox": self.inbox,
+            "show": self.show,
+            "body": self.body,
+            "framed": self.framed,
+            "cancel": self.cancel,
+            **self.waiting.methods(),
+        }
+
+    async def cancel(self, params: schema.Cancel, caller: Caller, connection: Connection) -> schema.Shown:
+        if job := await self._find_scheduled(params.id, identity_of(caller), count_received=False):
+            return schema.Shown(await self._scheduled.cancel(job), [])
+        rows = await self._lookup.all_sent(params.id, identity_of(caller))
+        if rows[0].kind not in RECALLABLE_KINDS:
+            short, kind = short_id(rows[0].msg_id), rows[0].kind
+            text = f"{short} is a {kind} request and cannot be cancelled"
+            hint, tool_hint = (template.format(id=short) for template in _UNDO_HINTS.get(kind, _SHOW_HINTS))
+            raise CallError(FAILED, "not-called-back", text, hint, tool_hint)
+        for row in rows:
+            call = self._executor.calls.new()
+            await self._executor.handle(ask.CancelRequested(call, row))
+            await result_of(self._executor, call, connection)
+        rows = [await self._lookup.refresh(row) for row in rows]
+        if any(row.recalling for row in rows):
+            waiting, sender = self._executor.calls.new(), rows[0].sender
+            await self._executor.handle(ask.WaitRequested(waiting, connection.session, sender, tuple(rows), "final"))
+            with trio.move_on_after(CANCEL_WAIT_S):
+                await result_of(self._executor, waiting, connection)
+            rows = [await self._lookup.refresh(row) for row in rows]
+        return schema.Shown(await self._viewer.sent(rows), await self._viewer.journal([rows[0].msg_id]))
+
+    # --- queries
+
+    async def inbox(self, params: schema.Inbox, caller: Caller, connection: Connection) -> schema.InboxRows:
+        gid = identity_of(caller)
+        limit = max(1, min(params.limit, 1_000))
+        if params.sent:
+            scheduled = self._scheduled.views(self._scheduled.visible_to(gid))
+            views = (scheduled + await self._viewer.sent(await self._store.sent_rows(gid, limit=limit)))[:limit]
+            total = len(scheduled) + await self._store.count_sent(gid)
+        else:
+            rows = await self._store.inbox_rows(gid, open_only=not params.all, limit=limit)
+            views = await self._viewer.received(sorted(rows, key=lambda row: not _is_open_question(row)))
+            total = await self._store.count_inbox(gid, open_only=not params.all)
+        return schema.InboxRows(self._gateway.roster.address(gid, self._gateway.settings.me.host), views, total)
+
+    async def show(self, params: schema.Show, caller: Caller, connection: Connection) -> schema.Shown:
+        gid = identity_of(caller)
+        if job := await self._find_scheduled(params.id, gid, count_received=True):
+            return schema.Shown(self._scheduled.views([job]), await self._viewer.journal([job.id]))
+        inbox, sent = await self._lookup.both(params.id, gid)
+        if gid != self._gateway.settings.me.human:
+            inbox, sent = [r for r in inbox if gid in (r.gid, r.sender)], [r for r in sent if gid in (r.gid, r.sender)]
+            if not inbox and not sent:
+                raise CallError(FAILED, "not-yours", f"you did not send or receive {params.id}", *FIND_RECEIVED_ID)
+        views = await self._viewer.sent(sent) + await self._viewer.received(inbox)
+        ids = sorted({view.msg_id for view in views})
+        return schema.Shown(views, await self._viewer.journal([MsgId(i) for i in ids]))
+
+    async def body(self, params: schema.BodyOf, caller: Caller, connection: Connection) -> schema.Body:
+        row, body = await self._received(params.id, caller)
+        return schema.Body(row.msg_id, body, row.about or clean(body))
+
+    async def framed(self, params: schema.BodyOf, caller: Caller, connection: Connection) -> schema.Framed:
+        row, body = await self._received(params.id, caller)
+        return schema.Framed(row.msg_id, frame_for_display(row, body, self._executor).framed)
+
+    # --- helpers
+
+    async def _find_scheduled(self, message_id: str, gid: Gid, *, count_received: bool) -> ScheduledJob | None:
+        """Return the scheduled send that `message_id` refers to, if any.
+
+        `@last` refers to it only if nothing was sent after it was scheduled and, with `count_received`, nothing was
+        received either.
+        """
+        if message_id != "@last":
+            return self._scheduled.find(message_id, gid)
+        job = self._scheduled.latest(gid)
+        if job is None:
+            return None
+        sent, received = (
+            await self._store.last_sent(gid),
+            await self._store.last_delivered(gid) if count_received else None,
+        )
+        newer = (sent and (sent.ts, sent.msg_id) > (job.made_at, job.id)) or (received and received.at > job.made_at)
+        return None if newer else job
+
+    async def _received(self, message_id: str, caller: Caller) -> tuple[InboxRow, bytes]:
+        """Return a message that the caller received, and its body."""
+        row = await self._lookup.to_read(message_id, identity_of(caller))
+        stored = await self._store.message(row.msg_id, row.gid)
+        if stored is None:
+            text = f"the body of {short_id(row.msg_id)} is no longer stored"
+            raise CallError(FAILED, "no-body", text, "it was pruned, or is damaged; `fleettrio doctor` tells which")
+        return row, stored.body
+
+    def _now(self) -> WallMs:
+        return self._executor.clock.now().wall
+
+
+def _is_open_question(row: InboxRow) -> bool:
+    """Return whether an asker is still waiting for an answer. Such rows are listed first."""
+    return row.kind == Kind.ASK and row.state.is_open

@@ -1,0 +1,399 @@
+"""The methods that send messages: validate the request, pass it to the core and format the result.
+
+The messages of one `send_many` call, or of several `send` requests read at once, reach the core as a single batch. Each
+is answered as soon as its own publish results are known.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from fleettrio import schema
+from fleettrio._accel import leaf_of
+from fleettrio.core.control.claims import split_key
+from fleettrio.core.fleet.roster import Target
+from fleettrio.core.model import calls
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState
+from fleettrio.daemon.api.agents.claims import check_key
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.messages.causal import WorktreeSnapshots
+from fleettrio.daemon.api.messages.scheduled import ScheduledSends
+from fleettrio.daemon.api.server.jsonrpc import failure
+from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of
+from fleettrio.daemon.api.views.lookup import Lookup
+from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
+from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.errors import USAGE, FleetTrioError
+from fleettrio.ids import Gid, TraceId, WallMs, short_id
+from fleettrio.wire.envelope import decode_envelope, encode_envelope
+from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
+
+__all__ = ("SendMethods", "delay_ms", "lifetime_ms")
+
+_EXPIRES_EXAMPLE = ("--expires 10m", "expires_s=600")
+_LIFETIMES = {
+    Kind.SEND: ("a message with when={when}", _EXPIRES_EXAMPLE),
+    Kind.BROADCAST: ("a broadcast", _EXPIRES_EXAMPLE),
+    Kind.COORD: ("a message to another fleet", _EXPIRES_EXAMPLE),
+    Kind.ASK: ("a question", ("--timeout 2m", "timeout_s=120")),
+}
+"""For error messages: the subject of each duration, and a valid example as a flag and as a tool argument."""
+_DELAYS = {
+    "--after": ("a scheduled send", ("--after 30m", "after_s=1800")),
+    "--remind": ("a reminder", ("--remind 30m", "remind_s=1800")),
+}
+_MAX_DELAY_MS = 365 * 86_400_000
+_FORMATTED_RANGE_MS = (1000, 10**12)
+
+_NO_ROWS: tuple[SentRow, ...] = ()
+_NO_GIDS = frozenset[Gid]()
+_Event = ask.SendRequested | ask.ScheduleRequested
+_Formatter = Callable[[_Event, object, WallMs], schema.SendResult | schema.Sent]
+
+
+def lifetime_ms(seconds: float, kind: Kind, when: str = "idle") -> int:
+    """Convert a message lifetime to milliseconds. Raises `CallError` if it is out of range for `kind`."""
+    subject, example = _LIFETIMES[kind]
+    return _validate_duration(seconds, subject.format(when=when), longest_lifetime_ms(kind, when), example)
+
+
+def delay_ms(seconds: float, option: str) -> int:
+    """Convert the delay given for `option` to milliseconds; 0 means unset. Raises `CallError` if out of range."""
+    if not seconds:
+        return 0
+    subject, example = _DELAYS[option]
+    return _validate_duration(seconds, subject, _MAX_DELAY_MS, example)
+
+
+def _validate_duration(seconds: float, subject: str, max_ms: int, example: tuple[str, str]) -> int:
+    ms = seconds * 1000
+    if 1 <= ms <= max_ms:
+        return int(ms)
+    low, high = _FORMATTED_RANGE_MS
+    duration = format_duration_ms(int(ms)) if low <= ms < high else f"{seconds:g} s"
+    wrong = "too short" if ms < 1 else "too long" if ms > max_ms else "not a valid duration"  # the last is NaN
+    text = f"{duration} is {wrong} for {subject}: the range is 1 ms to {format_duration_ms(max_ms)}"
+    flag, argument = example
+    raise CallError(USAGE, "lifetime", text, f"for example {flag}", tool_hint=f"for example {argument}")
+
+
+class SendMethods:
+    """Handlers for sends, broadcasts, replies and retries."""
+
+    def __init__(self, executor: Executor, lookup: Lookup, scheduled: ScheduledSends, viewer: Viewer) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._lookup = lookup
+        self._scheduled = scheduled
+        self._viewer = viewer
+        self._snapshots = WorktreeSnapshots(executor)
+
+    def methods(self) -> dict[str, Handler]:
+        return {
+            "send": self.send,
+            "send_many": self.send_many,
+            "broadcast": self.broadcast,
+            "coord": self.coord,
+            "reply": self.reply,
+            "retry": self.retry,
+        }
+
+    def batch_handlers(self) -> dict[str, BatchHandler]:
+        """Return the batch handlers. Only sends that need no look-up are batched."""
+        return {"send": BatchHandler(_is_plain, self._send_batch)}
+
+    # --- direct messages
+
+    async def send(self, params: schema.Send, caller: Caller, connection: Connection) -> schema.SendResult:
+        found: list[schema.SendResult | FleetTrioError] = []
+        await self._send_batch([BatchItem(params, found.append)], caller, connection)
+        (result,) = found
+        if isinstance(result, FleetTrioError):
+            raise result
+        return result
+
+    async def send_many(self, params: schema.SendMany, caller: Caller, connection: Connection) -> schema.SentMany:
+        """Send several messages. Each succeeds or fails independently."""
+        sent = [schema.Sent() for _ in params.messages]
+
+        def keep(number: int, result: schema.Sent | FleetTrioError) -> None:
+            sent[number] = not_sent(result) if isinstance(result, FleetTrioError) else result
+
+        items = [BatchItem(each, partial(keep, number)) for number, each in enumerate(params.messages)]
+        await self._submit(items, caller, connection, self._compact_result)
+        return schema.SentMany(sent)
+
+    async def _send_batch(self, items: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
+        await self._submit(items, caller, connection, partial(self._full_result, caller))
+
+    async def _submit(
+        self, items: Sequence[BatchItem], caller: Caller, connection: Connection, to_result: _Formatter
+    ) -> None:
+        """Submit the sends to the core as one batch, and answer each as its result arrives."""
+        sender, wall = identity_of(caller), self._now()
+        known = await self._rows_by_key([item.params.key for item in items], sender)
+        group, answers = self._executor.calls.group(), dict[int, Callable[[Any], None]]()
+        events: dict[int, _Event] = {}
+        warnings: dict[int, list[str]] = {}
+        for item in items:
+            call = self._executor.calls.new(group)
+            try:
+                rows = known.get(item.params.key, _NO_ROWS)
+                events[call] = await self._build_request(item.params, caller, sender, call, rows, wall, warnings)
+            except FleetTrioError as problem:
+                group.drop(call)
+                item.answer(problem)
+            else:
+                answers[call] = item.answer
+        async with abandon_on_cancel(self._executor, group.open, connection):
+            checks = self._executor.readiness_events(self._local_push_recipients(events.values()))
+            await self._executor.handle(*checks, *events.values())
+            while results := await group.next_results():
+                now = self._now()
+                for call, result in results:
+                    answer = CallFailed(result) if type(result) is Fail else to_result(events[call], result, now)
+                    if call in warnings and not isinstance(answer, CallFailed):
+                        answer.warnings = warnings[call]
+                    answers[call](answer)
+
+    def _local_push_recipients(self, events: Iterable[_Event]) -> Iterator[Gid]:
+        """Yield the local recipients that use push delivery."""
+        if not self._executor.workers:
+            return
+        for event in events:
+            for address in event.to if isinstance(event, ask.SendRequested) else ():
+                target = self._gateway.roster.resolve(address)
+                if isinstance(target, Target) and target.gid in self._executor.workers:
+                    yield target.gid
+
+    async def _build_request(
+        self,
+        params: schema.Send,
+        caller: Caller,
+        sender: Gid,
+        call: int,
+        known: tuple[SentRow, ...],
+        wall: WallMs,
+        warnings: dict[int, list[str]],
+    ) -> _Event:
+        """Validate a send and build its core request, adding to `warnings[call]`. Raises `CallError` if invalid."""
+        if not params.to:
+            hint, tool_hint = "fleettrio send NAME 'text'", "call fleet_send with `to`"
+            raise CallError(USAGE, "usage", "no recipient was given", hint, tool_hint)
+        if params.after_s and params.key:
+            text = "--key cannot be combined with --after"
+            raise CallError(USAGE, "usage", text, "omit --key; `fleettrio cancel ID` removes a scheduled send")
+        expires_s, after_ms = params.expires_s, delay_ms(params.after_s, "--after")
+        expires_in_ms = None if expires_s is None else lifetime_ms(expires_s, Kind.SEND, params.when)
+        if params.claim:
+            check_key(params.claim)
+        to = self._unique_recipients(self._expand_roles(params) if params.claim else params.to)
+        supersedes = await self._lookup.replaced(params.supersedes, sender, to) if params.supersedes else None
+        snapshot, shared = (
+            (None, _NO_GIDS)
+            if _is_plain(params)
+            else await self._snapshots.for_send(params, caller, warnings.setdefault(call, []))
+        )
+        request = ask.SendRequested(
+            call=call,
+            sender=sender,
+            to=to,
+            body=params.body,
+            msg_ids=self._executor.new_msg_ids(len(to), wall),
+            trace_id=self._executor.new_trace_id(),
+            when=params.when,
+            intent=params.intent,
+            priority=params.priority,
+            expires_in_ms=expires_in_ms,
+            wants_reply=params.wants_reply,
+            live=params.live,
+            supersedes=supersedes,
+            on_stale="drop" if params.on_stale == "drop" else None,
+            worktree=snapshot,
+            shared=shared,
+            claim=params.claim,
+            remind_ms=delay_ms(params.remind_s, "--remind") or None,
+            step=self.declared_hop(sender, params.depth),
+            key=params.key,
+            known=known,
+        )
+        return ask.ScheduleRequested(call, request, after_ms) if after_ms else request
+
+    # --- other message kinds
+
+    async def broadcast(self, params: schema.Broadcast, caller: Caller, connection: Connection) -> schema.SendResult:
+        sender = identity_of(caller)
+        expires_in_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.BROADCAST)
+        known = await self.rows_for_key(params.key, sender)
+        call = self._executor.calls.new()
+        await self._executor.handle(
+            ask.BroadcastRequested(
+                call=call,
+                sender=sender,
+                group=params.group,
+                body=params.body,
+                msg_id=self._executor.new_msg_id(),
+                trace_id=self._executor.new_trace_id(),
+                when=params.when,
+                intent=params.intent,
+                priority=params.priority,
+                expires_in_ms=expires_in_ms,
+                wants_reply=params.wants_reply,
+                key=params.key,
+                known=known,
+            )
+        )
+        return await self.accepted(await result_of(self._executor, call, connection), caller)
+
+    async def coord(self, params: schema.Coord, caller: Caller, connection: Connection) -> schema.SendResult:
+        sender = identity_of(caller)
+        expires_in_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.COORD)
+        known = await self.rows_for_key(params.key, sender)
+        call = self._executor.calls.new()
+        await self._executor.handle(
+            ask.CoordRequested(
+                call=call,
+                sender=sender,
+                coord_id=params.coord_id,
+                body=params.body,
+                msg_id=self._executor.new_msg_id(),
+                trace_id=self._executor.new_trace_id(),
+                expires_in_ms=expires_in_ms,
+                key=params.key,
+                known=known,
+            )
+        )
+        return await self.accepted(await result_of(self._executor, call, connection), caller)
+
+    async def reply(self, params: schema.Reply, caller: Caller, connection: Connection) -> schema.SendResult:
+        sender = identity_of(caller)
+        known = await self.rows_for_key(params.key, sender)
+        original = await self._lookup.to_reply(params.re, sender)
+        call = self._executor.calls.new()
+        await self._executor.handle(
+            ask.ReplyRequested(
+                call=call,
+                sender=sender,
+                original=original,
+                body=params.body,
+                msg_id=self._executor.new_msg_id(),
+                key=params.key,
+                known=known,
+            )
+        )
+        return await self.accepted(await result_of(self._executor, call, connection), caller)
+
+    async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
+        row, *members = await self._lookup.all_sent(params.id, identity_of(caller))
+        if leaf_of(row.header, params.body) != row.leaf:
+            text = f"cannot retry {short_id(row.msg_id)} with a different body"
+            raise CallError(USAGE, "other-body", text, "pass the original body, or send a new message")
+        row = self._under_current_ids(row, params.body)
+        call = self._executor.calls.new()
+        retry = ask.BroadcastRetryRequested(call, (row, *members), params.body)
+        await self._executor.handle(retry if row.is_head else ask.RetryRequested(call, row, params.body))
+        return await self.accepted(await result_of(self._executor, call, connection), caller)
+
+    # --- helpers
+
+    def _under_current_ids(self, row: SentRow, body: bytes) -> SentRow:
+        """Give a failed message from before this host joined its fleet a header with the current gids and host id."""
+        envelope, me = decode_envelope(row.header), self._gateway.settings.me
+        if row.kind == Kind.COORD or envelope.sender == row.sender:
+            return row
+        if row.state is not SentState.FAILED or row.kind not in (Kind.SEND, Kind.REPLY):
+            text = f"cannot retry {short_id(row.msg_id)}, which was sent before this host joined fleet {me.fleet_id}"
+            raise CallError(USAGE, "not-retryable", text, "send a new message")
+        arbiter, key = split_key(envelope.claim or "")
+        claim = f"{me.host}:{key}" if arbiter == envelope.host else envelope.claim
+        current = msgspec.structs.replace(
+            envelope, sender=row.sender, to=row.gid, host=me.host, key_gen=me.key_gen, claim=claim
+        )
+        header = encode_envelope(current)
+        return msgspec.structs.replace(row, header=header, leaf=leaf_of(header, body))
+
+    def _expand_roles(self, params: schema.Send) -> list[str]:
+        """Expand `role:` addresses. A message with a claim is sent to every match and delivered to one."""
+        roster, to = self._gateway.roster, list[str]()
+        for address in params.to:
+            matching = roster.matching(address) if address.startswith("role:") else ()
+            to += [target.gid for target in matching] or [address]
+        return to
+
+    def _unique_recipients(self, to: Sequence[str]) -> tuple[str, ...]:
+        """Remove addresses that resolve to the same recipient as an earlier one."""
+        if len(to) == 1:
+            return tuple(to)
+        found: dict[str, str] = {}
+        for address in to:
+            target = self._gateway.roster.resolve(address)
+            found.setdefault(target.gid if isinstance(target, Target) else address, address)
+        return tuple(found.values())
+
+    async def _rows_by_key(self, keys: Iterable[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
+        """Return the stored rows for each of the sender's idempotency keys."""
+        given = {key for key in keys if key}
+        return await self._executor.store.rows_by_key(given, sender) if given else {}
+
+    def declared_hop(self, sender: Gid, depth: int | msgspec.UnsetType) -> HopContext | None:
+        """Return the depth that a program gave. A push agent's is not used, so that it stays under the loop guard."""
+        if depth is msgspec.UNSET or sender == self._gateway.settings.me.human:
+            return None
+        entity = self._gateway.roster.entities.get(sender)
+        return HopContext(depth) if entity is not None and entity.takes == "pull" else None
+
+    async def rows_for_key(self, key: str, sender: Gid) -> tuple[SentRow, ...]:
+        """Return the stored rows for one of the sender's idempotency keys."""
+        return (await self._rows_by_key([key], sender)).get(key, _NO_ROWS)
+
+    async def accepted(self, result: object, caller: Caller) -> schema.SendResult:
+        """Convert the core's `Accepted` result to a response for `caller`."""
+        rows = self._rows(result)
+        return schema.SendResult(_trace_of(rows), await self._viewer.sent(rows, tools=caller.uses_tools))
+
+    def _full_result(self, caller: Caller, event: _Event, result: object, now: WallMs) -> schema.SendResult:
+        """Build the response to an immediate or scheduled `send`. Unlike `accepted`, this never reads the store."""
+        if isinstance(event, ask.ScheduleRequested):
+            assert isinstance(result, ScheduledJob)
+            return schema.SendResult(event.send.trace_id, self._scheduled.views([result]))
+        rows = self._rows(result)
+        views = [sent_view(row, self._gateway, now, tools=caller.uses_tools) for row in rows]
+        return schema.SendResult(_trace_of(rows), views)
+
+    def _compact_result(self, _: _Event, result: object, now: WallMs) -> schema.Sent:
+        if isinstance(result, ScheduledJob):
+            views = self._scheduled.views([result])
+            return schema.Sent([schema.SentStatus(view.msg_id, view.gid, view.state, at=view.at) for view in views])
+        return schema.Sent([sent_status(row) for row in self._rows(result)])
+
+    def _rows(self, result: object) -> list[SentRow]:
+        assert isinstance(result, calls.Accepted)
+        return [self._gateway.outbox.get((row.msg_id, row.gid)) or row for row in result.rows]
+
+    def _now(self) -> WallMs:
+        return self._executor.clock.now().wall
+
+
+def _is_plain(params: schema.Send) -> bool:
+    """Return whether a send needs neither a store look-up nor a worktree snapshot."""
+    return not (params.key or params.supersedes or params.cwd or params.paths or params.on_stale == "drop")
+
+
+def _trace_of(rows: Sequence[SentRow]) -> TraceId:
+    return rows[0].trace_id if rows else TraceId("")
+
+
+def not_sent(problem: FleetTrioError) -> schema.Sent:
+    """Convert an error to the `send_many` result of one message."""
+    body = failure(problem)
+    return schema.Sent(error=schema.NotSent(body.data.reason, body.message, body.data.hint, body.data.exit))

@@ -1,0 +1,175 @@
+"""The long-polling methods, which wait for replies, delivery receipts or new messages.
+
+A call that times out returns an empty result. Its client is expected to call again, and still counts as listening in
+between.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+import trio
+
+from fleettrio import schema
+from fleettrio.core.fleet.roster import Target
+from fleettrio.core.model import calls
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.rows import Key
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of, result_within
+from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.daemon.api.views.lookup import Lookup
+from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
+from fleettrio.daemon.runtime.tasks.drift import announce_worktree
+from fleettrio.daemon.runtime.tasks.framing import frame_for_display
+from fleettrio.errors import FAILED, USAGE
+from fleettrio.ids import Gid, MsgId, short_id
+from fleettrio.schema.messages import Ack
+from fleettrio.transports.tools import SHELL, Interface
+from fleettrio.wire.gids import is_gid
+
+__all__ = ("MAX_WAIT_S", "WaitMethods")
+
+MAX_WAIT_S = 50.0
+_TOOLS = Interface(tools=True)
+
+
+class WaitMethods:
+    """Handlers for `wait`, `pull`, `confirm` and `ack`."""
+
+    def __init__(self, executor: Executor, lookup: Lookup, viewer: Viewer) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._store = executor.store
+        self._lookup = lookup
+        self._viewer = viewer
+        self._digests = Digests(executor)
+
+    def methods(self) -> dict[str, Handler]:
+        return {"wait": self.wait, "pull": self.pull, "confirm": self.confirm, "ack": self.ack}
+
+    async def wait(self, params: schema.Wait, caller: Caller, connection: Connection) -> schema.Waited:
+        gid = identity_of(caller)
+        if params.until not in ("answer", "delivered"):
+            raise CallError(USAGE, "usage", f"cannot wait until {params.until!r}", "use answer or delivered")
+        rows = [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
+        waited_for = tuple(row for row in rows if not row.is_head)
+        call = self._executor.calls.new()
+        await self._executor.handle(
+            ask.WaitRequested(
+                call, connection.session, gid, waited_for, params.until, params.questions, params.max_answers
+            )
+        )
+        limit_s = min(params.limit_s, MAX_WAIT_S)
+        if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
+            assert isinstance(result, calls.WaitResult)
+            is_framed = params.framed and not caller.is_operator
+            async with abandon_on_cancel(self._executor, (call,), connection):
+                parents = (row for row in rows if row.is_head)
+                views = await self._viewer.sent([*parents, *result.rows], tools=caller.uses_tools)
+                answers, questions = [
+                    await self._load_messages(keys, is_framed=is_framed) for keys in (result.answers, result.questions)
+                ]
+            return schema.Waited(not questions, views, answers, result.cursor, questions)
+        if params.questions:
+            await self._executor.handle(ask.CallAgain(connection.session, gid))
+        rows = [await self._lookup.refresh(row) for row in rows]
+        return schema.Waited(False, await self._viewer.sent(rows, tools=caller.uses_tools), [], 0)
+
+    async def pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled:
+        while (pulled := await self._pull(params, caller, connection)) is None:
+            pass
+        return pulled
+
+    async def _pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled | None:
+        """Fetch one batch. Return None if all of its messages were damaged: others may be queued behind them."""
+        gid = identity_of(caller)
+        sender = self._sender_gid(params.sender) if params.sender else None
+        limit = max(1, min(params.limit, 200))
+        interface = _TOOLS if caller.uses_tools else SHELL
+        msg_id = None if isinstance(params.id, msgspec.UnsetType) else MsgId(params.id)
+        if msg_id is not None and (entity := self._gateway.roster.entities.get(gid)) and entity.takes == "push":
+            raise CallError(USAGE, "usage", "a push agent cannot fetch a message by id", "omit `id`")
+        await announce_worktree(gid, self._executor)
+        call = self._executor.calls.new()
+        has_failures = bool(self._gateway.unreported_failures(gid))  # they are reported without waiting
+        wait = params.wait_s > 0 and msg_id is None and not has_failures
+        await self._executor.handle(
+            ask.PullRequested(call, connection.session, gid, limit, wait, sender, msg_id, params.listen)
+        )
+        limit_s = min(params.wait_s, MAX_WAIT_S) if wait else MAX_WAIT_S
+        if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
+            assert isinstance(result, calls.Offered)
+            async with abandon_on_cancel(self._executor, (call,), connection):
+                messages = await self._load_messages(result.keys)
+                if msg_id is not None:
+                    return schema.Pulled(messages, result.cursor)
+                if messages or not result.keys:
+                    return schema.Pulled(messages, result.cursor, await self._digests.take_failures(gid, interface))
+            return None
+        if wait and not params.listen:
+            await self._executor.handle(ask.CallAgain(connection.session, gid))
+        return schema.Pulled([], 0, await self._digests.take_failures(gid, interface))
+
+    async def confirm(self, params: schema.Confirm, caller: Caller, connection: Connection) -> schema.Done:
+        identity_of(caller)
+        call = self._executor.calls.new()
+        await self._executor.handle(ask.Confirmed(call, connection.session, params.cursor))
+        await result_of(self._executor, call, connection)
+        return schema.Done()
+
+    async def ack(self, params: Ack, caller: Caller, connection: Connection) -> schema.Done:
+        gid = identity_of(caller)
+        call = self._executor.calls.new()
+        await self._executor.handle(ask.Acknowledged(call, gid, tuple(map(MsgId, params.ids))))
+        await result_of(self._executor, call, connection)
+        return schema.Done()
+
+    async def on_disconnect(self, connection: Connection) -> None:
+        """Requeue the messages that a disconnected client was offered but did not acknowledge."""
+        await self._executor.handle(ask.CallEnded(None, connection.session, gone=True))
+
+    # --- helpers
+
+    async def _load_messages(self, keys: Sequence[Key], *, is_framed: bool = False) -> list[schema.InboxMessage]:
+        """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads."""
+        cached = [self._gateway.ledger.get(key) for key in keys]
+        rows = cached if all(cached) else await self._store.lookup_inbox(keys)
+        stored = await load_for_delivery(keys, self._executor)
+        return [
+            schema.InboxMessage(
+                msg_id=row.msg_id,
+                short=short_id(row.msg_id),
+                kind=row.kind,
+                sender=self._gateway.leads.correspondent(row),
+                gid=row.gid,
+                trace_id=row.trace_id,
+                ts=row.ts,
+                expires_at=row.expires_at,
+                re=row.re,
+                intent=row.intent,
+                auto=row.auto,
+                repeat=row.repeat,
+                wants_reply=row.wants_reply,
+                stale=row.stale,
+                body=message.body,
+                framed=frame_for_display(row, message.body, self._executor).framed if is_framed else "",
+                sender_gid=row.sender,
+                depth=row.depth,
+            )
+            for row, message in zip(rows, stored, strict=True)
+            if row is not None and message is not None
+        ]
+
+    def _sender_gid(self, address: str) -> Gid:
+        if is_gid(address):
+            return Gid(address)
+        target = self._gateway.roster.resolve(address)
+        if isinstance(target, Target):
+            return target.gid
+        raise CallError(FAILED, "no-such-sender", target.message, target.hint, target.tool_hint)

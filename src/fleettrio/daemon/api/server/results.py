@@ -1,0 +1,51 @@
+"""Wait for the core's result of a client request."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Collection
+
+import trio
+
+from fleettrio.core.model.requests import CallEnded, CallTimedOut
+from fleettrio.daemon.api.server.listener import Connection
+from fleettrio.daemon.runtime.executor import Executor
+
+__all__ = ("abandon_on_cancel", "result_of", "result_within")
+
+
+async def result_of(executor: Executor, call: int, connection: Connection) -> object:
+    """Wait for a call's result, raising `CallFailed` if it failed. If cancelled, the core forgets the call."""
+    async with abandon_on_cancel(executor, (call,), connection):
+        return await executor.calls.result(call)
+
+
+async def result_within(executor: Executor, call: int, connection: Connection, wait_scope: trio.CancelScope) -> object:
+    """Wait like `result_of`, but return None if `wait_scope` expires or is cancelled first.
+
+    A result decided just before the timeout is still returned. The core has recorded it as given to this client, so it
+    must not be lost.
+    """
+    timed_out = functools.partial(executor.handle, CallTimedOut(call, connection.session))
+    async with abandon_on_cancel(executor, (call,), connection):
+        return await executor.calls.result(call, wait_scope, timed_out)
+
+
+class abandon_on_cancel:  # noqa: N801 - used like a function; a class is faster than a generator on this hot path
+    """A context manager that, if its body is cancelled, tells the core to end the calls still in `calls`.
+
+    Wrap both the wait for a result and the preparation of the response.
+    """
+
+    def __init__(self, executor: Executor, calls: Collection[int], connection: Connection) -> None:
+        self._executor = executor
+        self._calls = calls
+        self._session = connection.session
+
+    async def __aenter__(self) -> None:
+        pass
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
+        if isinstance(error, trio.Cancelled):
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
+                await self._executor.handle(*(CallEnded(call, self._session, gone=False) for call in self._calls))

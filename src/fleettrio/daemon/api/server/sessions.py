@@ -1,0 +1,77 @@
+"""Determine which agent a hook or MCP call belongs to.
+
+The first matching rule applies:
+
+1. The agent that is an ancestor of the caller or owns its terminal (`api.auth.callers`). Codex may run hooks in a
+   server shared between sessions, whose ancestors are ignored.
+2. The agent bound to the session id in the hook input or `_meta.threadId`. A session id is more specific than a token,
+   which every child process inherits.
+3. The owner of the caller's token.
+4. The agent for which the nonce in the prompt was issued. This binds a new thread of the shared Codex server.
+5. Otherwise the session is *dormant*: it receives no messages and no output.
+
+A harness that an agent starts inside its own session is also dormant. It shares the agent's ancestors, but must not
+receive the agent's messages.
+"""
+
+from __future__ import annotations
+
+import weakref
+
+from fleettrio.core.model.events import SessionSeen
+from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.leases import Leases
+from fleettrio.daemon.api.server.listener import Connection
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.ids import Gid
+
+__all__ = ("Sessions",)
+
+
+class Sessions:
+    """Maps harness sessions to local agents."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._roster = executor.gateway.roster
+        self.leases = weakref.WeakSet[Leases]()
+        """The leases of each MCP connection."""
+
+    async def confirm_tool_results(self, gid: Gid) -> None:
+        """Acknowledge the messages that MCP tools returned to this agent."""
+        for leases in list(self.leases):
+            await leases.confirm(gid)
+
+    def entity_of(
+        self, caller: Caller, connection: Connection, *, harness: str = "", session: str = "", program: int = 0
+    ) -> Entity | None:
+        """Return the agent that a call belongs to, or None if the session is dormant.
+
+        `session` is the session id reported by the harness, and `program` is the harness's pid.
+        """
+        entity = self._roster.entities.get(Gid(caller.gid)) if caller.gid and not caller.is_operator else None
+        if entity is not None and caller.rule == "process" and _is_nested(entity, program, connection):
+            return None
+        if entity is None or caller.rule == "token":
+            entity = self._roster.of_session(session) or entity
+        is_other = entity is not None and bool(harness and entity.harness) and entity.harness != harness
+        return None if is_other or entity is None or entity.is_detached else entity
+
+    def recipient_of(self, prompt: str, harness: str) -> Entity | None:
+        """Identify a session by the frame in its prompt, which was typed into exactly one agent's pane."""
+        gid = self._executor.nonces.recipient(self._executor.echoes.pending_marker(prompt))
+        entity = self._roster.entities.get(gid) if gid else None
+        return entity if entity and entity.harness == harness and not entity.is_detached else None
+
+    async def record(self, gid: Gid, *, session: str = "", api: str = "") -> None:
+        """Record an agent's current session id and its harness's API URL. Pass an empty string if unknown."""
+        await self._executor.handle(SessionSeen(gid, session, api))
+
+
+def _is_nested(entity: Entity, program: int, connection: Connection) -> bool:
+    """Return whether the caller runs under another harness that the agent started."""
+    pids = [process.pid for process in connection.ancestors]
+    if not {program, entity.program} <= set(pids):  # nesting can only be detected if both processes are known
+        return False
+    return pids.index(program) < pids.index(entity.program)

@@ -1,0 +1,104 @@
+"""Notes for an agent: a summary at the start of its session, and reports of its failed messages."""
+
+from __future__ import annotations
+
+import secrets
+from collections import Counter
+from collections.abc import Sequence
+
+from fleettrio.core.model.rows import CALL, Entity, PeerEntity, SentRow
+from fleettrio.core.notify.failures import FailuresReported
+from fleettrio.daemon.api.views.status_text import sent_status_text
+from fleettrio.daemon.api.views.times import ago
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.framing import interface_of
+from fleettrio.ids import Gid, HostId, short_id
+from fleettrio.transports.text.digest import DigestInfo, digest, failures
+from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.tools import SHELL, Interface
+
+__all__ = ("Digests", "waiting_by_sender")
+
+_ABSENT = ("away", "stopping", "gone", "starting")
+_MAX_LINE = 200
+
+
+class Digests:
+    """Builds session summaries and failure reports. Each failure is reported once."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+
+    async def digest_of(self, gid: Gid) -> str:
+        """Return the framed summary for the start of an agent's session, and mark its failures as reported.
+
+        The text has at most 1,500 characters, and is empty if `gid` is not a local agent. Raises `StoreError`. If
+        cancelled, no failure is marked as reported.
+        """
+        entity = self._gateway.roster.entities.get(gid)
+        if entity is None:
+            return ""
+        now = self._executor.clock.now().wall
+        address, host = self._gateway.roster.address, self._gateway.settings.me.host
+        open_rows = await self._executor.store.unanswered(gid, now)
+        interface = interface_of(gid, self._executor)
+        facts = DigestInfo(
+            interface=interface,
+            address=address(gid, host),
+            takes=entity.takes,
+            failed=await self.take_failures(gid, interface),
+            peers=self._other_agents(gid),
+            waiting=waiting_by_sender(self._executor, gid),
+            unanswered=[
+                (short_id(row.msg_id), address(row.sender, row.from_host), f"{ago(row.ts, now)} old")
+                for row in open_rows
+            ],
+            nonce=secrets.token_hex(4),
+        )
+        return digest(facts)
+
+    async def take_failures(self, gid: Gid, interface: Interface = SHELL) -> list[str]:
+        """Return one sanitised line per unreported failed message of `gid`, and mark them as reported."""
+        rows = self._gateway.unreported_failures(gid)
+        if rows:
+            await self._executor.handle(FailuresReported(gid))
+        return self._lines(rows, interface)
+
+    async def framed_failures(self, gid: Gid) -> str:
+        """Return the result of `take_failures` framed as hook output, or an empty string if nothing failed."""
+        interface = interface_of(gid, self._executor)
+        lines = await self.take_failures(gid, interface)
+        return failures(lines, secrets.token_hex(4), interface) if lines else ""
+
+    # --- helpers
+
+    def _lines(self, rows: Sequence[SentRow], interface: Interface) -> list[str]:
+        now = self._executor.clock.now().wall
+        lines = []
+        for row in rows:
+            recipient = self._gateway.leads.correspondent(row)
+            sentence = sent_status_text(row, recipient, self._gateway, now, tools=interface.tools)
+            if interface.tools:
+                sentence = interface.qualify(sentence)
+            lines.append(one_line(f"{short_id(row.msg_id)} to {recipient}: {sentence}", _MAX_LINE))
+        return lines
+
+    def _other_agents(self, gid: Gid) -> list[tuple[str, str]]:
+        """Return the address and status of each other available agent, local agents first."""
+        roster, now = self._gateway.roster, self._executor.clock.now().wall
+        local: list[Entity] = [
+            e for e in roster.entities.values() if e.gid not in (gid, self._gateway.settings.me.human)
+        ]
+        remote: list[PeerEntity] = [
+            e for e in roster.remote_entities.values() if e.host in roster.bridged or not roster.is_offline(e.host, now)
+        ]
+        listed = [(roster.address(e.gid, HostId("")), e.status) for e in local if e.status not in _ABSENT]
+        return [*listed, *((roster.address(e.gid, e.host), e.status) for e in remote if e.status not in _ABSENT)]
+
+
+def waiting_by_sender(executor: Executor, gid: Gid) -> list[tuple[str, int]]:
+    """Count the queued messages of `gid` by sender address, highest count first."""
+    gateway = executor.gateway
+    waiting = [row for row in gateway.ledger.queue(gid) if row.when != CALL]
+    return Counter(gateway.leads.correspondent(row) for row in waiting).most_common()

@@ -1,0 +1,164 @@
+"""Resolve message references: a full id, a unique prefix or suffix of at least 4 characters, or `@last`."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+
+from fleettrio.core.fleet.roster import Target
+from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.daemon.api.server.listener import CallError
+from fleettrio.daemon.api.views.broadcast import in_order
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.store.queries import MIN_ID_CHARS
+from fleettrio.errors import FAILED, USAGE
+from fleettrio.ids import Gid, MsgId, short_id
+from fleettrio.wire.kinds import Kind
+
+__all__ = ("FIND_ID", "FIND_RECEIVED_ID", "FIND_SENT_ID", "Lookup")
+
+_NEWEST = 32
+
+# Pairs of a `CallError` hint and its tool hint.
+FIND_ID = (
+    "find the id with `fleettrio inbox --all` or `fleettrio inbox --sent`",
+    "use an id from a message or a fleet_send result",
+)
+FIND_RECEIVED_ID = ("fleettrio inbox --all", "use the id of a message you received")
+FIND_SENT_ID = ("fleettrio inbox --sent", "use an id from a fleet_send result")
+
+
+class Lookup:
+    """Finds messages by reference. An agent can access its own messages; the operator can access all local ones."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._gateway = executor.gateway
+        self._store = executor.store
+        self._human = executor.gateway.settings.me.human
+
+    async def both(self, message_id: str, gid: Gid, *, or_older: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
+        """Return the inbox and outbox rows of a message. `or_older` is passed to the store's `find`."""
+        if message_id == "@last":
+            received, sent = await self._store.last_delivered(gid), await self._store.last_sent(gid)
+            newest = max((row for row in (received, sent) if row is not None), key=lambda r: r.at, default=None)
+            if newest is None:
+                raise CallError(FAILED, "no-such-message", "you have not sent or received a message", *FIND_RECEIVED_ID)
+            message_id = newest.msg_id
+        if len(message_id) < MIN_ID_CHARS:
+            raise CallError(USAGE, "usage", f"{message_id!r} is too short for an id", "give at least its last 4 digits")
+        inbox, sent_rows = await self._store.find(message_id, allow_stale=or_older)
+        if not inbox and not sent_rows:  # the message may be accepted but not yet committed
+            sent_rows = [row for row in self._gateway.outbox.rows.values() if row.msg_id.endswith(message_id)]
+        ids = {row.msg_id for row in inbox} | {row.msg_id for row in sent_rows}
+        if not ids:
+            text = f"no message id starts or ends with {message_id!r}"
+            raise CallError(FAILED, "no-such-message", text, *FIND_ID)
+        if len(ids) > 1:
+            candidates = ", ".join(sorted(short_id(i) for i in ids)[:6])
+            text = f"{message_id!r} matches several messages: {candidates}"
+            raise CallError(USAGE, "ambiguous", text, "use one of these ids")
+        return inbox, sent_rows
+
+    async def received(self, message_id: str, gid: Gid) -> InboxRow:
+        """Return a received message that `gid` may access. `@last` is the newest one that it received."""
+        if message_id == "@last":
+            return await self._last(await self._store.last_delivered(gid), gid)
+        return await self.to_read(message_id, gid)
+
+    async def to_read(self, message_id: str, gid: Gid) -> InboxRow:
+        """Return a received message whose body is to be read.
+
+        As in `both`, `@last` may refer to a sent message. That raises `CallError`, because sent bodies are not stored.
+        """
+        inbox, sent = await self.both(message_id, gid)
+        accessible = [row for row in inbox if gid in (row.gid, self._human)]
+        if accessible:
+            return next((row for row in accessible if row.gid == gid), accessible[0])
+        if not any(row.sender == gid for row in sent):
+            raise CallError(FAILED, "not-yours", f"message {message_id} was not sent to you", *FIND_RECEIVED_ID)
+        text = f"you sent {short_id(sent[0].msg_id)}, and the bodies of sent messages are not stored"
+        hint, tool_hint = FIND_RECEIVED_ID
+        if last := await self._store.last_delivered(gid):
+            short = short_id(last.msg_id)
+            text += f"; the last message you received is {short}"
+            hint, tool_hint = f"fleettrio show {short} --framed", f"fleet_read with id {short}"
+        raise CallError(FAILED, "not-kept", text, hint, tool_hint)
+
+    async def to_reply(self, message_id: str, gid: Gid) -> InboxRow:
+        """Return the message to reply to.
+
+        `@last` is the newest that accepts replies, never the answer to a question.
+        """
+        if message_id == "@last":
+            return await self._last(await self._store.reply_target(gid), gid)
+        return self._in_memory(message_id, gid) or await self.received(message_id, gid)
+
+    def _in_memory(self, message_id: str, gid: Gid) -> InboxRow | None:
+        """Find a message without querying the store.
+
+        This covers most replies: those that give a full id, or the short id of the message delivered last.
+        """
+        latest = self._gateway.last_injected(gid)
+        if latest is not None and message_id == short_id(latest.msg_id):
+            return latest
+        return self._gateway.ledger.get((MsgId(message_id), gid))
+
+    async def _last(self, row: InboxRow | None, gid: Gid) -> InboxRow:
+        if row is not None:
+            return row
+        if waiting := self._gateway.ledger.queue(gid).count:
+            text = f"you have not fetched a message yet ({waiting} queued)"
+            raise CallError(FAILED, "not-taken", text, "fleettrio inbox --take", tool_hint="call fleet_poll first")
+        raise CallError(FAILED, "no-such-message", "you have not received a matching message", *FIND_RECEIVED_ID)
+
+    async def sent(self, message_id: str, gid: Gid) -> SentRow:
+        """Return a message that `gid` sent. For a broadcast, return the parent row."""
+        return (await self.all_sent(message_id, gid))[0]
+
+    async def all_sent(self, message_id: str, gid: Gid) -> list[SentRow]:
+        """Return all rows of a message that `gid` sent. A broadcast's parent precedes its members."""
+        if message_id == "@last":
+            row = await self._store.last_sent(gid)
+            if row is None:
+                raise CallError(FAILED, "no-such-message", "you have not sent a message", *FIND_SENT_ID)
+            message_id = row.msg_id
+        sent = self._just_sent(message_id) or (await self.both(message_id, gid, or_older=True))[1]
+        accessible = [row for row in sent if gid in (row.sender, self._human)]
+        if not accessible:
+            raise CallError(FAILED, "not-yours", f"{message_id} was not sent by you", *FIND_SENT_ID)
+        return [await self.refresh(row) for row in in_order(accessible)]
+
+    def _just_sent(self, message_id: str) -> list[SentRow]:
+        """Find a direct message among the newest open ones by its full id, as a `wait` after a `send` does."""
+        newest = itertools.islice(reversed(self._gateway.outbox.rows.values()), _NEWEST)
+        return [row for row in newest if row.msg_id == message_id and row.kind in (Kind.SEND, Kind.REPLY)]
+
+    async def members(self, head: SentRow) -> list[SentRow]:
+        """Return the per-recipient rows of a broadcast."""
+        _, rows = await self._store.find(head.msg_id)
+        return [await self.refresh(row) for row in rows if not row.is_head]
+
+    async def replaced(self, message_id: str, sender: Gid, to: Sequence[str]) -> MsgId:
+        """Return the id of the message to supersede, after checking that it went to one of the addresses in `to`."""
+        older = await self.sent(message_id, sender)
+        _, rows = await self._store.find(older.msg_id)
+        resolved = [self._gateway.roster.resolve(address) for address in to]
+        gids = {target.gid for target in resolved if isinstance(target, Target)}
+        # The send itself reports unknown addresses.
+        if len(gids) == len(to) and not gids & {row.gid for row in rows}:
+            short, reached = short_id(older.msg_id), [row for row in rows if not row.is_head]
+            recipients = [self._gateway.roster.address(row.gid, row.to_host) for row in reached]
+            how = "was broadcast to" if older.is_head else "was sent to"
+            text = f"{short} {how} {', '.join(recipients) or 'no agents'}; its replacement must go to the same agent"
+            if not recipients:
+                raise CallError(USAGE, "usage", text)
+            hint = f"fleettrio send {recipients[0]} --supersedes {short} 'text'"
+            raise CallError(
+                USAGE, "usage", text, hint, tool_hint=f"fleet_send to {recipients[0]} with supersedes {short}"
+            )
+        return older.msg_id
+
+    async def refresh(self, row: SentRow) -> SentRow:
+        """Return the current version of `row`, from memory if possible and otherwise from the store."""
+        latest = self._gateway.outbox.get(row.key)
+        return latest or await self._store.sent(row.msg_id, row.gid) or row

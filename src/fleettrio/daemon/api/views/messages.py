@@ -1,0 +1,220 @@
+"""Convert inbox, outbox and journal rows to the views that the socket returns.
+
+Throughout, `tools` selects status text for MCP clients (see `api.views.status_text`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
+from fleettrio.core.state.outbox import HOST_REMOVED
+from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
+from fleettrio.daemon.api.views.lookup import Lookup
+from fleettrio.daemon.api.views.reasons import HELD
+from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
+from fleettrio.daemon.api.views.times import dated
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
+from fleettrio.ids import HostId, MsgId, WallMs, short_id
+from fleettrio.schema import JournalLine, MessageView, SentStatus
+from fleettrio.transports.text.sanitise import one_line
+from fleettrio.wire.envelope import Kind
+from fleettrio.wire.kinds import MESSAGE_KINDS
+
+__all__ = ("PREVIEW", "Viewer", "inbox_view", "journal_line", "sent_status", "sent_view")
+
+_EXIT: dict[str, int] = {
+    SentState.FAILED: FAILED,
+    SentState.SUPERSEDED: FAILED,
+    SentState.RECALLED: FAILED,
+    SentState.EXPIRED: EXPIRED,
+    SentState.OUTCOME_UNKNOWN: UNKNOWN,
+    SentState.UNKNOWN: UNKNOWN,
+    SentState.UNCONFIRMED: UNKNOWN,
+}
+PREVIEW = 60
+"""Maximum length of a preview, in characters."""
+_NO_ANSWER = {ENDED: "no answer", AUTO: "auto"}
+_NO_BROKER = ("broker-unreachable", "broker-blocked", "host-silent", "queue-unavailable")
+
+MAX_JOURNAL_LINES = 200
+
+
+def sent_view(
+    row: SentRow, gateway: Gateway, now: WallMs, members: Sequence[SentRow] = (), *, tools: bool = False
+) -> MessageView:
+    """Build the view of a sent message. For a broadcast's parent row, `members` are the per-recipient rows."""
+    recipient = group_name(row.to) if row.is_head else gateway.leads.correspondent(row)
+    if row.kind == Kind.SPAWN and row.state is SentState.READY:
+        recipient = f"{row.detail}@{row.to_host}"
+    elif (row.gid, row.to_host) == (gateway.settings.me.gid, gateway.settings.me.host):
+        recipient = row.to_host  # a control request to this host: use the name that other hosts see
+    sentence = tally(row, members) if row.is_head else sent_status_text(row, recipient, gateway, now, tools=tools)
+    state, exit_code = _state_and_exit_code(row)
+    if row.is_head and members and row.state is not SentState.FAILED:
+        exit_code = 0
+    reason, detail = _progress(row, gateway) or (_reason(row), row.detail)
+    preview, size = row.preview_and_size
+    return MessageView(
+        msg_id=row.msg_id,
+        short=short_id(row.msg_id),
+        kind=row.kind,
+        direction="out",
+        sender=gateway.roster.address(row.sender, gateway.settings.me.host),
+        recipient=recipient,
+        gid=row.gid,
+        state=state,
+        reason=reason,
+        detail=detail,
+        sentence=sentence,
+        trace_id=row.trace_id,
+        ts=row.ts,
+        expires_at=row.expires_at,
+        at=row.at,
+        via=row.via,
+        size=size,
+        re=row.re,
+        answered_by=row.answered_by,
+        exit_code=exit_code,
+        stale=row.stale,
+        host=gateway.settings.me.host,
+        sender_gid=row.sender,
+        to=row.to if row.kind == Kind.BROADCAST else "",
+        is_head=row.is_head,
+        late=row.late,
+        bridge=str(gateway.outbox.bridge_stage(row.key) or ""),
+        preview=one_line(preview, PREVIEW),
+    )
+
+
+def sent_status(row: SentRow) -> SentStatus:
+    """Build the compact status of a sent message, as `send_many` returns it."""
+    state, exit_code = _state_and_exit_code(row)
+    return SentStatus(row.msg_id, row.gid, state, _reason(row), row.detail, exit_code)
+
+
+def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
+    """Return the state to display and its exit code."""
+    if row.answer == ENDED and not row.answered_by and row.reason != HOST_REMOVED:
+        return ENDED, FAILED
+    state = "waiting" if row.state is SentState.CONFIRMED else "answered" if row.answered_by else str(row.state)
+    is_unreachable = row.state is SentState.FAILED and row.reason in _NO_BROKER
+    return state, NO_BROKER if is_unreachable else _EXIT.get(row.state, 0)
+
+
+def _reason(row: SentRow) -> str:
+    return "expired" if row.expired_in_transit else row.reason or _NO_ANSWER.get(row.answer, "")
+
+
+def _progress(row: SentRow, gateway: Gateway) -> tuple[str, str] | None:
+    """Return the reason and detail that the recipient's host last gave for a message that is still waiting."""
+    note = gateway.outbox.progress_note(row.key)
+    if row.state is SentState.CONFIRMED and (note in HELD or gateway.outbox.is_absent(row)):
+        return note, gateway.outbox.progress_detail(row.key)
+    return None
+
+
+def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", *, tools: bool = False) -> MessageView:
+    """Build the view of a received message."""
+    name = gateway.roster.address(row.gid, gateway.settings.me.host)
+    return MessageView(
+        msg_id=row.msg_id,
+        short=short_id(row.msg_id),
+        kind=row.kind,
+        direction="in",
+        sender=gateway.leads.correspondent(row),
+        recipient=name,
+        gid=row.gid,
+        state=str(row.state),
+        reason=row.reason or (gateway.pauses.hold_reason(row) if row.state is InboxState.WAITING else ""),
+        detail=row.detail,
+        sentence=inbox_status_text(row, name, gateway, now, tools=tools),
+        trace_id=row.trace_id,
+        ts=row.ts,
+        expires_at=row.expires_at,
+        at=row.at,
+        via=row.via,
+        size=row.size,
+        re=row.re,
+        answered_by=None,
+        exit_code=0,
+        stale=row.stale,
+        host=gateway.settings.me.host,
+        sender_gid=row.sender,
+        to=row.to if row.kind == Kind.BROADCAST else "",
+        preview=one_line(row.about, PREVIEW) or preview,
+    )
+
+
+def journal_line(row: JournalRow, host: str, who: str = "") -> JournalLine:
+    return JournalLine(
+        at=row.at,
+        what=row.what,
+        msg_id=row.msg_id or "",
+        gid=row.gid or "",
+        trace_id=row.trace_id or "",
+        peer=row.peer,
+        reason=row.reason,
+        detail=_due_time(row) if row.what.startswith("due ") else row.detail,
+        host=host,
+        who=who,
+        ms=row.ms,
+    )
+
+
+def _due_time(row: JournalRow) -> str:
+    """Format a scheduled job's due time, which the journal stores in milliseconds."""
+    at = row.detail.removeprefix("at ")
+    return f"at {dated(int(at), row.at)}" if at.isdecimal() else row.detail
+
+
+class Viewer:
+    """Builds views that need extra data from the store: broadcast members, previews and journal entries."""
+
+    def __init__(self, executor: Executor, lookup: Lookup) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._store = executor.store
+        self._lookup = lookup
+
+    async def sent(self, rows: Sequence[SentRow], *, tools: bool = False) -> list[MessageView]:
+        """Build views of sent messages.
+
+        A broadcast's parent comes first and counts all members, even those not in `rows`.
+        """
+        views = []
+        for row in in_order(rows):
+            members = await self._lookup.members(row) if row.is_head else ()
+            views.append(sent_view(row, self._gateway, self._now(), members, tools=tools))
+        return views
+
+    async def received(self, rows: Sequence[InboxRow], *, tools: bool = False) -> list[MessageView]:
+        """Build views of received messages, with body previews."""
+        stored = await self._store.messages([row.key for row in rows]) if rows else []
+        return [
+            inbox_view(
+                self._gateway.ledger.get(row.key) or row,
+                self._gateway,
+                self._now(),
+                one_line(message.body[:400], PREVIEW) if message and row.kind in MESSAGE_KINDS else "",
+                tools=tools,
+            )
+            for row, message in zip(rows, stored, strict=True)
+        ]
+
+    async def journal(self, msg_ids: Sequence[MsgId]) -> list[JournalLine]:
+        """Return the local journal entries of these messages, oldest first."""
+        return self.lines(await self._store.journal(msg_ids=msg_ids, limit=MAX_JOURNAL_LINES))
+
+    def lines(self, steps: Sequence[JournalRow]) -> list[JournalLine]:
+        roster, host = self._gateway.roster, self._gateway.settings.me.host
+        known = {step.gid for step in steps if step.gid is not None and roster.knows(step.gid)}
+        return [
+            journal_line(step, host, roster.address(step.gid, HostId("")) if step.gid in known else "")
+            for step in steps
+        ]
+
+    def _now(self) -> WallMs:
+        return self._executor.clock.now().wall

@@ -1,0 +1,371 @@
+"""One-line status text for sent and received messages: the state, its cause and the next step.
+
+The text combines a row's state, the explanation of its reason code from `api.views.reasons`, and the recipient's
+current status. With `tools=True`, advice names MCP tools instead of commands, because an MCP client may have no shell.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from fleettrio.core.control.claims import split_key
+from fleettrio.core.control.pause import ALL
+from fleettrio.core.fleet.links import HOST_REVOKED
+from fleettrio.core.gateway import Gateway
+from fleettrio.core.inbound.tombstones import RECALL_LIMIT
+from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
+from fleettrio.core.model.rows import ENDED as ENDED_TURN
+from fleettrio.core.state.outbox import RESEND_PENDING, SLOW_LINK
+from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
+from fleettrio.daemon.api.views.reasons import (
+    ENDED,
+    FAILED,
+    HELD,
+    NO_WAITER,
+    REVOKED,
+    UNCONFIRMED,
+    UNKNOWN,
+    reason_text,
+    refused_by,
+    why_refused,
+)
+from fleettrio.daemon.api.views.times import ago, clock, dated, via_label
+from fleettrio.ids import Gid, HostId, WallMs, short_id
+from fleettrio.wire.envelope import Kind, decode_envelope
+from fleettrio.wire.gids import is_trace_id
+from fleettrio.wire.signing import SKEW_MS
+
+__all__ = ("describe_pause", "inbox_status_text", "sent_status_text")
+
+_BUSY = ("working", "blocked", "away", "stopping")
+_RETRYABLE = (Kind.SEND, Kind.REPLY, Kind.BROADCAST)
+_BRIDGE_STAGES = {
+    None: "no longer in the bridge's spool",
+    BridgeStage.SPOOLED: "waiting for the bridge",
+    BridgeStage.EXPORTED: "exported",
+    BridgeStage.ACCEPTED: "accepted by the rendezvous",
+}
+
+# --- sent messages
+
+
+def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
+    """Describe the status of a sent message."""
+    if row.answered_by:
+        return f"{recipient} answered it" + (" automatically, with its final output" if row.answer == AUTO else "")
+    if sentence := _special_case(row, recipient, gateway) or _bridged(row, gateway, now):
+        return sentence
+    match row.state:
+        case SentState.ACCEPTED | SentState.WRITTEN:
+            deferred = f"will be sent when {recipient} is ready, if this daemon is still running"
+            return deferred if row.is_deferred else "being sent to the broker"
+        case SentState.OUTCOME_UNKNOWN:
+            why = _reason(UNKNOWN, row, recipient) or "the broker did not confirm it"
+            return f"unknown: it was published, but {why}; {row.to_host} will be queried once it is online"
+        case SentState.CONFIRMED:
+            return _waiting(row, recipient, gateway, now, tools)
+        case SentState.UNKNOWN:
+            return f"unknown: {_reason(UNKNOWN, row, recipient)}; {row.to_host} will be queried again once it is online"
+        case SentState.HELD:
+            return _held(row, recipient, gateway, now, tools)
+        case SentState.INJECTED:
+            return _injected(row, recipient, gateway, now)
+        case SentState.UNCONFIRMED:
+            why = _reason(UNCONFIRMED, row, recipient)
+            return f"unconfirmed: it may have reached {recipient} ({why}) and will not be resent automatically"
+        case SentState.DRAINED:
+            return f"fetched by {recipient} at {clock(row.at)}"
+        case SentState.FAILED:
+            return _failed(row, recipient, gateway, tools)
+        case _:
+            return _ended(row, recipient)
+
+
+def _sent_ask(row: SentRow, recipient: str) -> str:
+    """Describe a sent question or answer. Return an empty string if the general text applies."""
+    is_question = row.kind == Kind.ASK
+    match row.state:
+        case SentState.CONFIRMED | SentState.HELD if is_question:
+            return f"asked at {clock(row.ts)}: {recipient} has not answered yet"
+        case SentState.EXPIRED if is_question:
+            return f"expired: {recipient} did not answer in time"
+        case SentState.FAILED if row.reason in ("no-waiter", "too-late") and row.detail in NO_WAITER:
+            return f"failed: {NO_WAITER[row.detail].format(who=recipient, host=row.to_host)}"
+        case SentState.DRAINED if not is_question:
+            return f"{recipient} received the answer"
+        case SentState.FAILED if is_question and row.reason == "abandoned":
+            return "cancelled: the asker stopped waiting" + (f" ({row.detail})" if row.detail else "")
+    return ""
+
+
+def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> str:
+    """Describe a delivered message, including whether the agent is still working on it."""
+    if row.answer == ENDED_TURN:
+        return f"{recipient} ended its turn without answering ({row.detail}); a later reply will still be delivered"
+    local = gateway.roster.entities.get(row.gid)
+    agent = local or gateway.roster.remote_entities.get(row.gid)
+    if row.wants_reply and agent and agent.status == "working":
+        return f"{recipient} is working on it ({ago(max(agent.since, row.at), now)})"
+    return _delivered(row, recipient)
+
+
+def _control_request(row: SentRow, _recipient: str) -> str:
+    """Describe a SPAWN or STOP request. Return an empty string if the general text applies."""
+    match row.state:
+        case SentState.CONFIRMED:
+            return f"{row.to_host} is {'starting' if row.kind == Kind.SPAWN else 'stopping'} the agent"
+        case SentState.READY:
+            return f"ready since {clock(row.at)} as {row.detail}@{row.to_host}"
+        case SentState.DONE:
+            return f"agent stopped at {clock(row.at)}" + (f"; {row.detail}" if row.detail else "")
+        case SentState.FAILED if row.reason == "recipient-gone":
+            return f"failed: {row.detail or 'the agent no longer exists'}"
+    return ""
+
+
+def _coordination(row: SentRow, recipient: str) -> str:
+    """Describe a message to another fleet's lead. Return an empty string if the general text applies.
+
+    That host is never queried. It sends receipts on its own, and resending the same bytes is harmless. No tool can
+    resend under the same id, so the advice is always a command.
+    """
+    again = f"it is safe to resend: fleettrio send --retry {short_id(row.msg_id)}"
+    match row.state:
+        case SentState.CONFIRMED:
+            return f"queued for {recipient}, at the coordinator's broker or at {row.to_host}"
+        case SentState.OUTCOME_UNKNOWN:
+            why = _reason(UNKNOWN, row, recipient) or "the broker did not confirm it"
+            return f"unknown: it was published, but {why}; {row.to_host} will report if it arrived, and {again}"
+        case SentState.UNKNOWN:
+            return f"unknown: {_reason(UNKNOWN, row, recipient)}, and the message has expired"
+    return ""
+
+
+_BY_KIND: Mapping[str, Callable[[SentRow, str], str]] = {
+    **dict.fromkeys((Kind.ASK, Kind.ANSWER), _sent_ask),
+    **dict.fromkeys((Kind.SPAWN, Kind.STOP), _control_request),
+    Kind.COORD: _coordination,
+}
+"""Formatters for the message kinds that override the text of some states."""
+
+
+def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
+    """Describe a pending recall or a kind-specific state. Return an empty string if the general text applies."""
+    if row.reason == HOST_REVOKED and row.state is not SentState.FAILED:
+        return f"delivered to {recipient}, but no reply can arrive: {_revocation(row.to_host, gateway)}"
+    if row.state in WAITING_STATES and gateway.outbox.progress_note(row.key) == RECALL_LIMIT:
+        why = f"{row.to_host} has not received the message and cannot store more recalls from this host"
+        return f"recall pending: {why}; the recall will be retried, but the message may be delivered first"
+    if row.reason == SLOW_LINK and row.state is SentState.OUTCOME_UNKNOWN:
+        return "still being sent to the broker over a slow link; do not resend it, and keep the daemon running"
+    if row.reason in (OTHER_COPY, RESEND_PENDING) and row.state in WAITING_STATES:
+        return f"unknown: {_reason(UNKNOWN, row, recipient)}"
+    if row.expired_in_transit:
+        return f"expired: it never arrived at {row.to_host}, so it was not delivered to {recipient}"
+    if row.kind in _RETRYABLE and row.to_host not in gateway.roster.bridged and gateway.outbox.is_absent(row):
+        # No tool can resend under the same id, and a new message could be delivered as well as this one.
+        retry = f"it is safe to resend the same body: fleettrio send --retry {short_id(row.msg_id)}"
+        return f"not received by {row.to_host} yet: still at the broker, or lost; {retry}"
+    formatter = _BY_KIND.get(row.kind)
+    return formatter(row, recipient) if formatter else ""
+
+
+def _bridged(row: SentRow, gateway: Gateway, now: WallMs) -> str:
+    """Describe a message that a bridged host has not reported on. Return an empty string for any other."""
+    if row.to_host not in gateway.roster.bridged or row.kind == Kind.COORD or row.is_deferred or not row.header:
+        return ""
+    stage, host = _BRIDGE_STAGES[gateway.outbox.bridge_stage(row.key)], row.to_host
+    match row.state:
+        case SentState.ACCEPTED:
+            return "being written to the bridge's spool"
+        case SentState.OUTCOME_UNKNOWN:
+            retry = f"fleettrio send --retry {short_id(row.msg_id)}"
+            return f"unknown: it may not have reached the bridge's spool; it is safe to resend: {retry}"
+        case SentState.UNKNOWN:
+            return f"unknown: {stage}, but expired without a receipt from {host}; a late receipt will still count"
+        case SentState.CONFIRMED if gateway.outbox.progress_note(row.key) in ("", "absent"):
+            recall = ", recall pending" if row.recalling else ""
+            return f"{stage} (no receipt from {host} yet{recall}, expires {dated(row.expires_at, now)})"
+    return ""
+
+
+def _held(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
+    if (local := gateway.ledger.get(row.key)) and local.state is InboxState.WAITING:
+        return inbox_status_text(local, recipient, gateway, now, tools=tools)
+    if gateway.outbox.progress_note(row.key) in ("waiting", *HELD):  # the recipient has changed to push delivery
+        return _waiting(row, recipient, gateway, now, tools)
+    why = _reason(HELD, row, recipient) if row.reason else _undecided_sent_claim(row, gateway, now)
+    return f"held at {row.to_host}: {why or f'{recipient} has not received it yet'}"
+
+
+def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
+    if row.to_host == gateway.settings.me.host:
+        local = gateway.ledger.get(row.key)
+        return inbox_status_text(local, recipient, gateway, now, tools=tools) if local else f"queued for {recipient}"
+    if row.to_host not in gateway.roster.bridged and gateway.link.is_standalone and row.header:
+        return f"no receipt from {row.to_host}, to which this host no longer has a broker or a bridge"
+    if row.to_host not in gateway.roster.bridged and gateway.roster.is_offline(row.to_host, now):
+        peer = gateway.roster.peers.get(row.to_host)
+        how = "shut down at" if peer and peer.has_left else "unresponsive since"
+        silent = f"{how} {dated(peer.heard_at, now)}" if peer and peer.heard_at else "never seen"
+        if peer and abs(peer.offset_ms) > SKEW_MS:
+            ahead = "ahead of" if peer.offset_ms > 0 else "behind"
+            silent += f": its clock is {abs(peer.offset_ms) / 1000:.0f} s {ahead} ours"
+        return f"queued ({row.to_host} {silent}, expires {dated(row.expires_at, now)})"
+    note = gateway.outbox.progress_note(row.key)
+    if note == "absent":
+        return f"not received by {row.to_host} yet: still at the broker, or lost (the outcome will be reported)"
+    if note in HELD:
+        detail = gateway.outbox.progress_detail(row.key)
+        held = reason_text(HELD, note, detail, who=recipient, host=row.to_host, short=short_id(row.msg_id))
+        return f"queued at {row.to_host} for {recipient}: {held}"
+    # Until the host reports on the message, it may still be at the broker.
+    queued = f"queued at {row.to_host} for {recipient}" if note else f"queued for {recipient}"
+    if why := _undecided_sent_claim(row, gateway, now):
+        return f"{queued}: {why}"
+    other = gateway.roster.remote_entities.get(row.gid)
+    busy = f"{recipient} is {other.status}, {ago(other.since, now)}" if other and other.status in _BUSY else ""
+    return queued + (f": {busy}" if busy else f" ({note} there)" if note else "")
+
+
+def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
+    if not row.reason.startswith(REFUSED):
+        if row.reason == HOST_REVOKED and gateway.roster.is_revoked:
+            return f"failed: {REVOKED}"
+        if row.reason == "claimed-by":
+            return f"not delivered to {recipient}: {row.detail} holds the claim"
+        if row.reason == "stale-dropped":
+            return f"dropped at {row.to_host} as requested, because the code has changed: {row.detail}"
+        return f"failed: {_reason(FAILED, row, recipient, tools)}"
+    return f"{refused_by(row)} refused it: {why_refused(row, recipient, gateway)}"
+
+
+# --- received messages
+
+
+def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
+    """Describe the status of a message received for the local recipient `name`."""
+    if row.kind in (Kind.ASK, Kind.ANSWER) and (sentence := _received_ask(row, name, tools)):
+        return sentence
+    match row.state:
+        case InboxState.WAITING:
+            return _queued_locally(row, name, gateway, now, tools)
+        case InboxState.INJECTING:
+            return f"being delivered to {name}"
+        case InboxState.OFFERED:
+            return f"offered to {name}, not acknowledged yet"
+        case InboxState.INJECTED if row.answer:
+            outcomes = {ANSWERED: "answered", AUTO: "answered automatically, with the agent's final output"}
+            return f"{_delivered(row, name)}; {outcomes.get(row.answer, f'not answered: {row.detail}')}"
+        case InboxState.INJECTED:
+            return _delivered(row, name)
+        case InboxState.DRAINED:
+            return f"fetched by {name} at {clock(row.at)}"
+        case InboxState.UNCONFIRMED:
+            why = _reason(UNCONFIRMED, row, name)
+            return f"unconfirmed: it may have reached {name} ({why}) and will not be resent automatically"
+        case InboxState.FAILED if row.reason in (HOST_REVOKED, "revoked"):
+            return f"failed: {_revocation(row.from_host, gateway)}"
+        case InboxState.FAILED if row.reason:
+            return f"failed: {_reason(FAILED, row, name, tools)}"
+        case _:
+            return _ended(row, name)
+
+
+def _received_ask(row: InboxRow, name: str, tools: bool) -> str:
+    """Describe a received question or answer. Return an empty string if the general text applies."""
+    is_question, is_open = row.kind == Kind.ASK, row.state in (InboxState.WAITING, InboxState.OFFERED)
+    match row.state:
+        case _ if is_question and is_open:
+            short = short_id(row.msg_id)
+            action = f"fleet_answer with id {short}" if tools else f"fleettrio answer {short} 'TEXT'"
+            return f"question open until {clock(row.expires_at)}; {name} can answer it: {action}"
+        case InboxState.DRAINED if is_question:
+            return f"{name} answered it at {clock(row.at)}"
+        case InboxState.RECALLED if is_question:
+            return f"cancelled at {clock(row.at)}: the asker stopped waiting"
+        case InboxState.EXPIRED if is_question:
+            return f"expired: {name} did not answer in time"
+        case InboxState.FAILED if row.reason == "no-waiter":
+            return f"not shown: {name} was not listening when it arrived" + (f" ({row.detail})" if row.detail else "")
+        case InboxState.WAITING if row.when == CALL:
+            return f"answer queued for the call in which {name} asked"
+    return ""
+
+
+def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
+    again = " (offered once before)" if row.repeat else ""
+    if pause := gateway.pauses.for_message(row):
+        _, target = describe_pause(pause.target, gateway)
+        paused = f"paused by {pause.by} at {dated(pause.at, now)}; to continue, run `fleettrio resume {target}`"
+        return f"queued for {name}{again}: {paused}"
+    if row.held:
+        me, short = gateway.settings.me.host, short_id(row.msg_id)
+        return f"queued for {name}{again}: {reason_text(HELD, row.held, row.detail, who=name, host=me, short=short)}"
+    if why := _undecided_claim(row.claim, row.from_host, gateway, now):
+        return f"queued for {name}{again}: {why}"
+    why, since = gateway.why_queued(row.gid)
+    if why and since:
+        return f"queued for {name}{again}: {why}, {ago(since, now)}"
+    entity = gateway.roster.entities.get(row.gid)
+    if entity and entity.takes == "pull" and not again:
+        # Name no tool here: the advice is for the recipient, but a sending model would follow it.
+        return f"queued until {name} reads its inbox" + ("" if tools else ": fleettrio inbox --take")
+    return f"queued for {name}{again}"
+
+
+# --- shared helpers
+
+
+def _delivered(row: SentRow | InboxRow, name: str) -> str:
+    return f"delivered to {name} at {clock(row.at)}" + (f" by {via_label(row.via)}" if row.via else "")
+
+
+def _undecided_sent_claim(row: SentRow, gateway: Gateway, now: WallMs) -> str:
+    if b"claim" not in row.header:  # most messages have no claim, so avoid decoding the header
+        return ""
+    return _undecided_claim(decode_envelope(row.header).claim or "", gateway.settings.me.host, gateway, now)
+
+
+def _undecided_claim(claim: str, from_host: HostId, gateway: Gateway, now: WallMs) -> str:
+    """Explain why a message's claim cannot be decided. Return an empty string if its arbiter is online."""
+    if not claim:
+        return ""
+    named, key = split_key(claim)
+    arbiter = named or from_host
+    if arbiter in gateway.roster.bridged:
+        return "" if gateway.links.bridge.status.is_live else f"the claim on {key!r} needs the courier to {arbiter}"
+    if not gateway.roster.is_offline(arbiter, now):
+        return ""
+    return f"the claim on {key!r} is decided by {arbiter}, which is unresponsive"
+
+
+def _ended(row: SentRow | InboxRow, name: str) -> str:
+    if row.state in (SentState.SUPERSEDED, InboxState.SUPERSEDED) and row.detail:
+        return f"superseded {row.detail}: not delivered to {name}"
+    text = ENDED.get(str(row.state), "").format(who=name)
+    why = f" ({row.reason}{': ' if row.reason and row.detail else ''}{row.detail})" if row.reason or row.detail else ""
+    return f"{row.state}: {text}{why}" if text and text != str(row.state) else f"{row.state}{why}"
+
+
+def _revocation(other: HostId, gateway: Gateway) -> str:
+    """Say whether this host or `other` was revoked."""
+    return REVOKED if gateway.roster.is_revoked else f"the fleet's owner revoked {other}"
+
+
+def _reason(table: Mapping[str, str], row: SentRow | InboxRow, name: str, tools: bool = False) -> str:
+    host = row.to_host if isinstance(row, SentRow) else row.from_host
+    return reason_text(table, row.reason, row.detail, who=name, host=host, short=short_id(row.msg_id), tools=tools)
+
+
+def describe_pause(target: str, gateway: Gateway) -> tuple[str, str]:
+    """Return a description of a pause target, and the `resume` argument that lifts the pause."""
+    roster, me = gateway.roster, gateway.settings.me.host
+    if target == ALL:
+        return "everything", "--all"
+    if target == me:
+        return "everything on this host", me
+    if roster.knows(Gid(target)):
+        address = roster.address(Gid(target), HostId(""))
+        return address, address
+    return ("a trace", target[-8:]) if is_trace_id(target) else (f"traffic from {target}", target)

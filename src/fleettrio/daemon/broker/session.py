@@ -1,0 +1,359 @@
+"""A broker session over two connections: one for consuming and acks, and one for publishing.
+
+During a resource alarm the broker stops reading from publishing connections, so acks need a separate connection.
+
+- Every publish gets exactly one result, however the session ends.
+- A delivery tag is valid only on its own channel in its own session.
+- The failure of one consumer is reported as an event. Losing either connection or the publishing channel ends the
+  session.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Iterator, Sequence
+
+import trio
+
+from fleettrio.config.broker import QueueType
+from fleettrio.core.model.topology import Binding, Exchange, Queue
+from fleettrio.daemon.broker import quorum
+from fleettrio.daemon.broker.connection import AmqpChannel, Link, Refused
+from fleettrio.daemon.broker.declare import MISMATCH, TopologyChannel, close_channel, translate_refusal
+from fleettrio.daemon.broker.port import (
+    ConsumerCancelled,
+    LinkBlocked,
+    PublishResult,
+    RawDelivery,
+    RawPublish,
+    SessionEvent,
+    Traffic,
+)
+from fleettrio.daemon.broker.publisher import QueueProbe, SessionPublisher
+from fleettrio.errors import CallTimedOut, ProtocolMisuse, SessionLost
+from fleettrio.ids import Seconds, Tag
+
+__all__ = ("CLOSED", "QUEUE_DELETED", "AmqpSession")
+
+_RESULT_CAPACITY = 65_536
+"""Capacity of the result channel, in batches. It exceeds any publishing window, so filling it is a bug."""
+_EVENT_CAPACITY = 4_096
+
+CLOSED = "the session is closed"
+QUEUE_DELETED = "the broker cancelled the consumer: its queue is gone"
+
+
+class _Consumer:
+    """A consumed queue and its AMQP channel. The channel stays open for acks after the consumer is cancelled."""
+
+    def __init__(self, queue: str) -> None:
+        self.queue = queue
+        self.channel: AmqpChannel | None = None
+        self.tag = ""
+        """The consumer tag, or empty while the queue is not being consumed."""
+        self.ended_early = ""
+        """The reason, if the broker ended the consumer before the call that started it returned."""
+        self.deliveries: trio.MemorySendChannel[list[RawDelivery]] | None = None
+        self.paused_tag = ""
+        """The tag of a quorum queue's consumer that has been stopped without telling the broker."""
+        self.withheld: list[RawDelivery] = []
+        """What the broker has delivered to that consumer since then. The prefetch limits it."""
+
+
+class AmqpSession:
+    """An implementation of `fleettrio.daemon.broker.port.BrokerSession` on two `Link` connections."""
+
+    def __init__(
+        self,
+        publishing: Link,
+        consuming: Link,
+        epoch: int,
+        *,
+        queue_type: QueueType = "classic",
+        probe: QueueProbe | None = None,
+    ) -> None:
+        self.epoch = epoch
+        self._publishing = publishing
+        self._consuming = self._declaring = consuming
+        self._send_results, self.results = trio.open_memory_channel[list[PublishResult]](_RESULT_CAPACITY)
+        self._send_event, self.events = trio.open_memory_channel[SessionEvent](_EVENT_CAPACITY)
+        self._lost = trio.Event()
+        self._error: Exception = SessionLost("the session has not started")
+        self._idle_setups: list[TopologyChannel] = []
+        self.queue_type = queue_type
+        self._is_quorum = queue_type == "quorum"
+        self._publisher = SessionPublisher(
+            publishing, self._on_results, self._fail, is_quorum=self._is_quorum, probe=probe
+        )
+        self._running = trio.Lock()
+        self._run_scope = trio.CancelScope()
+        self._consumers: dict[str, _Consumer] = {}
+        self._browsed: dict[str, AmqpChannel] = {}
+        self._browsing = trio.Lock()
+        self._channels: dict[int, AmqpChannel] = {}
+        self._unacked: dict[int, int] = {}
+        """Number of deliveries not yet acked or rejected, by the serial of the consumer's channel."""
+
+    async def start(self) -> None:
+        """Watch both connections and open the publishing channel. Raises `SessionLost`."""
+        for link in (self._publishing, self._consuming):
+            link.watch(self._fail, self._emit)
+        await self._publisher.start()
+
+    def mark_closed(self) -> None:
+        """Mark the session as closed, so that closing its connections is not reported as a failure."""
+        self._fail(SessionLost(CLOSED))
+
+    def abandon_pending(self) -> None:
+        """Report every pending publish as `UNKNOWN`. Call this once the connections are closed."""
+        self._publisher.abandon_pending()
+
+    @property
+    def timed_out(self) -> bool:
+        """Whether the session ended because the broker left a request unanswered."""
+        return isinstance(self._error, CallTimedOut)
+
+    @property
+    def io_path(self) -> tuple[str, str]:
+        return self._publishing.io_path
+
+    @property
+    def last_received(self) -> Seconds:
+        return self._publishing.last_received
+
+    @property
+    def traffic(self) -> Traffic:
+        out, back = self._publishing.traffic, self._consuming.traffic
+        return Traffic(out.sent, out.unsent, min(out.silent_since, back.silent_since))
+
+    async def run_until_lost(self) -> None:
+        async with self._running:
+            if not self._lost.is_set():
+                with trio.CancelScope() as self._run_scope:
+                    await self._publisher.run()
+        raise self._error
+
+    def _fail(self, error: Exception) -> None:
+        if not self._lost.is_set():
+            self._error = error
+            self._lost.set()
+            self._publisher.stop(str(error))
+            self._run_scope.cancel()
+
+    def _emit(self, event: SessionEvent) -> None:
+        if not isinstance(event, ConsumerCancelled):
+            self._publisher.set_blocked(isinstance(event, LinkBlocked))
+        try:
+            self._send_event.send_nowait(event)
+        except trio.WouldBlock:
+            self._fail(ProtocolMisuse(f"session events are not being read: {_EVENT_CAPACITY} are queued"))
+
+    # Topology
+
+    def declare_through(self, link: Link) -> None:
+        """Declare, bind and count through a connection of another session, which must stay open as long as this one."""
+        self._declaring = link
+
+    @contextlib.contextmanager
+    def _setup(self) -> Iterator[TopologyChannel]:
+        """Borrow an idle `TopologyChannel` or create one, so that concurrent declarations do not block each other."""
+        setup = self._idle_setups.pop() if self._idle_setups else TopologyChannel(self._declaring, self.queue_type)
+        try:
+            yield setup
+        finally:
+            self._idle_setups.append(setup)
+
+    async def declare(
+        self, exchanges: Sequence[Exchange], queues: Sequence[Queue], bindings: Sequence[Binding]
+    ) -> None:
+        with self._setup() as setup:
+            await setup.declare(exchanges, queues, bindings)
+
+    async def unbind(self, bindings: Sequence[Binding]) -> None:
+        with self._setup() as setup:
+            await setup.unbind(bindings)
+
+    async def message_count(self, queue: str) -> int | None:
+        with self._setup() as setup:
+            counts = await setup.counts(queue)
+        return None if counts is None else counts.ready
+
+    async def delete_queue(self, queue: str, *, if_empty: bool = True) -> bool:
+        consumer = self._consumers.get(queue)
+        if consumer is not None and consumer.tag:
+            raise ProtocolMisuse(f"cannot delete queue {queue} while consuming it; call stop_consuming() first")
+        if if_empty and self._is_quorum:
+            if self.unacked_count(queue):
+                return False
+            await self.release(queue)
+            with self._setup() as setup:
+                is_empty = await quorum.is_empty(self._consuming, setup, queue)
+                return is_empty and await setup.delete_queue(queue, if_empty=False)
+        channel = consumer.channel if consumer is not None else None
+        if channel is None or channel.is_closed:
+            with self._setup() as setup:
+                return await setup.delete_queue(queue, if_empty=if_empty)
+        # Delete on the consumer's channel, after its rejects: the broker drops unacked deliveries with the queue.
+        with translate_refusal(f"queue {queue}", queue):
+            try:
+                await channel.call(f"queue {queue}", "queue_delete", queue=queue, if_empty=if_empty)
+            except Refused as refused:
+                if if_empty and refused.code == MISMATCH:
+                    return False
+                raise
+        await channel.call(f"channel of {queue}", "close")
+        return True
+
+    # Consuming
+
+    async def consume(
+        self,
+        queue: str,
+        *,
+        prefetch: int,
+        deliveries: trio.MemorySendChannel[list[RawDelivery]],
+        exclusive: bool = True,
+    ) -> None:
+        if deliveries.statistics().max_buffer_size < 2 * prefetch:
+            raise ProtocolMisuse(f"queue {queue}: its memory channel must hold twice the prefetch of {prefetch}")
+        consumer = self._consumers.setdefault(queue, _Consumer(queue))
+        if consumer.tag:
+            raise ProtocolMisuse(f"queue {queue} is already being consumed")
+        consumer.deliveries = deliveries
+        if consumer.paused_tag:
+            consumer.tag, consumer.paused_tag = consumer.paused_tag, ""
+            withheld, consumer.withheld = consumer.withheld, []
+            if withheld:
+                self._deliver(consumer, withheld)
+            return
+        if consumer.channel is None or consumer.channel.is_closed:
+            if exclusive and self._is_quorum:
+                with self._setup() as setup:
+                    await quorum.require_unused(setup, queue)
+            consumer.channel = await self._consuming.open_channel(
+                on_closed=functools.partial(self._channel_closed, consumer),
+                on_cancelled=functools.partial(self._on_consumer_ended, consumer, QUEUE_DELETED),
+            )
+            self._channels[consumer.channel.serial] = consumer.channel
+            self._unacked[consumer.channel.serial] = 0
+        consumer.ended_early = ""
+        with translate_refusal(f"consumer of {queue}", queue):
+            consumer.tag = await consumer.channel.consume(
+                queue,
+                prefetch=prefetch,
+                exclusive=exclusive,
+                deliver=functools.partial(self._deliver, consumer),
+            )
+        if consumer.ended_early:
+            self._on_consumer_ended(consumer, consumer.ended_early)
+
+    def _deliver(self, consumer: _Consumer, batch: list[RawDelivery]) -> None:
+        if consumer.deliveries is None or batch[0].tag.channel not in self._unacked:
+            return  # the channel is closing, so the broker requeues these deliveries
+        if consumer.paused_tag:
+            consumer.withheld += batch
+            return
+        self._unacked[batch[0].tag.channel] += len(batch)
+        try:
+            consumer.deliveries.send_nowait(batch)
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            return  # the receiver is gone; the broker requeues these deliveries when the channel closes
+        except trio.WouldBlock:
+            self._fail(ProtocolMisuse(f"queue {batch[0].queue}: unacknowledged deliveries exceed the prefetch limit"))
+
+    def _channel_closed(self, consumer: _Consumer, channel: AmqpChannel, reason: str) -> None:
+        self._channels.pop(channel.serial, None)
+        self._unacked.pop(channel.serial, None)
+        if consumer.channel is channel:
+            self._on_consumer_ended(consumer, f"its AMQP channel was closed: {reason}")
+
+    def _on_consumer_ended(self, consumer: _Consumer, reason: str) -> None:
+        """Report that the broker ended a consumer, unless the whole connection was lost."""
+        consumer.paused_tag, consumer.withheld = "", []
+        if self._lost.is_set() or self._consuming.is_closed:
+            consumer.tag = ""
+        elif consumer.tag:
+            consumer.tag = ""
+            self._emit(ConsumerCancelled(consumer.queue, reason))
+        else:
+            consumer.ended_early = reason
+
+    async def stop_consuming(self, queue: str, *, requeue: Sequence[Tag] = ()) -> None:
+        consumer = self._consumers.get(queue)
+        if consumer is None or consumer.channel is None:
+            return
+        channel, tag = consumer.channel, consumer.tag
+        consumer.tag = ""
+        if self._is_quorum:
+            # Basic.Cancel would reorder the deliveries that are under way. Closing the channel does not, but must
+            # wait while the caller has deliveries to settle.
+            consumer.paused_tag = consumer.paused_tag or tag
+            if requeue or not self.unacked_count(queue):
+                await self.release(queue)
+            return
+        if tag:
+            # A refusal means that the channel has closed, which also ends the consumer and requeues its deliveries.
+            with contextlib.suppress(Refused):
+                await channel.call(f"consumer of {queue}", "basic_cancel", consumer_tag=tag)
+        for delivery_tag in requeue:
+            if delivery_tag.epoch == self.epoch and delivery_tag.channel == channel.serial:
+                self._settled(delivery_tag)
+                channel.reject(delivery_tag.delivery, requeue=True)
+
+    def unacked_count(self, queue: str) -> int:
+        consumer = self._consumers.get(queue)
+        channel = consumer.channel if consumer is not None else None
+        return self._unacked.get(channel.serial, 0) if channel is not None else 0
+
+    # Browsing
+
+    async def get(self, queue: str) -> RawDelivery | None:
+        async with self._browsing:
+            channel = self._browsed.get(queue)
+            if channel is None or channel.is_closed:
+                channel = await self._consuming.open_channel(on_closed=self._browsing_ended)
+                self._browsed[queue] = self._channels[channel.serial] = channel
+        with translate_refusal(f"queue {queue}", queue):
+            return await channel.get(queue)
+
+    async def release(self, queue: str) -> None:
+        await close_channel(self._browsed.pop(queue, None), f"channel of {queue}")
+        if (consumer := self._consumers.pop(queue, None)) is not None:
+            consumer.deliveries, consumer.tag = None, ""
+            await close_channel(consumer.channel, f"channel of {queue}")
+
+    def _browsing_ended(self, channel: AmqpChannel, _error: str) -> None:
+        self._channels.pop(channel.serial, None)
+
+    # Acks and rejects
+
+    def ack(self, tag: Tag) -> None:
+        channel = self._channel_of(tag)
+        if channel is not None:
+            self._settled(tag)
+            channel.ack(tag.delivery)
+
+    def reject(self, tag: Tag) -> None:
+        channel = self._channel_of(tag)
+        if channel is not None:
+            self._settled(tag)
+            channel.reject(tag.delivery, requeue=False)
+
+    def _settled(self, tag: Tag) -> None:
+        if tag.channel in self._unacked:
+            self._unacked[tag.channel] -= 1
+
+    def _channel_of(self, tag: Tag) -> AmqpChannel | None:
+        return self._channels.get(tag.channel) if tag.epoch == self.epoch else None
+
+    # Publishing
+
+    def publish(self, messages: Sequence[RawPublish]) -> None:
+        self._publisher.publish(messages)
+
+    def _on_results(self, results: list[PublishResult]) -> None:
+        try:
+            self._send_results.send_nowait(results)
+        except trio.WouldBlock:
+            self._fail(ProtocolMisuse(f"publish results are not being read: {_RESULT_CAPACITY} batches are queued"))

@@ -1,0 +1,140 @@
+"""The TCP or TLS streams of one connection, with the fast path inserted between the socket and aiormq."""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import socket
+import ssl
+import sys
+import termios
+from collections.abc import Callable
+from typing import Any
+
+import trio
+from aiormq.connection import TransportFactory
+
+from fleettrio.daemon.broker.fast_path import FastPath
+from fleettrio.ids import Seconds
+
+__all__ = ("ABORT_S", "Streams")
+
+ABORT_S = 0.3
+"""Seconds to wait for an unresponsive peer after its transport is aborted."""
+_PROGRESS_BYTES = 4096
+_TLS_ALERT = b"\x15\x03"
+_BYTES_ACKED = slice(120, 128)
+"""The position of `tcpi_bytes_acked` in Linux's `struct tcp_info`."""
+
+
+class _Reader(asyncio.StreamReader):
+    """A reader that records when data last arrived and passes the data through the fast path first."""
+
+    def __init__(
+        self, fast_path: FastPath | None, on_data: Callable[[], None], loop: asyncio.AbstractEventLoop
+    ) -> None:
+        super().__init__(loop=loop)
+        self._fast_path = fast_path
+        self._on_data = on_data
+        self.last_received = Seconds(0.0)
+        self.last_progress = Seconds(0.0)
+        """When another `_PROGRESS_BYTES` had last arrived. Heartbeats alone hardly advance it."""
+        self._since_progress = 0
+        self.greeting = b""
+        """The first two bytes received, which identify the peer's protocol."""
+
+    def feed_data(self, data: Any) -> None:
+        if len(self.greeting) < 2:
+            self.greeting = (self.greeting + data)[:2]
+        self.last_received = Seconds(trio.current_time())
+        self._since_progress += len(data)
+        if self._since_progress >= _PROGRESS_BYTES:
+            self.last_progress, self._since_progress = self.last_received, 0
+        self._on_data()
+        if self._fast_path is not None:
+            data = self._fast_path.receive_data(data)
+        super().feed_data(data)
+
+
+class _Protocol(asyncio.StreamReaderProtocol):
+    """A protocol that pauses the fast path's publishing while the socket's write buffer is full."""
+
+    def __init__(self, reader: _Reader, fast_path: FastPath | None, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(reader, loop=loop)
+        self._fast_path = fast_path
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        if self._fast_path is not None:
+            self._fast_path.pause_publishing("socket")
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        if self._fast_path is not None:
+            self._fast_path.resume_publishing("socket")
+
+
+class _Writer(asyncio.StreamWriter):
+    """A writer that records whether each of aiormq's writes was exactly one frame, as expected while connecting."""
+
+    writes_whole_frames = True
+
+    def write(self, data: Any) -> None:
+        is_frame = len(data) == 8 + int.from_bytes(data[3:7], "big") and data[-1:] == b"\xce"
+        self.writes_whole_frames &= is_frame or data[:4] == b"AMQP"
+        super().write(data)
+
+    def close(self) -> None:
+        """Close the transport unless it is closing already, as it is once the peer has disconnected.
+
+        Closing a TLS transport again detaches it, after which `write` and, on Python 3.11.2, `abort` fail.
+        """
+        if not self.is_closing():
+            super().close()
+
+
+class Streams(TransportFactory):
+    """Creates the TCP or TLS transport of one connection and keeps it for direct writes and aborts."""
+
+    def __init__(self, context: ssl.SSLContext | None, fast_path: FastPath | None, on_data: Callable[[], None]) -> None:
+        self._on_data = on_data
+        self._context = context
+        self._fast_path = fast_path
+        self.reader: _Reader | None = None
+        self.writer: _Writer | None = None
+        self.transport: asyncio.Transport | None = None
+
+    async def create(self, url: Any, **kwargs: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        loop = asyncio.get_running_loop()
+        self.reader = _Reader(self._fast_path, self._on_data, loop)
+        protocol = _Protocol(self.reader, self._fast_path, loop)
+        # An unresponsive peer never completes the TLS shutdown handshake.
+        tls: dict[str, Any] = {"ssl": self._context, "ssl_shutdown_timeout": ABORT_S} if self._context else {}
+        self.transport, _ = await loop.create_connection(lambda: protocol, url.host, url.port, **tls)
+        self.writer = _Writer(self.transport, protocol, self.reader, loop)
+        return self.reader, self.writer
+
+    def peer_uses_tls(self) -> bool:
+        """Return whether the peer answered the AMQP greeting with a TLS alert."""
+        return self.reader is not None and self.reader.greeting == _TLS_ALERT
+
+    def write(self, data: bytes) -> None:
+        """Write complete frames immediately, bypassing aiormq's write queue and unordered relative to it."""
+        if self.transport is not None and not self.transport.is_closing():
+            self.transport.write(data)
+
+    def byte_counts(self) -> tuple[int, int]:
+        """Return the bytes that the peer has acknowledged and those still in the kernel, or zeros if unknown."""
+        sock = self.transport.get_extra_info("socket") if self.transport and not self.transport.is_closing() else None
+        if sys.platform != "linux" or sock is None:
+            return 0, 0
+        try:
+            acked = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.stop)[_BYTES_ACKED]
+            queued = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
+        except OSError:
+            return 0, 0
+        return int.from_bytes(acked, sys.byteorder), int.from_bytes(queued, sys.byteorder)
+
+    def abort(self) -> None:
+        if self.transport is not None:
+            self.transport.abort()

@@ -1,0 +1,74 @@
+"""Running git safely on a repository that anyone may have configured.
+
+git takes no locks, runs no hooks, filters, file system monitors or signature programs, makes no network requests, and
+reads only the repository's own configuration. The caller sets the timeout; on cancellation, git is killed immediately.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+
+import trio
+
+from fleettrio._util.environment import without_secrets
+
+__all__ = ("GitError", "git_output", "run_git")
+
+_OPTIONS = (
+    *("--no-optional-locks", "--no-pager"),
+    *("-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "-c", "log.showSignature=false"),
+)
+_GIT_ENV = {
+    "GIT_CONFIG_NOSYSTEM": "1",
+    "GIT_CONFIG_GLOBAL": os.devnull,
+    "GIT_ATTR_NOSYSTEM": "1",
+    "GIT_TERMINAL_PROMPT": "0",
+    "GIT_LITERAL_PATHSPECS": "1",
+    "GIT_NO_REPLACE_OBJECTS": "1",
+    "GIT_GRAFT_FILE": "",  # like replacements, grafts would change a commit's ancestors
+    "GIT_NO_LAZY_FETCH": "1",
+    "GIT_ALLOW_PROTOCOL": "none",  # for git versions that lack GIT_NO_LAZY_FETCH
+    "LC_ALL": "C",
+}
+
+
+class GitError(Exception):
+    """A worktree could not be inspected. The message names no path, because other hosts may see it."""
+
+
+async def git_output(tree: str, *command: str) -> str:
+    """Return the standard output of a git command. Raises `GitError` if it fails."""
+    return (await run_git(tree, *command)).stdout.decode("utf-8", "replace")
+
+
+async def run_git(
+    tree: str, *command: str, codes: tuple[int, ...] = (0,), git_dir: str = "", data: bytes = b""
+) -> subprocess.CompletedProcess[bytes]:
+    """Run a git command in `tree`, with `data` as its input. Raises `GitError` unless it exits with one of `codes`.
+
+    With `git_dir`, git does not look for the repository. Use no command that reads or writes the files in `tree`,
+    because those run filters.
+    """
+    location = (f"--git-dir={git_dir}", "--work-tree=.") if git_dir else ()
+    env = {name: value for name, value in without_secrets(os.environ).items() if not name.startswith("GIT_")}
+    env |= {**_GIT_ENV, "GIT_CEILING_DIRECTORIES": os.path.dirname(tree)}
+    try:
+        result = await trio.run_process(
+            ["git", "-C", tree, *location, *_OPTIONS, *command],
+            stdin=data or subprocess.DEVNULL,
+            capture_stdout=True,
+            stderr=subprocess.DEVNULL,
+            check=False,
+            env=env,
+            deliver_cancel=_kill,
+        )
+    except OSError as error:
+        raise GitError(f"cannot run git: {error.strerror}") from None
+    if result.returncode not in codes:
+        raise GitError(f"git {command[0]} exited with code {result.returncode}")
+    return result
+
+
+async def _kill(process: trio.Process) -> None:
+    process.kill()

@@ -1,0 +1,278 @@
+"""The life cycle of spawned agents: start from a profile, wait until ready, adopt after a restart, stop.
+
+Invariants:
+
+1. An agent can be found by its spawn id alone from the moment it runs, so a daemon crash between starting it and
+   recording it leaves no untraceable process.
+2. An agent survives a daemon restart and the termination of the daemon's process group.
+3. An agent's environment, which includes its token, never appears on a command line.
+4. An agent's working directory, with symlinks resolved, is under one of its profile's roots, or is the same folder in
+   its worktree. If it cannot start there, it does not start.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shlex
+import shutil
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+import trio
+
+from fleettrio._util.environment import inheritable, without_secrets
+from fleettrio.config.paths import Paths
+from fleettrio.config.profiles import Profile
+from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.launch.herdr import HerdrRuntime
+from fleettrio.daemon.launch.ready import is_listening, until_ready
+from fleettrio.daemon.launch.sandbox import agent_command
+from fleettrio.daemon.launch.worktree import make_worktree, remove_worktree
+from fleettrio.ids import Gid
+from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
+from fleettrio.panes.tmux import TmuxError
+from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
+
+__all__ = ("LaunchSpec", "Launched", "Launcher", "attach_command", "resolve_cwd", "server_name")
+
+LAST_LINES = 12
+"""Number of screen lines included in the error when an agent does not become ready."""
+
+
+def resolve_cwd(requested: str, roots: Sequence[str]) -> Path:
+    """Resolve `requested` to a real directory under one of `roots`, following symlinks. Blocks briefly.
+
+    Raises `LaunchError` otherwise. Relative paths are rejected because their meaning depends on the current directory.
+    """
+    path = Path(requested)
+    if "\0" in requested or not path.is_absolute() or ".." in path.parts:
+        raise LaunchError("cwd", f"the working directory {requested!r} must be an absolute path without `..`")
+    allowed = [real for root in roots if (real := _real_directory(Path(root))) is not None]
+    real = _real_directory(path)
+    # Both cases give the same error, so that the requester cannot probe for directories outside the roots.
+    if real is None or not any(real.is_relative_to(root) for root in allowed):
+        raise LaunchError("cwd", f"{requested} is not a directory under the profile's roots ({' '.join(roots)})")
+    return real
+
+
+def _real_directory(path: Path) -> Path | None:
+    try:
+        real = path.resolve(strict=True)
+        return real if real.is_dir() and os.access(real, os.X_OK) else None
+    except (OSError, RuntimeError):
+        return None
+
+
+class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
+    """The parameters for starting one agent."""
+
+    spawn_id: Gid
+    name: str
+    profile: Profile
+    cwd: str = ""
+    """If empty, the profile's working directory is used."""
+    worktree: bool = False
+    token: str = ""
+
+
+class Launched(msgspec.Struct, frozen=True, kw_only=True):
+    """The details of a started agent that are needed to register it and to stop it later."""
+
+    transport: str
+    target: str
+    cwd: str
+    worktree: str = ""
+    """Path of the git worktree created for the agent, if any."""
+    tty: str = ""
+    pid: int = 0
+    started: int = 0
+    """Start time of `pid` (see `fleettrio._util.processes.Status`), or 0 for an agent that runs once per message."""
+
+
+def server_name(paths: Paths) -> str:
+    """Return the name of the private tmux server of this fleettrio home, as in `tmux -L NAME attach`."""
+    return f"fleettrio-{hashlib.blake2b(os.fsencode(paths.state_dir), digest_size=4).hexdigest()}"
+
+
+def attach_command(paths: Paths, entity: Entity) -> str:
+    """Return the command that opens an agent's pane, or "" if it does not run in the private tmux server."""
+    server, _, pane = entity.target.rpartition(":")
+    is_ours = entity.transport == "tmux" and server.rpartition("/")[2] == server_name(paths)
+    return f"tmux -L {server_name(paths)} attach -t {pane}" if is_ours and entity.status != "away" else ""
+
+
+def session_name(spawn_id: Gid, name: str) -> str:
+    return f"{name}{_suffix(spawn_id)}"
+
+
+def _suffix(spawn_id: Gid) -> str:
+    return f"-{spawn_id[:8]}"
+
+
+class Launcher:
+    """Starts and stops agents for the fleettrio home at `paths`. `env` is the daemon's environment."""
+
+    def __init__(self, paths: Paths, env: Mapping[str, str]) -> None:
+        self._paths = paths
+        self._worktrees = Path(os.path.realpath(paths.state_dir)) / "worktrees"
+        self._removal = trio.Lock()
+        self._env = without_secrets(env)
+        self.server = server_name(paths)
+        self._tmux = PrivateTmuxServer(self.server, env, scope_prefix(env))
+        self._herdr = HerdrRuntime(env)
+
+    async def launch(self, spec: LaunchSpec) -> Launched:
+        """Start an agent without waiting for it to become ready.
+
+        On failure, cleans up and raises `LaunchError`. After cancellation, call `end` with the spawn id to clean up.
+        """
+        profile = spec.profile
+        folder = await trio.to_thread.run_sync(resolve_cwd, spec.cwd or profile.cwd, profile.roots)
+        env = self._environment(spec)
+        if profile.runtime != "herdr":  # herdr locates the program itself
+            _check_program(profile, folder, env)
+        if profile.ready == "port" and await is_listening(profile.port):
+            raise LaunchError("command", f"port {profile.port} is already in use by another program")
+        name = session_name(spec.spawn_id, spec.name)
+        created = await make_worktree(folder, self._worktrees, name, self._env) if spec.worktree else None
+        cwd, worktree = (str(created.cwd), str(created.path)) if created else (str(folder), "")
+        try:
+            argv = await trio.to_thread.run_sync(agent_command, profile, Path(cwd), created, self._paths, self._env)
+        except OSError as error:
+            await self.end(spec.spawn_id, worktree=worktree)
+            raise LaunchError("runtime", f"cannot prepare the sandbox: {error}") from error
+        if profile.runtime == "process":
+            return Launched(transport="process", target=_command_line(profile, argv), cwd=cwd, worktree=worktree)
+        agent_keys = {"FLEETTRIO_TOKEN", "FLEETTRIO_NAME", *profile.env}
+        if profile.runtime == "herdr":
+            herdr_env = {key: value for key, value in env.items() if key in agent_keys or key == "FLEETTRIO_HOME"}
+            return await self._launch_in_herdr(spec, name, herdr_env, cwd, worktree)
+        try:
+            pane = await self._tmux.start(name, spec.spawn_id, argv, cwd, env)
+        except TmuxError as error:
+            await self.end(spec.spawn_id, worktree=worktree)
+            raise LaunchError("runtime", str(error)) from error
+        process = process_of(pane.pid)
+        if process is None:
+            # The program has already exited. Its output stays on the screen for `until_ready` to report.
+            process = Process(pane.pid, 0)
+        return self._launched_in_pane(pane, process, cwd, worktree)
+
+    async def until_ready(self, profile: Profile, launched: Launched, has_state: Callable[[], Awaitable[bool]]) -> None:
+        """Wait until the agent can accept a message. Raises `LaunchError` if it exits or the wait times out.
+
+        `has_state` reports whether the transport can determine the agent's state. Cancellation leaves the agent
+        running.
+        """
+        if launched.transport == "herdr":
+            terminal = launched.target.rpartition("#")[2]
+            await until_ready(profile, lambda: self._herdr.snapshot(terminal), has_state)
+            await self._herdr.check_directory(terminal, launched.cwd)
+            return
+        if launched.transport != "tmux":
+            return
+        pane = launched.target.rpartition(":")[2]
+        try:
+            await until_ready(profile, lambda: self._tmux.snapshot(pane, joined=False), has_state)
+        except LaunchError as error:
+            error.screen = await self._tmux.last_lines(pane, LAST_LINES)
+            raise
+        except TmuxError as error:
+            raise LaunchError("runtime", str(error)) from error
+
+    async def adopt(self, launched: Launched) -> bool:
+        """Return whether an agent started by a previous daemon is still running as the same process."""
+        if launched.transport == "process":
+            return True
+        return launched.started > 0 and Process(launched.pid, launched.started).is_alive
+
+    async def end(self, spawn_id: Gid, *, worktree: str = "", recorded: Launched | None = None) -> str:
+        """Stop the agent started under `spawn_id`, even if it was never recorded, and return a note on its worktree.
+
+        This is idempotent. After cancellation the agent may still be running; call `end` again.
+        """
+        pane = await self._tmux.find(spawn_id)
+        if pane is not None:
+            await self.end_pane(pane)
+        if recorded is None:
+            await self._herdr.end(_suffix(spawn_id))
+        elif recorded.transport == "herdr":
+            await self._herdr.end(_suffix(spawn_id), recorded.target, Process(recorded.pid, recorded.started))
+        folder = Path(worktree) if worktree else self._worktree_of(spawn_id)
+        return await self.drop_worktree(folder) if folder is not None else ""
+
+    async def running(self) -> dict[Gid, Pane]:
+        """Return the agent panes of the private tmux server, keyed by spawn id."""
+        return {Gid(pane.mark): pane for pane in await self._tmux.panes() if pane.mark}
+
+    def worktrees(self) -> tuple[Path, ...]:
+        """List all worktrees that were created for agents. Blocks briefly."""
+        return tuple(sorted(folder for folder in self._worktrees.glob("*-*") if folder.is_dir()))
+
+    async def drop_worktree(self, path: Path) -> str:
+        """Remove a worktree unless work would be lost. Return an unsanitised note on what was kept or removed."""
+        async with self._removal:
+            return await remove_worktree(path)
+
+    async def end_pane(self, pane: Pane) -> None:
+        """Kill a pane's session in the private tmux server and terminate its processes."""
+        process = process_of(pane.pid) if not pane.dead else None
+        await self._tmux.end(pane)
+        if process is not None:
+            await end_process(process)
+
+    async def _launch_in_herdr(
+        self, spec: LaunchSpec, name: str, env: Mapping[str, str], cwd: str, worktree: str
+    ) -> Launched:
+        try:
+            pane = await self._herdr.start(name, spec.profile, cwd, env)
+        except LaunchError:
+            await self.end(spec.spawn_id, worktree=worktree)
+            raise
+        process = process_of(pane.pid) or Process(pane.pid, 0)
+        return Launched(
+            transport="herdr",
+            target=pane.target,
+            cwd=cwd,
+            worktree=worktree,
+            tty=pane.tty,
+            pid=process.pid,
+            started=process.started,
+        )
+
+    def _launched_in_pane(self, pane: Pane, process: Process, cwd: str, worktree: str) -> Launched:
+        return Launched(
+            transport="tmux",
+            target=f"{self.server}:{pane.pane}",
+            cwd=cwd,
+            worktree=worktree,
+            tty=pane.tty,
+            pid=process.pid,
+            started=process.started,
+        )
+
+    def _environment(self, spec: LaunchSpec) -> dict[str, str]:
+        inherited = inheritable(self._env)
+        identity = {"FLEETTRIO_NAME": spec.name} | ({"FLEETTRIO_TOKEN": spec.token} if spec.token else {})
+        return {**inherited, **spec.profile.env, **identity}
+
+    def _worktree_of(self, spawn_id: Gid) -> Path | None:
+        """Find the worktree of a spawn whose record does not contain the path yet."""
+        return next(iter(self._worktrees.glob(f"*-{spawn_id[:8]}")), None)
+
+
+def _check_program(profile: Profile, folder: Path, env: Mapping[str, str]) -> None:
+    """Fail early if the program is missing, because in tmux it would exit without any error message."""
+    program = profile.argv[0]
+    found = os.access(folder / program, os.X_OK) if "/" in program else shutil.which(program, path=env.get("PATH"))
+    if not found:
+        raise LaunchError("command", f"the program {program} was not found or is not executable")
+
+
+def _command_line(profile: Profile, argv: Sequence[str]) -> str:
+    """Build the command that the process transport runs per message, with the profile's variables set by `env`."""
+    variables = [f"{key}={value}" for key, value in profile.env.items()]
+    return shlex.join([*(["env", *variables] if variables else []), *argv])

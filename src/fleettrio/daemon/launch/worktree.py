@@ -1,0 +1,282 @@
+"""Private git worktrees for spawned agents, each on its own branch.
+
+Worktrees are created under the state directory. Next to the repository they would clutter the user's files and might
+fall outside the profile's roots.
+
+Invariants:
+
+1. A worktree is removed only if nothing exists only there (`git.unsaved`), and its branch only if another branch or tag
+   has all its commits. Commits that only their reflogs lead to are first saved as refs. If in doubt, both are kept.
+2. A failed creation leaves the repository as it was.
+3. Only creation runs the repository's filters. Afterwards git runs no configured program (`git.command`), and only on
+   the git directory that was recorded at creation, outside the agent's reach. Without such a record, as after an
+   upgrade, the links between the worktree and its git directory must agree, and no ref is created.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+import trio
+
+from fleettrio._util.environment import without_secrets
+from fleettrio._util.processes import environment_of, working_in
+from fleettrio.daemon.git.command import GitError
+from fleettrio.daemon.git.files import find_worktree_root
+from fleettrio.daemon.git.unsaved import Checkout, linked_git_dir, read_link, unsaved_work
+from fleettrio.daemon.launch.errors import LaunchError
+
+__all__ = ("Worktree", "make_worktree", "remove_worktree")
+
+LIMIT_S = 60.0
+"""Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""
+EXIT_LIMIT_S = 1.0
+"""How long the agent's last processes may take to exit before its worktree is kept for them."""
+BRANCH_PREFIX = "fleettrio/"
+SAVED_PREFIX = "refs/fleettrio/"
+_GIT = ("git", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false")
+_AGENT_MARKS = frozenset({"FLEETTRIO_NAME", "FLEETTRIO_MSG_ID"})
+_TICK_S = 0.02
+"""More than one tick of the clock that stamps files."""
+_MAX_NAMES, _MAX_NAME_LENGTH = 3, 40
+
+
+class Worktree(msgspec.Struct, frozen=True):
+    """A worktree created for an agent."""
+
+    path: Path
+    branch: str
+    cwd: Path
+    """The directory in the worktree that corresponds to the requested directory in the repository."""
+    git_dir: Path
+
+    @property
+    def ref_anchor(self) -> Path:
+        """A file that git ignores, and that keeps `git gc` from deleting the branch's folder while it is mounted."""
+        return _ref_anchor(self.git_dir, self.path.name)
+
+
+def _ref_anchor(git_dir: Path, name: str) -> Path:
+    return git_dir.parent.parent / "refs" / "heads" / f"{BRANCH_PREFIX}{name}.mounted.lock"
+
+
+def _record_of(path: Path) -> Path:
+    """Return the file that names the git directory of the worktree `path`."""
+    return path.parent.with_name(f"{path.parent.name}-git") / path.name
+
+
+def _trusted_git_dir(path: Path) -> Path | None:
+    """Return the git directory of an agent's worktree, or None if the link to it has been changed."""
+    git_dir, record = linked_git_dir(path), _record_of(path)
+    return git_dir if not record.exists() or read_link(record) == git_dir else None
+
+
+# --- creation
+
+
+async def make_worktree(folder: Path, parent: Path, name: str, env: Mapping[str, str]) -> Worktree:
+    """Create the worktree `parent/name` for the repository that contains `folder`, on a new branch from HEAD.
+
+    Raises `LaunchError`. After cancellation, call `remove_worktree` to clean up.
+    """
+    path, branch = parent / name, BRANCH_PREFIX + name
+    _check_source(folder, Path(await trio.Path(parent).resolve()))
+    top = Path(await _git(folder, env, "rev-parse", "--show-toplevel"))
+    if not folder.is_relative_to(top):
+        raise LaunchError("worktree", f"{folder} is outside its repository's working tree, {top}")
+    inner = folder.relative_to(top)
+    if inner.parts and not await _git(top, env, "--literal-pathspecs", "ls-tree", "HEAD", "--", f"{inner}/"):
+        raise _not_checked_out(folder)
+    if await trio.Path(path).exists():
+        raise LaunchError("worktree", f"{path} already exists; spawn the agent again")
+    await trio.Path(parent).mkdir(mode=0o700, parents=True, exist_ok=True)
+    try:
+        # git undoes a failed checkout, but would leave a branch that it had created for it.
+        await _git(top, env, "worktree", "add", "--quiet", "--detach", str(path), "HEAD")
+        git_dir = linked_git_dir(path)
+        if git_dir is None:
+            raise LaunchError("worktree", f"cannot find the git directory of {path}")
+        if not await trio.Path(path / inner).is_dir():  # as in a sparse checkout
+            raise _not_checked_out(folder)
+        record = _record_of(path)
+        record.parent.mkdir(mode=0o700, exist_ok=True)
+        record.write_bytes(os.fsencode(git_dir))
+        await trio.sleep(_TICK_S)
+        os.utime(git_dir / "index")  # now newer than every file, so the timestamps in it can be relied on
+        await _git(path, env, "branch", "--no-track", branch)
+    except BaseException:
+        with trio.CancelScope(shield=True), contextlib.suppress(LaunchError):
+            await trio.to_thread.run_sync(shutil.rmtree, path, True)  # no agent has run in it
+            _forget(path)
+            await _git(top, env, "worktree", "remove", "--force", "--force", str(path))
+        raise
+    await _git(path, env, "symbolic-ref", "HEAD", f"refs/heads/{branch}")
+    return Worktree(path, branch, path / inner, git_dir)
+
+
+def _not_checked_out(folder: Path) -> LaunchError:
+    text = f"a new worktree would lack {folder}; commit a file in that folder, or choose another working directory"
+    return LaunchError("cwd", text)
+
+
+def _check_source(folder: Path, parent: Path) -> None:
+    """Refuse a repository that an agent made in its worktree, because a checkout would run its filters."""
+    if folder == parent or not folder.is_relative_to(parent):
+        return
+    path = parent / folder.relative_to(parent).parts[0]
+    if find_worktree_root(str(folder)) != str(path) or _trusted_git_dir(path) is None:
+        raise LaunchError("worktree", f"an agent may have configured the repository at {folder}; use your own checkout")
+
+
+async def _git(folder: Path, env: Mapping[str, str], *command: str) -> str:
+    """Run git with the user's settings and return its output. Raises `LaunchError` with its first line of errors."""
+    git_env = {key: value for key, value in without_secrets({**os.environ, **env}).items() if key[:4] != "GIT_"}
+    git_env |= {"GIT_TERMINAL_PROMPT": "0", "LC_ALL": "C.UTF-8"}
+    name = next(word for word in command if not word.startswith("-"))
+    try:
+        with trio.fail_after(LIMIT_S):
+            result = await trio.run_process(
+                [*_GIT, "-C", str(folder), *command],
+                capture_stdout=True,
+                capture_stderr=True,
+                check=False,
+                env=git_env,
+                start_new_session=True,
+                deliver_cancel=_end_group,
+            )
+    except trio.TooSlowError:
+        raise LaunchError("worktree", f"git {name} timed out after {LIMIT_S:.0f} s") from None
+    except OSError as error:
+        raise LaunchError("worktree", f"cannot run git: {error.strerror}") from error
+    if result.returncode:
+        errors = result.stderr.decode("utf-8", "replace").strip().splitlines()
+        raise LaunchError("worktree", f"git {name}: {errors[0] if errors else f'exit code {result.returncode}'}")
+    return result.stdout.decode("utf-8", "surrogateescape").rstrip("\n")
+
+
+async def _end_group(git: trio.Process) -> None:
+    """End git together with its checkout and filters, giving it time to clean up."""
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(git.pid, signal.SIGTERM)
+        await trio.sleep(5)
+        os.killpg(git.pid, signal.SIGKILL)
+
+
+# --- removal
+
+
+async def remove_worktree(path: Path) -> str:
+    """Remove a worktree unless work would be lost. Return what was kept or removed and why, or "" if there is none.
+
+    The note contains file names, so sanitise it before display. Calls must not overlap, or two branches could each be
+    deleted because the other has its commits.
+    """
+    if not await trio.Path(path).is_dir():
+        was_recorded = _record_of(path).exists()
+        _forget(path)
+        return f"the worktree no longer exists; its branch {BRANCH_PREFIX}{path.name} was kept" if was_recorded else ""
+    git_dir = _trusted_git_dir(path)
+    if git_dir is None:
+        return _kept("its link to the repository has been changed, so git is not safe to run in it", path)
+    worktree, shared = Checkout(path, git_dir), Checkout(git_dir.parent.parent, git_dir.parent.parent)
+    try:
+        with trio.fail_after(LIMIT_S):
+            if pids := await _agent_processes(path):
+                return _kept(f"the agent's process {pids[0]} is still running in it", path)
+            _remove_file(_ref_anchor(git_dir, path.name))
+            work = await unsaved_work(worktree)
+            head, current = (await worktree.git("rev-parse", "HEAD", "--symbolic-full-name", "HEAD")).split()
+            abandoned = await _abandoned_commits(worktree, shared, head)
+            if head in abandoned or (abandoned and not _record_of(path).exists()):
+                work["commits that are on no branch"] = [commit[:12] for commit in abandoned]
+            if work:
+                return _kept(f"it has {', '.join(f'{kind} ({_some(names)})' for kind, names in work.items())}", path)
+            for commit in abandoned:
+                await shared.git("update-ref", f"{SAVED_PREFIX}{path.name}/{commit[:12]}", commit)
+    except (GitError, OSError, ValueError, RecursionError, trio.TooSlowError) as error:
+        return _kept(f"it could not be checked for unsaved work ({str(error) or 'timed out'})", path)
+    try:
+        with trio.fail_after(LIMIT_S):
+            # Without --force, git would run `git status`, and refuse a worktree that has submodules.
+            await shared.git("worktree", "remove", "--force", str(path))
+    except (GitError, trio.TooSlowError) as error:
+        return f"worktree {path.name} has no unsaved work, but its removal failed ({str(error) or 'timed out'}): {path}"
+    _forget(path)
+    own = BRANCH_PREFIX + path.name
+    notes = ["worktree removed (no unsaved or ignored files)", await _drop_branch(shared, own)]
+    if current.startswith("refs/heads/") and current != f"refs/heads/{own}":
+        notes.insert(1, f"the agent's work is on the branch {current.removeprefix('refs/heads/')}")
+    if abandoned:
+        notes.append(f"commits that the agent amended or abandoned are saved under {SAVED_PREFIX}{path.name}/")
+    return "; ".join(filter(None, notes))
+
+
+def _kept(reason: str, path: Path) -> str:
+    """Put the name and the reason first, because some displays and receipts shorten the note."""
+    return f"worktree {path.name} kept because {reason}: {path}"
+
+
+def _some(names: Sequence[str]) -> str:
+    shown = [name if len(name) <= _MAX_NAME_LENGTH else f"…{name[-_MAX_NAME_LENGTH:]}" for name in names[:_MAX_NAMES]]
+    return ", ".join(shown) + (f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else "")
+
+
+async def _agent_processes(path: Path) -> list[int]:
+    """Return the agent's processes that still run in the worktree, such as a command that outlasts `stop`."""
+
+    def find() -> list[int]:
+        return [pid for pid in working_in(os.path.realpath(path)) if _AGENT_MARKS & environment_of(pid).keys()]
+
+    deadline = trio.current_time() + EXIT_LIMIT_S
+    while True:
+        pids = await trio.to_thread.run_sync(find, abandon_on_cancel=True)
+        if not pids or trio.current_time() >= deadline:
+            return pids
+        await trio.sleep(EXIT_LIMIT_S / 10)
+
+
+async def _abandoned_commits(worktree: Checkout, shared: Checkout, head: str) -> list[str]:
+    """Return `head` if no lasting ref has it, and the newest such commits in the reflogs of the worktree and branch."""
+    branch = f"refs/heads/{BRANCH_PREFIX}{worktree.tree.name}"
+    visited = await worktree.git("rev-list", "--ignore-missing", "--walk-reflogs", "HEAD", branch, "--")
+    visited += await worktree.git("rev-parse", "--quiet", "--verify", "ORIG_HEAD^{commit}", codes=(0, 1))
+    lasting = ("--branches", "--tags", "--remotes", f"--glob={SAVED_PREFIX}*")
+    listed = await shared.git("rev-list", "--parents", "--stdin", "--not", *lasting, lines=(head, *visited.split()))
+    commits = [line.split() for line in listed.splitlines()]
+    parents = {parent for _, *own in commits for parent in own} - {head}
+    return [commit for commit, *_ in commits if commit not in parents]
+
+
+async def _drop_branch(shared: Checkout, branch: str) -> str:
+    """Delete `branch` if another branch, a tag or a checkout has all of its commits. Return a note on the result."""
+    ref = f"refs/heads/{branch}"
+    with contextlib.suppress(GitError), trio.move_on_after(LIMIT_S):
+        tip = (await shared.git("rev-parse", "--quiet", "--verify", ref, codes=(0, 1))).strip()
+        if not tip:
+            return ""
+        direct = "--format=%(if)%(symref)%(then)%(else)%(refname)%(end)"
+        others = await shared.git("for-each-ref", "--contains", tip, direct, "refs/heads", "refs/tags", "refs/remotes")
+        checkouts = await shared.git("worktree", "list", "--porcelain")
+        if not set(others.split()) - {ref} and f"\nHEAD {tip}\ndetached\n" not in checkouts:
+            return f"commits kept on the branch {branch}"
+        await shared.git("branch", "--quiet", "-D", branch)
+        return f"branch {branch} deleted (no commits of its own)"
+    return f"branch {branch} kept because it could not be deleted"
+
+
+def _forget(path: Path) -> None:
+    record = _record_of(path)
+    _remove_file(record)
+    with contextlib.suppress(OSError):
+        record.parent.rmdir()
+
+
+def _remove_file(file: Path) -> None:
+    with contextlib.suppress(OSError):
+        file.unlink()

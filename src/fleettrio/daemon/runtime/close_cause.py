@@ -1,0 +1,45 @@
+"""Classify the error that ended a broker session, so that `status` and `doctor` can give the right advice."""
+
+from __future__ import annotations
+
+from fleettrio.core.fleet.link import QUEUES_IN_USE
+from fleettrio.core.model.events import CloseCause, SessionClosed
+from fleettrio.daemon.broker.port import ConsumerLocked, QueueMismatch, is_login_refused
+from fleettrio.errors import (
+    CallTimedOut,
+    CertificateRejected,
+    ConfigError,
+    FleetTrioError,
+    HostNotFound,
+    PermissionRefused,
+    QueueUnavailable,
+    TlsMismatch,
+    TopologyMissing,
+    VirtualHostRefused,
+)
+
+__all__ = ("session_closed",)
+
+_CAUSES: dict[type[BaseException], CloseCause] = {
+    ConfigError: "settings-unusable",
+    VirtualHostRefused: "virtual-host-refused",
+    PermissionRefused: "permission-refused",
+    CertificateRejected: "certificate-rejected",
+    TlsMismatch: "tls-mismatch",
+    HostNotFound: "host-not-found",
+    QueueUnavailable: "queue-unavailable",
+    CallTimedOut: "queue-unavailable",
+    QueueMismatch: "queue-mismatch",
+    TopologyMissing: "topology-missing",
+}
+
+
+def session_closed(epoch: int, error: BaseException, reason: str) -> SessionClosed:
+    """Return the event for a session that `error` ended. `reason` is the text to show."""
+    if isinstance(error, ConsumerLocked) and error.in_use:
+        # A locked inbox does not end the session, so this is one of the host's own queues.
+        return SessionClosed(epoch, QUEUES_IN_USE, "host-id-in-use")
+    for one in (error, error.__cause__):
+        if cause := next((cause for kind, cause in _CAUSES.items() if isinstance(one, kind)), None):
+            return SessionClosed(epoch, reason, cause, one.hint if isinstance(one, FleetTrioError) else "")
+    return SessionClosed(epoch, reason, "login-refused" if is_login_refused(error) else "")

@@ -1,0 +1,88 @@
+"""Send a join request to the fleet's owner through the broker, and wait for the response."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import trio
+
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.core.model.topology import CONTROL
+from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.port import (
+    CONTENT_TYPE,
+    BrokerSession,
+    ConsumerLocked,
+    PublishStatus,
+    RawPublish,
+    is_login_refused,
+)
+from fleettrio.daemon.runtime.tasks.owner_requests import listen
+from fleettrio.errors import CertificateRejected, SessionLost, first_of
+from fleettrio.wire.enrolment import JOIN_KEY, JoinRequest, JoinResponse, read_response, sign_request
+from fleettrio.wire.invitation import Invitation, JoinRefused
+
+__all__ = ("request_join",)
+
+ANSWER_LIMIT_S = 45
+_RUN_AGAIN = "run the same command again"
+
+
+async def request_join(
+    settings: BrokerSettings, invitation: Invitation, request: JoinRequest, seed: bytes, before_send: Callable[[], None]
+) -> JoinResponse:
+    """Return the owner's response, or raise `JoinRefused`. The owner may have acted only on `no-answer`."""
+    is_sent = False
+    try:
+        async with open_adapter(), open_session(settings, 1) as broker:
+            responses = await listen(broker, f"roster.{invitation.host}.join", request.reply_key)
+            before_send()
+            is_sent = True
+            with trio.fail_after(ANSWER_LIMIT_S):
+                await _publish(broker, sign_request(request, seed, invitation.mac_key))
+                async for batch in responses:
+                    for delivery in batch:
+                        broker.ack(delivery.tag)
+                        if response := read_response(delivery.body, invitation.owner, request):
+                            return response
+    except (ExceptionGroup, SessionLost, ConsumerLocked, trio.TooSlowError) as error:
+        raise _explain(first_of(error), invitation, is_sent) from None
+    raise _explain(trio.TooSlowError(), invitation, is_sent)
+
+
+async def _publish(broker: BrokerSession, body: bytes) -> None:
+    broker.publish([RawPublish(1, CONTROL, JOIN_KEY, True, False, ANSWER_LIMIT_S * 1000, CONTENT_TYPE, {}, body)])
+    (result,) = await broker.results.receive()
+    if result.status is PublishStatus.UNROUTABLE:
+        raise JoinRefused(
+            "owner-offline",
+            "the broker is reachable, but the fleet's owner is offline",
+            f"run `fleettrio up` on the owner's host, then {_RUN_AGAIN}",
+        )
+
+
+def _explain(error: BaseException, invitation: Invitation, is_sent: bool) -> BaseException:
+    """Translate a broker error or timeout. Return any other error unchanged."""
+    if not isinstance(error, SessionLost | ConsumerLocked | trio.TooSlowError):
+        return error
+    hint = getattr(error, "hint", "")
+    if is_sent:
+        why = str(error) or f"waited {ANSWER_LIMIT_S} s"
+        return JoinRefused("no-answer", f"the fleet's owner did not answer: {why}", _RUN_AGAIN)
+    if isinstance(error, CertificateRejected):
+        return JoinRefused(
+            "certificate",
+            f"the broker's certificate does not match the invitation: {error}",
+            "check this machine's clock, and that this address leads to the fleet's broker; no secret was sent to it",
+        )
+    if is_login_refused(error) and not invitation.user:
+        return JoinRefused(
+            "used",
+            "the invitation has already been used, or a newer one has replaced it",
+            f"run `fleettrio invite {invitation.host}` on the owner's host",
+        )
+    if is_login_refused(error) or isinstance(error, ConsumerLocked):
+        hint = f"check the password, and the permissions that `fleettrio broker permissions {invitation.host}` prints"
+        return JoinRefused("refused-login", str(error), hint)
+    check = f"check that the owner's host is up and that a firewall does not block the port, then {_RUN_AGAIN}"
+    return JoinRefused("broker-unreachable", f"cannot reach the fleet's broker: {error}", hint or check)

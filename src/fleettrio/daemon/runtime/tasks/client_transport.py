@@ -1,0 +1,119 @@
+"""Delivery to Claude Code, Codex or opencode in a terminal, with the checks that a screen alone cannot make.
+
+Rules:
+1. A client that has just started gets a few seconds to list its MCP tools.
+2. After a task was submitted, the next message waits for the prompt hook: the screen may still look idle.
+3. An idle client whose screen shows no composer for `UNRECOGNISED_S` is reported, with its version. Nothing is typed
+   into it. Codex is then reached by `codex queue`; the others by their waiting hook (`api.hooks`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+import trio
+
+from fleettrio.core.agents.replies import GRACE_S
+from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.errors import ConfigError
+from fleettrio.ids import Gid
+from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
+from fleettrio.transports.client_program import client_environment, client_version
+from fleettrio.transports.codex_queue import CodexQueue
+from fleettrio.transports.factory import WITHOUT_TERMINAL
+from fleettrio.transports.tools import MCP_HARNESSES
+
+__all__ = ("ClientTransport", "awaits_tools", "is_client")
+
+UNRECOGNISED_S = 2.0
+POLL_S = 3.0
+
+
+def is_client(entity: Entity) -> bool:
+    return entity.harness in MCP_HARNESSES and entity.transport not in WITHOUT_TERMINAL
+
+
+def awaits_tools(gid: Gid, executor: Executor, lead_s: float = 0.0) -> bool:
+    """Return whether delivery should still wait for the client to list its tools. `lead_s` shortens the wait."""
+    return executor.agent_states.awaits_tools(gid, executor.tools.has_listed(gid), executor.clock.now().mono, lead_s)
+
+
+class ClientTransport:
+    """Wraps the transport into the client's terminal."""
+
+    wakes = True
+
+    def __init__(self, entity: Entity, terminal: Transport, env: Mapping[str, str], executor: Executor) -> None:
+        self.name = terminal.name
+        self._entity = entity
+        self._env = env
+        self._terminal = self._chosen = terminal
+        self._executor = executor
+        self._states = executor.agent_states
+        self._no_composer_since: float | None = None
+
+    @property
+    def poll_interval_s(self) -> float:
+        """The maximum interval between two screen checks."""
+        return POLL_S if self._no_composer_since is None else UNRECOGNISED_S
+
+    async def state(self) -> AgentState:
+        found = await self._check_screen("idle")
+        if isinstance(found, Reserved):
+            awaits_tools(self._entity.gid, self._executor)  # starts the waiting time
+        return await self._terminal.state() if found.state is AgentState.UNKNOWN else found.state
+
+    async def reserve(self, when: str) -> Reserved | NotReady:
+        gid, self._chosen = self._entity.gid, self._terminal
+        found = await self._check_screen(when)
+        if problem := self._states.screen_problems.get(gid):
+            found = await self._reserve_queue() or NotReady(found.state, problem)
+        if isinstance(found, NotReady):
+            return found
+        if awaits_tools(gid, self._executor):
+            return NotReady(found.state, "the agent's client is still loading the fleet tools")
+        if when != "now" and self._awaits_prompt_hook():
+            return NotReady(found.state, "the previous message is starting its turn")
+        return found
+
+    async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
+        done = await self._chosen.deliver(reserved, text)
+        return msgspec.structs.replace(done, via=done.via or self._chosen.name)
+
+    async def close(self) -> None:
+        self._states.set_screen_problem(self._entity.gid, "")
+        await self._terminal.close()
+
+    async def _check_screen(self, when: str) -> Reserved | NotReady:
+        gid, problems = self._entity.gid, self._states.screen_problems
+        found = await self._terminal.reserve(when)
+        if isinstance(found, Reserved) or not found.no_composer:
+            self._no_composer_since = None
+            self._states.set_screen_problem(gid, "")
+        elif self._no_composer_since is None or self._states.not_ready(gid, "idle"):
+            self._no_composer_since = trio.current_time()
+        elif gid not in problems and trio.current_time() - self._no_composer_since >= UNRECOGNISED_S:
+            client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
+            self._states.set_screen_problem(gid, f"the screen of {client} is not recognised: no input box was found")
+        return found
+
+    async def _reserve_queue(self) -> Reserved | None:
+        entity = self._executor.gateway.roster.entities.get(self._entity.gid)
+        if entity is None or entity.harness != "codex":
+            return None
+        try:
+            queue = CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=self._executor.echoes)
+        except ConfigError:  # no hook has named its thread yet
+            return None
+        if self._states.not_ready(entity.gid, "idle") or isinstance(found := await queue.reserve("idle"), NotReady):
+            return None
+        self._chosen = queue
+        return found
+
+    def _awaits_prompt_hook(self) -> bool:
+        gid, executor = self._entity.gid, self._executor
+        since = executor.clock.now().wall - GRACE_S * 1000
+        has_hooks = self._states.has_hooks(gid) or executor.tools.has_listed(gid)
+        return has_hooks and any(row.at > since for row in executor.gateway.tasks_without_turn(gid))

@@ -1,0 +1,58 @@
+"""Build the text that an agent receives: a stored message body, framed with its current metadata."""
+
+from __future__ import annotations
+
+from fleettrio.core.model.envelopes import human_of
+from fleettrio.core.model.rows import InboxRow
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
+from fleettrio.errors import StoreError
+from fleettrio.ids import Gid, Now, short_id
+from fleettrio.transports.base import Text
+from fleettrio.transports.nonces import new_nonce
+from fleettrio.transports.text.frame import FrameInfo, frame
+from fleettrio.transports.tools import Interface
+
+__all__ = ("frame_for_display", "frame_metadata", "framed", "interface_of")
+
+
+def interface_of(gid: Gid, executor: Executor) -> Interface:
+    """Return whether, and under which names, instructions for this agent refer to MCP tools."""
+    entity = executor.gateway.roster.entities.get(gid)
+    return executor.tools.interface(gid, entity.harness if entity else "")
+
+
+async def framed(row: InboxRow, executor: Executor, room: int | None = None) -> Text:
+    """Read the body and frame it for delivery, in at most `room` bytes. Raise `StoreError` if it is unreadable."""
+    (stored,) = await load_for_delivery([row.key], executor)
+    if stored is None:
+        raise StoreError("the message is damaged in the store", reason="corrupt")
+    nonce = executor.nonces.issue(row.msg_id, row.gid)
+    facts = frame_metadata(row, executor, executor.clock.now(), nonce)
+    return frame(facts, stored.body, room)
+
+
+def frame_for_display(row: InboxRow, body: bytes, executor: Executor) -> Text:
+    """Frame a whole message for display. Its nonce is not registered, so it cannot confirm a delivery."""
+    return frame(frame_metadata(row, executor, executor.clock.now(), new_nonce()), row.about or body)
+
+
+def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str) -> FrameInfo:
+    """Collect the metadata that a message's frame shows at time `now`."""
+    gateway = executor.gateway
+    return FrameInfo(
+        sender=gateway.leads.correspondent(row),
+        is_person=row.sender == human_of(gateway.settings.me.fleet_id, row.from_host),
+        verified=row.from_host != gateway.settings.me.host,
+        kind=row.kind,
+        intent=row.intent,
+        age_ms=max(0, now.wall - row.ts),
+        short_id=short_id(row.msg_id),
+        nonce=nonce,
+        wants_reply=row.wants_reply,
+        auto=row.auto,
+        repeat=row.repeat,
+        stale=row.stale,
+        when=row.when,
+        interface=interface_of(row.gid, executor),
+    )

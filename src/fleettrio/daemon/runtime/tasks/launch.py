@@ -1,0 +1,220 @@
+"""Start and stop spawned agents as the core requests, and report the results.
+
+These operations are slow, so each runs in its own task. Starting and stopping the same agent never overlap: a stop
+cancels a start in progress and waits for it to finish.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+import trio
+
+from fleettrio._util.observe import failpoint, get_logger
+from fleettrio.config.profiles import Profile
+from fleettrio.core.agents.spawn import CRASHED
+from fleettrio.core.agents.stop import NOT_STOPPED
+from fleettrio.core.model.actions import EndAgent, Launch
+from fleettrio.core.model.events import Adopted, AgentEnded, SpawnFailed, SpawnReady
+from fleettrio.core.model.events import Launched as LaunchedEvent
+from fleettrio.core.model.rows import Entity, SpawnRow, SpawnState
+from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.launch.launcher import Launched, Launcher, LaunchSpec
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.errors import ConfigError, FleetTrioError
+from fleettrio.ids import Gid
+from fleettrio.transports.base import AgentState
+from fleettrio.transports.factory import open_transport
+from fleettrio.transports.text.sanitise import clean, one_line
+from fleettrio.transports.worker_token import worker_token
+
+__all__ = ("LaunchRunner", "describe_failure", "describe_removal")
+
+MAX_DETAIL = 900
+"""The maximum length of a failure's detail, in characters. A receipt can carry 1,024."""
+
+log = get_logger("launch")
+
+
+class LaunchRunner:
+    """Executes `Launch` and `EndAgent` actions. Call `run` in a separate task for each action."""
+
+    def __init__(
+        self,
+        launcher: Launcher,
+        profiles: Mapping[str, Profile],
+        executor: Executor,
+        env: Mapping[str, str],
+        operator_token: str,
+    ) -> None:
+        self._launcher = launcher
+        self._profiles = profiles
+        self._executor = executor
+        self._env = env
+        self._operator_token = operator_token
+        self._starting: dict[Gid, tuple[trio.CancelScope, trio.Event]] = {}
+
+    async def run(self, action: Launch | EndAgent) -> None:
+        """Execute the action and report its result.
+
+        Cancellation leaves a started program running; the next daemon finds it by its spawn id.
+        """
+        if isinstance(action, EndAgent):
+            with isolated("stop", action.row.spawn_id):
+                await self._end(action.row)
+            return
+        scope, finished = trio.CancelScope(), trio.Event()
+        self._starting[action.row.spawn_id] = scope, finished
+        try:
+            with scope, isolated("spawn", action.entity.name):
+                with isolated("spawn", action.entity.name) as outcome:
+                    await self._launch(action)
+                if outcome.error and action.row.state is not SpawnState.READY:
+                    await self._give_up(action.row, LaunchError("runtime", outcome.error))
+        finally:
+            del self._starting[action.row.spawn_id]
+            finished.set()
+
+    # --- starting
+
+    async def _launch(self, action: Launch) -> None:
+        row, gid = action.row, action.row.spawn_id
+        if self._executor.gateway.spawns.rows[gid].state is not row.state:
+            return  # stopped in the meantime, and that stop may already have finished
+        failpoint("P2-acked")
+        try:
+            if row.state is SpawnState.READY:
+                alive = await self._launcher.adopt(_recorded_launch(row, action.entity))
+                await self._executor.handle(Adopted(gid, alive))
+                return
+            profile = self._profile(row)
+            entity = await (
+                self._resume(row, action.entity) if action.again else self._start(row, action.entity, profile)
+            )
+            await self._until_ready(row, entity, profile)
+        except LaunchError as error:
+            await self._give_up(row, error)
+            return
+        log.info("agent started", agent=entity.name, profile=row.profile, asked_by=row.host)
+        await self._executor.handle(SpawnReady(gid))
+        failpoint("P4-ready")
+
+    async def _start(self, row: SpawnRow, entity: Entity, profile: Profile) -> Entity:
+        launched = await self._launcher.launch(
+            LaunchSpec(
+                spawn_id=row.spawn_id,
+                name=entity.name,
+                profile=profile,
+                cwd=row.cwd,
+                worktree=row.worktree,
+                token=worker_token(self._operator_token, entity, started=True),
+            )
+        )
+        failpoint("P3-launched")
+        await self._executor.handle(
+            LaunchedEvent(
+                spawn_id=row.spawn_id,
+                target=launched.target,
+                cwd=launched.cwd,
+                tree=launched.worktree,
+                tty=launched.tty,
+                pid=launched.pid,
+                started=launched.started,
+            )
+        )
+        return msgspec.structs.replace(entity, target=launched.target, cwd=launched.cwd, pid=launched.pid)
+
+    async def _resume(self, row: SpawnRow, entity: Entity) -> Entity:
+        """Resume a start that an earlier daemon began, if it was fully recorded and the same process still runs."""
+        if entity.target and await self._launcher.adopt(_recorded_launch(row, entity)):
+            return entity
+        raise LaunchError(CRASHED, "the daemon stopped while the agent was starting")
+
+    async def _until_ready(self, row: SpawnRow, entity: Entity, profile: Profile) -> None:
+        try:
+            transport = open_transport(entity, self._env)
+        except ConfigError as error:
+            raise LaunchError("runtime", str(error)) from error
+        seen = self._executor.gateway.roster.seen_starting
+
+        async def has_state() -> bool:
+            state = await transport.state()
+            return entity.gid in seen or state not in (AgentState.UNKNOWN, AgentState.GONE)
+
+        try:
+            await self._launcher.until_ready(profile, _recorded_launch(row, entity), has_state)
+        finally:
+            seen.discard(entity.gid)
+            await transport.close()
+
+    def _profile(self, row: SpawnRow) -> Profile:
+        profile = self._profiles.get(row.profile)
+        if profile is None:
+            raise LaunchError("no-such-profile", f"profile {row.profile} is no longer in the configuration")
+        return profile
+
+    async def _give_up(self, row: SpawnRow, error: LaunchError) -> None:
+        note = (await self._end_quietly(row)).note
+        log.warning("agent not started", profile=row.profile, asked_by=row.host, reason=error.reason, detail=str(error))
+        await self._executor.handle(SpawnFailed(row.spawn_id, error.reason, describe_failure(error, note)))
+
+    # --- stopping
+
+    async def _end(self, row: SpawnRow) -> None:
+        if starting := self._starting.get(row.spawn_id):
+            scope, finished = starting
+            scope.cancel()
+            await finished.wait()
+        result = await self._end_quietly(row)
+        if not result.may_be_running:
+            log.info("agent ended", profile=row.profile, spawn_id=row.spawn_id, note=result.note)
+        await self._executor.handle(result)
+
+    async def _end_quietly(self, row: SpawnRow) -> AgentEnded:
+        """Stop the agent's program and return the result. A failure goes in its note and is not raised."""
+        roster = self._executor.gateway.roster
+        entity = roster.entities.get(row.spawn_id) or roster.starting.get(row.spawn_id)
+        row = self._executor.gateway.spawns.rows.get(row.spawn_id, row)  # the start may have been recorded since
+        recorded = _recorded_launch(row, entity) if entity else None
+        note, may_be_running = "", False
+        with isolated("stop", row.spawn_id) as outcome:
+            try:
+                started_as = self._executor.store.former_gids.all_of(row.spawn_id)[0]  # which marks its pane
+                note = await self._launcher.end(started_as, worktree=row.tree, recorded=recorded)
+            except (FleetTrioError, OSError) as error:
+                log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
+                note = f"the agent's program could not be stopped: {error}"
+                may_be_running = isinstance(error, LaunchError) and error.reason == NOT_STOPPED
+        return AgentEnded(row.spawn_id, outcome.error or describe_removal(note), may_be_running)
+
+
+def _recorded_launch(row: SpawnRow, entity: Entity) -> Launched:
+    return Launched(
+        transport=entity.transport,
+        target=entity.target,
+        cwd=entity.cwd,
+        worktree=row.tree,
+        tty=entity.tty,
+        pid=entity.pid,
+        started=row.started,
+    )
+
+
+def describe_failure(error: LaunchError, note: str) -> str:
+    """Describe a launch failure for display. The program's screen is untrusted, so it is sanitised."""
+    screen = [one_line(clean(line.encode()).encode(), 120) for line in error.screen]
+    parts = [_printable(str(error)), *(["screen output: " + " / ".join(screen)] if screen else [])]
+    ending = f"; {describe_removal(note, MAX_DETAIL // 2)}" if note else ""
+    return "; ".join(parts)[: MAX_DETAIL - len(ending)] + ending
+
+
+def describe_removal(note: str, limit: int = MAX_DETAIL) -> str:
+    """Sanitise a note on a worktree, whose file names the agent chose. A long one keeps its end, which has the path."""
+    text = _printable(note, 2 * len(note))
+    return text if len(text) <= limit else f"{text[: limit // 2 - 1]}…{text[-(limit // 2) :]}"
+
+
+def _printable(text: str, limit: int = MAX_DETAIL) -> str:
+    return one_line(text.encode("utf-8", "replace"), limit)

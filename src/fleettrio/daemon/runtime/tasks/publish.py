@@ -1,0 +1,262 @@
+"""Sign, store and publish outgoing messages, in that order, and report the broker's confirms to the core.
+
+A batch holds whatever is queued, up to 256 messages, under one signature and in one commit. The publisher never waits
+for a batch to fill. Each lane has its own publisher. A message is stored before it waits for the lane's window, so it
+can be shown and cancelled while it is queued.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator, Sequence
+
+import msgspec
+import trio
+
+from fleettrio._accel import leaf_of
+from fleettrio._util.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
+from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
+from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
+from fleettrio.core.model.envelopes import expiration_ms, header_hints
+from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
+from fleettrio.core.model.tiers import tier_of
+from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
+from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
+from fleettrio.daemon.runtime.executor import COMMIT_LIMIT_S, backlog_full
+from fleettrio.daemon.runtime.realm import Realm
+from fleettrio.daemon.runtime.window import PublishWindow
+from fleettrio.daemon.store.store import Store
+from fleettrio.errors import StoreError
+from fleettrio.ids import Now
+from fleettrio.wire.envelope import encode_envelope
+from fleettrio.wire.gids import new_msg_id
+from fleettrio.wire.headers import table_for
+from fleettrio.wire.signing import MAX_BATCH, Signer
+
+__all__ = (
+    "PublishQueue",
+    "Signed",
+    "commit_deadline",
+    "publish_batch",
+    "report_confirms",
+    "report_unwritten",
+    "run_confirms",
+    "run_publish",
+    "sign_and_record",
+)
+
+Signed = tuple[Publish, bytes, tuple[bytes, bytes]]
+"""A publish, its encoded header, and its signature and proof."""
+
+log = get_logger("publish")
+
+
+class PublishQueue:
+    """A bounded queue that is drained in batches, which avoids a memory channel's cost per item."""
+
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._waiting: list[Publish] = []
+        self._not_empty = trio.Event()
+        self._is_closed = False
+
+    def send_nowait(self, publish: Publish) -> None:
+        """Queue a publish. Raise `WouldBlock` if the queue is full, or `BrokenResourceError` if it is closed."""
+        if self._is_closed:
+            raise trio.BrokenResourceError
+        if len(self._waiting) >= self._capacity:
+            raise trio.WouldBlock
+        self._waiting.append(publish)
+        self._not_empty.set()
+
+    async def batch(self, limit: int) -> list[Publish]:
+        """Wait until the queue is not empty, then remove and return up to `limit` items. Safe to cancel."""
+        await trio.lowlevel.checkpoint()
+        while not self._waiting:
+            self._not_empty = trio.Event()
+            await self._not_empty.wait()
+        return self.batch_nowait(limit)
+
+    def batch_nowait(self, limit: int) -> list[Publish]:
+        """Remove and return up to `limit` items."""
+        taken, self._waiting = self._waiting[:limit], self._waiting[limit:]
+        return taken
+
+    def close(self) -> list[Publish]:
+        """Close the queue and return the items left in it."""
+        self._is_closed = True
+        return self._waiting
+
+
+@contextlib.contextmanager
+def commit_deadline() -> Iterator[None]:
+    """Shield a batch from cancellation, and raise `StoreError` if the disk hangs (`runtime.executor`, invariant 5)."""
+    with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S) as disk:
+        yield
+    if disk.cancelled_caught:  # its senders would wait forever
+        raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
+
+
+async def run_publish(
+    requests: PublishQueue,
+    window: PublishWindow,
+    realm: Realm,
+    signer: Signer,
+    *,
+    max_batch: int | None = None,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Publish until cancelled. `max_batch` overrides the number of messages that may share a signature.
+
+    On cancellation, the current batch is finished and the queued messages are reported as not written.
+    """
+    limit = MAX_BATCH if max_batch is None else max_batch
+    task_status.started()
+    try:
+        while True:
+            batch = await requests.batch(limit)
+            with commit_deadline():
+                await publish_batch(batch, window, realm, signer)
+    finally:
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
+            await report_unwritten(requests.close(), window, realm)
+
+
+async def report_unwritten(unsigned: list[Publish], window: PublishWindow, realm: Realm) -> None:
+    """Fail the publishes that are still queued when their session ends."""
+    if ids := [*window.withdraw(), *(publish.id for publish in unsigned)]:
+        await realm.handle(*(PublishNotWritten(each, "broker-unreachable", "the session ended") for each in ids))
+
+
+async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Realm, signer: Signer) -> None:
+    """Sign, store and publish one batch. The caller must shield this from cancellation."""
+    if realm.link.state is LinkState.BLOCKED:
+        detail = realm.link.detail
+        lost = [PublishNotWritten(p.id, "broker-blocked", detail) for p in batch if p.sent]  # control traffic continues
+        batch = [p for p in batch if not p.sent]
+        await realm.handle(*lost)
+        if not batch:
+            return
+    now = realm.clock.now()
+    try:
+        signed = await sign_and_record(batch, realm.store, signer, now)
+    except StoreError as error:
+        await realm.handle(*(PublishNotWritten(p.id, "store", str(error)) for p in batch))
+        return
+    messages = [(tier_of(p.envelope.kind), _raw(p, header, *signature, signer, now)) for p, header, signature in signed]
+    dropped = window.publish(messages, realm.clock.now().mono)
+    await realm.handle(*map(backlog_full, dropped), PublishWritten(tuple(publish.id for publish in batch)))
+
+
+async def sign_and_record(batch: list[Publish], store: Store, signer: Signer, now: Now) -> list[Signed]:
+    """Sign a batch and commit its outbox rows, or raise `StoreError`."""
+    batch = [publish if publish.sent else _with_msg_id(publish, now) for publish in batch]
+    headers = [publish.sent[0].header if publish.sent else encode_envelope(publish.envelope) for publish in batch]
+    leaves = [p.sent[0].leaf if p.sent else leaf_of(header, p.body) for p, header in zip(batch, headers, strict=True)]
+    signed = _sign(signer, leaves, [publish.envelope.key_gen for publish in batch])
+    records: list[StoreAction] = []
+    for publish, (sig, proof) in zip(batch, signed, strict=True):
+        records += [RecordSent(msgspec.structs.replace(row, sig=sig, proof=proof)) for row in publish.sent]
+        if publish.key_record:
+            records.append(publish.key_record)
+    if records:
+        try:
+            await store.submit(records, now.wall).done()
+        except StoreError:
+            COUNTERS.count("store-failed")
+            raise
+        failpoint("S1-recorded")
+    return list(zip(batch, headers, signed, strict=True))
+
+
+def _sign(signer: Signer, leaves: Sequence[bytes], generations: list[int]) -> list[tuple[bytes, bytes]]:
+    """Sign each leaf with the key generation that its header names. They differ only after a key rotation."""
+    distinct = set(generations)
+    if len(distinct) == 1:
+        return signer.sign_leaves(leaves, generations[0])
+    pairs = list(zip(leaves, generations, strict=True))
+    signed = {gen: iter(signer.sign_leaves([leaf for leaf, its in pairs if its == gen], gen)) for gen in distinct}
+    return [next(signed[gen]) for gen in generations]
+
+
+def _with_msg_id(publish: Publish, now: Now) -> Publish:
+    if publish.envelope.msg_id:
+        return publish
+    envelope = msgspec.structs.replace(publish.envelope, msg_id=new_msg_id(now.wall, os.urandom(10)))
+    return msgspec.structs.replace(publish, envelope=envelope)
+
+
+def _raw(publish: Publish, header: bytes, sig: bytes, proof: bytes, signer: Signer, now: Now) -> RawPublish:
+    envelope = publish.envelope
+    return RawPublish(
+        id=publish.id,
+        exchange=publish.exchange,
+        routing_key=envelope.to,
+        mandatory=publish.mandatory,
+        persistent=publish.persistent,
+        expiration_ms=expiration_ms(envelope, now),
+        content_type=CONTENT_TYPE,
+        headers=table_for(header, sig, proof, hints=header_hints(signer.fleet_id, envelope)),
+        body=publish.body,
+        queue=_expected_queue(publish),
+    )
+
+
+def _expected_queue(publish: Publish) -> str:
+    """Return the queue of a message that has an outbox row and one recipient in this fleet, or an empty string."""
+    if not (publish.sent and publish.mandatory):
+        return ""
+    row = publish.sent[0]
+    if publish.exchange == MSG:
+        return inbox_name(row.to_host, row.gid)
+    return control_queue(row.to_host)[0].name if publish.exchange == CONTROL else ""
+
+
+async def run_confirms(
+    results: trio.MemoryReceiveChannel[list[PublishResult]],
+    window: PublishWindow,
+    realm: Realm,
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Report publish results to the core until the adapter closes the channel.
+
+    On cancellation, unconfirmed publishes remain `outcome-unknown`.
+    """
+    task_status.started()
+    async for first in results:
+        await report_confirms(results, realm, *first, window=window)
+
+
+async def report_confirms(
+    results: trio.MemoryReceiveChannel[list[PublishResult]],
+    realm: Realm,
+    *first: PublishResult,
+    window: PublishWindow | None = None,
+) -> None:
+    """Report `first` and all queued publish results to the core as one batch, even if cancelled.
+
+    Pass the lane's `window` unless the session has ended.
+    """
+    batch = list(first)
+    while True:
+        try:
+            batch += results.receive_nowait()
+        except (trio.WouldBlock, trio.EndOfChannel):
+            break
+    if batch:
+        if window is not None:
+            window.settle(batch, realm.clock.now().mono)
+        if FAILPOINT_ARMED:
+            _failpoints(batch, realm)
+        await realm.handle(*(PublishSettled(v.id, str(v.status), v.detail) for v in batch))
+
+
+def _failpoints(batch: list[PublishResult], realm: Realm) -> None:
+    for result in batch:
+        purpose = realm.link.purpose(result.id)
+        if isinstance(purpose, ForSent):
+            failpoint("S2-written")
+        elif isinstance(purpose, ForReceipt):
+            failpoint("R8-published")

@@ -1,0 +1,113 @@
+"""Back up a store while it is in use, and replace a store that no daemon is using.
+
+Invariants:
+1. A file gets its final name only after it has been verified and flushed.
+2. A store that is replaced is renamed, never deleted.
+3. A backup carries a mark, so that a daemon that opens it makes it safe first (`store.rollback`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import sqlite3
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from fleettrio._util.files import sync_files, sync_folder
+from fleettrio.daemon.clock import SystemClock
+from fleettrio.daemon.store.downgrade import secure_restored
+from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
+from fleettrio.daemon.store.health import StoreHealth
+from fleettrio.daemon.store.integrity import open_read_only, verify
+from fleettrio.daemon.store.lock import hold_lock
+from fleettrio.daemon.store.rekey import recorded_ids
+from fleettrio.daemon.store.rollback import BACKUP_SETTING, read_setting, write_setting
+from fleettrio.daemon.store.schema import MIGRATIONS, schema_version
+from fleettrio.errors import StoreError
+from fleettrio.identity.private_files import make_private_folder
+
+__all__ = ("back_up", "drafted", "replace_store", "restore")
+
+_NOT_A_BACKUP = "name a file that `fleettrio backup` wrote"
+
+
+def back_up(store: Path, target: Path, host: str) -> None:
+    """Write a consistent, compact copy of the store to `target`, replacing that file. May raise `StoreError`."""
+    with drafted(target, f"backing up {store} to {target}") as draft:
+        with open_read_only(store) as source:
+            _copy(source, store, draft, host)
+        os.replace(draft, target)
+        sync_folder(target.parent)
+
+
+def restore(store: Path, backup: Path, host: str, solo: str = "") -> Path | None:
+    """Replace the store by `backup`, and return the new path of the old store, if there was one.
+
+    Raise `StoreError`, and change nothing, if a daemon is running or `backup` is damaged or from another host. A
+    backup from the host's own fleet `solo` is accepted under any host id, because joining a fleet can change the id.
+    """
+    make_private_folder(store.parent)
+    has_wal = backup.with_name(f"{backup.name}-wal").exists()
+    with hold_lock(store), drafted(store, f"restoring {backup}") as draft:
+        try:
+            # Without `immutable`, SQLite cannot open a plain copy of a store in a read-only folder.
+            with open_read_only(backup, "" if has_wal else "&immutable=1") as source:
+                _copy(source, backup, draft, host, solo, is_restore=True)
+        except (*STATEMENT_ERRORS, StoreError) as error:
+            problem = error if isinstance(error, StoreError) else store_error(error, f"restoring {backup}")
+            if problem.reason in ("corrupt", "foreign"):
+                problem.hint = _NOT_A_BACKUP
+            raise problem from None
+        return replace_store(store, draft)
+
+
+def _copy(
+    source: sqlite3.Connection, path: Path, draft: Path, host: str, solo: str = "", *, is_restore: bool = False
+) -> None:
+    """Copy the store `source`, which is at `path`, to `draft`. Verify, mark and flush the copy."""
+    if not schema_version(source, path):
+        raise StoreError(f"{path} is empty", reason="foreign", hint="run `fleettrio doctor`")
+    owner = read_setting(source, BACKUP_SETTING)
+    ids = recorded_ids(source)
+    if owner not in (None, host) and not (ids and ids.fleet == solo):
+        hint = f"restore it on {owner}, or copy that host's keys and settings here first (docs/operations.md)"
+        raise StoreError(f"{path} is a backup of host {owner}, but this is {host}", reason="other-host", hint=hint)
+    source.execute("VACUUM INTO ?", (str(draft.absolute()),))
+    with contextlib.closing(sqlite3.connect(draft, isolation_level=None)) as copy:
+        verify(copy, path)
+        write_setting(copy, BACKUP_SETTING, host)
+        if is_restore:
+            secure_restored(copy, len(MIGRATIONS), SystemClock().wall())
+    sync_files([draft])
+
+
+@contextlib.contextmanager
+def drafted(target: Path, operation: str) -> Iterator[Path]:
+    """Yield an empty private file next to `target`, and remove it afterwards. Turn failures into `StoreError`."""
+    draft = target.with_name(f".fleettrio-{secrets.token_hex(4)}.draft")
+    try:
+        os.close(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+        try:
+            yield draft
+        finally:
+            draft.unlink(missing_ok=True)
+    except (*STATEMENT_ERRORS, OSError) as error:
+        raise store_error(error, operation) from error
+
+
+def replace_store(store: Path, draft: Path) -> Path | None:
+    """Move the store aside, put `draft` in its place and return the store's new path. The caller holds the lock.
+
+    The WAL moves with its store: SQLite would otherwise apply it to the new file.
+    """
+    kept = store.with_name(f"{store.name}.replaced-{time.strftime('%Y%m%d-%H%M%S')}-{secrets.token_hex(2)}")
+    for suffix in ("", "-wal", "-shm"):
+        with contextlib.suppress(FileNotFoundError):
+            os.rename(f"{store}{suffix}", f"{kept}{suffix}")
+    os.rename(draft, store)
+    sync_folder(store.parent)
+    StoreHealth(store).clear()
+    return kept if kept.exists() else None

@@ -1,0 +1,60 @@
+"""Allow one daemon per store, using a file lock that the kernel releases however the process exits."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from fleettrio._util.locks import lock_path
+from fleettrio.config.paths import filesystem_of
+from fleettrio.daemon.store.errors import store_error
+from fleettrio.errors import StoreError
+
+__all__ = ("hold_lock", "open_store_file")
+
+_SHARED = frozenset({"nfs", "nfs4", "cifs", "smb3", "smbfs", "9p", "afs", "ceph", "fuse.sshfs", "fuse.glusterfs"})
+"""Filesystems whose locks and shared memory SQLite's WAL cannot rely on."""
+
+
+def open_store_file(path: Path) -> int:
+    """Open or create the store or a file next to it, and return its descriptor. May raise `StoreError`."""
+    try:
+        return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+    except OSError as error:
+        raise store_error(error, f"opening {path}") from error
+
+
+@contextlib.contextmanager
+def hold_lock(path: Path) -> Iterator[None]:
+    """Hold the lock for the store at `path`. Raise `StoreError` immediately if another process holds it."""
+    _refuse_shared(path)
+    handle = open_store_file(lock_path(path))
+    try:
+        try:
+            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            holder = os.pread(handle, 20, 0).decode("ascii", "replace").strip() or "unknown"
+            raise StoreError(
+                f"another fleettrio daemon (pid {holder}) holds {path}",
+                reason="locked",
+                hint="use the running daemon, stop it with `fleettrio down`, or set a different FLEETTRIO_HOME",
+            ) from None
+        with contextlib.suppress(OSError):  # the pid is informational; a full disk must not prevent start-up
+            os.ftruncate(handle, 0)
+            os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
+        yield
+    finally:
+        # Never unlink the file: a process that has already opened it would lock an inode that no one else can see.
+        os.close(handle)
+
+
+def _refuse_shared(path: Path) -> None:
+    kind = filesystem_of(path)
+    if kind in _SHARED:
+        raise StoreError(
+            f"{path} is on a shared filesystem ({kind}), where SQLite can lose or corrupt data",
+            hint="set FLEETTRIO_HOME to a directory on a local disk",
+        )

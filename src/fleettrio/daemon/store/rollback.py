@@ -1,0 +1,130 @@
+"""Detect a store that was replaced by an older copy or an empty file, and make it safe to use.
+
+Every commit increments a counter in the store. The new value is then written to a file outside it, before any side
+effect of the commit. That file can lag after a power cut but is never ahead, so a store with a lower count has lost
+commits. The file is hidden, so that `cp store.db* …` does not roll it back too.
+
+Such a store has forgotten deliveries that took place, so everything from before now counts as possibly done.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sqlite3
+from collections.abc import Iterator
+from pathlib import Path
+
+from fleettrio.core.model.rows import CALL, COPIES, DEFERRED
+from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, SETTING
+from fleettrio.daemon.store.health import StoreHealth
+from fleettrio.daemon.store.lock import open_store_file
+from fleettrio.ids import WallMs
+
+__all__ = (
+    "BACKUP_SETTING",
+    "CommitCounter",
+    "counter_path",
+    "make_safe",
+    "open_counter",
+    "read_setting",
+    "write_setting",
+)
+
+COUNT_SETTING = "commits"
+BACKUP_SETTING = "backup-of"
+"""Present in a backup or a repaired store until a daemon opens it. The value is the id of the store's host."""
+_DIGITS = 20
+
+# A message that is `injecting` at start-up ends as `unconfirmed` (`core.inbound.inbox`).
+_DOUBT_PUSHED = (
+    "UPDATE ledger SET state = 'injecting', reason = ? WHERE state = 'waiting' AND \"when\" <> ?"
+    " AND gid IN (SELECT gid FROM entity WHERE takes = 'push')"
+)
+_DOUBT_PULLED = "UPDATE ledger SET repeat = 1 WHERE state = 'waiting'"
+# Since the copy was made, a deferred message may have been sent, and a failed or an open one retried.
+_DOUBT_SENT = (
+    "UPDATE outbox SET state = 'unconfirmed', reason = ?1, detail = '', said_by = ?2"
+    " WHERE kind IN ('SEND', 'REPLY', 'BROADCAST') AND to_host <> '' AND owes = '' AND (reason = ?3 OR state = 'failed'"
+    " AND (said_by <> 'peer' OR reason LIKE 'refused: %') AND expires_at > ?4)"
+)
+_DOUBT_RETRIED = "UPDATE outbox SET said_by = ? WHERE said_by = ''"
+# A host grants far fewer than one claim per millisecond, so the time exceeds every fencing token that it has forgotten.
+_RAISE_FENCE = (
+    "INSERT OR REPLACE INTO claim(key, holder, host, fence, at, lease)"
+    " SELECT '', '', '', max(coalesce(max(fence), 0) + 1, ?1), ?1, ?1 FROM claim"
+)
+
+
+def counter_path(store: Path) -> Path:
+    return store.with_name(f".{store.stem}.commits")
+
+
+def read_setting(connection: sqlite3.Connection, key: str) -> str | None:
+    row = connection.execute("SELECT value FROM setting WHERE key = ?", (key,)).fetchone()
+    return None if row is None else str(row[0])
+
+
+def write_setting(connection: sqlite3.Connection, key: str, value: object) -> None:
+    connection.execute("INSERT OR REPLACE INTO setting(key, value) VALUES (?, ?)", (key, str(value)))
+
+
+class CommitCounter:
+    """The number of commits, in the store and in the file next to it. Only the writer's thread may use it."""
+
+    def __init__(self, file: int) -> None:
+        self._file = file
+        text = os.pread(file, _DIGITS, 0)
+        self._count = int(text) if text.isdigit() else 0
+
+    def check(self, connection: sqlite3.Connection, health: StoreHealth, now: WallMs, *, is_new: bool) -> None:
+        """Compare the two counts after opening the store, and make a store safe that is older than its history."""
+        stored = int(read_setting(connection, COUNT_SETTING) or 0)
+        is_backup, is_behind = read_setting(connection, BACKUP_SETTING) is not None, stored < self._count
+        self._count = max(stored, self._count)
+        if is_behind and is_new:
+            health.record("recreated", "the store was missing or empty, so its agents, tokens and messages are lost")
+        elif is_behind and not is_backup:
+            health.record("rolled-back", "the store was replaced by an older copy, so newer messages are lost")
+        if is_behind or is_backup:
+            with connection:
+                connection.execute("BEGIN IMMEDIATE")
+                make_safe(connection, now)
+                connection.execute("DELETE FROM setting WHERE key = ?", (BACKUP_SETTING,))
+                self.increment(connection)
+        self.committed()
+
+    def increment(self, connection: sqlite3.Connection) -> None:
+        """Count the open transaction. If it is rolled back, the next one skips a number."""
+        self._count += 1
+        write_setting(connection, COUNT_SETTING, self._count)
+
+    def committed(self) -> None:
+        """Copy the count to the file. Call this only after the transaction that `increment` counted has committed."""
+        with contextlib.suppress(OSError):  # a lagging count is safe
+            os.pwrite(self._file, b"%0*d" % (_DIGITS, self._count), 0)
+
+
+@contextlib.contextmanager
+def open_counter(store: Path) -> Iterator[CommitCounter]:
+    """Open the commit counter of a store whose lock the caller holds. May raise `StoreError`."""
+    file = open_store_file(counter_path(store))
+    try:
+        yield CommitCounter(file)
+    finally:
+        os.close(file)
+
+
+def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
+    """Treat everything from before `now` as possibly done, in the caller's transaction.
+
+    Older messages are not injected, and are repeats for pull clients. Failures that a retry may have undone become
+    `unconfirmed`, and fencing tokens are skipped.
+    """
+    copied_at = int(read_setting(connection, SETTING) or 0)
+    write_setting(connection, CREATED_SETTING, now)
+    connection.execute(_DOUBT_SENT, (LEDGER_LOST, COPIES, DEFERRED, copied_at))
+    connection.execute(_DOUBT_RETRIED, (COPIES,))
+    connection.execute(_DOUBT_PUSHED, (LEDGER_LOST, CALL))
+    connection.execute(_DOUBT_PULLED)
+    connection.execute(_RAISE_FENCE, (now,))

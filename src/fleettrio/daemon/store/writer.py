@@ -1,0 +1,316 @@
+"""The single writer thread, which batches transactions into group commits.
+
+Invariants:
+- Only this connection writes and checkpoints. Two such connections can corrupt the WAL in SQLite before 3.51.3.
+- Transactions run in the order submitted, whether or not a task is still waiting for them. Only a deferred outbox
+  update can be overtaken, by transactions that write other rows (`store.delayed`).
+- All queued transactions, up to `GROUP_LIMIT`, share one commit and one fsync. The writer never waits for a group to
+  fill, but a deferred transaction (`may_wait`) waits up to `WAIT_S` for the next commit.
+- An invalid transaction fails alone. A commit or disk error fails the whole group.
+- Waiters are woken after the commit, never before.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import queue
+import sqlite3
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+
+import trio
+
+from fleettrio.daemon.store.delayed import DelayedUpdates
+from fleettrio.daemon.store.errors import STATEMENT_ERRORS, is_fatal, store_error
+from fleettrio.daemon.store.health import StoreHealth
+from fleettrio.daemon.store.rollback import CommitCounter
+from fleettrio.daemon.store.statements import Statements, Transaction
+from fleettrio.errors import StoreError
+
+__all__ = ("CLOSE_S", "GROUP_LIMIT", "Ticket", "Writer")
+
+GROUP_LIMIT = 256
+"""Number of transactions at which a commit starts, even if more are queued."""
+BACKLOG_LIMIT = 16_384
+"""Maximum number of queued transactions. Only a stalled disk lets the queue grow this long."""
+IDLE_S = 60.0
+"""Idle time after which the writer truncates the WAL.
+
+Until then, SQLite reuses a long WAL from its start, because overwriting is cheaper than growing the file.
+"""
+IDLE_AFTER_JOB_S = 1.0
+"""Replaces `IDLE_S` after a job, so that the space freed by pruning is returned promptly."""
+WAIT_S = 0.25
+"""The longest that a deferred transaction waits for another commit."""
+CLOSE_S = 30.0
+"""How long closing waits for the backlog to be written."""
+
+Job = Callable[[sqlite3.Connection], object]
+
+
+class Ticket:
+    """The pending result of a submitted transaction."""
+
+    __slots__ = ("_error", "_event", "_result", "may_wait", "work")
+
+    def __init__(self, work: Transaction | Job, *, may_wait: bool = False) -> None:
+        self.work = work
+        self.may_wait = may_wait
+        self._event = trio.Event()
+        self._error: StoreError | None = None
+        self._result: object = None
+
+    async def done(self) -> object:
+        """Wait until the transaction is durable, and return the job's result, if any.
+
+        Raise `StoreError` if it failed, in which case none of it was written. Cancelling stops only the wait, not the
+        transaction.
+        """
+        await self._event.wait()
+        if self._error is not None:
+            raise self._error
+        return self._result
+
+    @property
+    def is_done(self) -> bool:
+        return self._event.is_set()
+
+    def fail(self, error: StoreError) -> None:
+        self._error = error
+
+    def set_result(self, result: object) -> None:
+        self._result = result
+
+    def wake(self) -> None:
+        self._event.set()
+
+
+class Writer:
+    """Owns the write connection and its thread from `start` to `close`."""
+
+    def __init__(
+        self,
+        connection: sqlite3.Connection,
+        path: Path,
+        token: trio.lowlevel.TrioToken,
+        counter: CommitCounter | None = None,
+    ) -> None:
+        self.health = StoreHealth(path)
+        self._counter = counter
+        self._connection = connection
+        self._wal = path.with_name(f"{path.name}-wal")
+        self._token = token
+        self._queue: queue.SimpleQueue[Ticket | None] = queue.SimpleQueue()
+        self._thread = threading.Thread(target=self._run, name="fleettrio-store")
+        self._closed = False
+        self._deferred: deque[Ticket] = deque()
+        """Deferred transactions, some of which may have been committed. Only the Trio thread uses this."""
+        self._delayed = DelayedUpdates[Ticket]()
+        self._idle_s = IDLE_AFTER_JOB_S
+        """Idle time before the next checkpoint, or infinity if the WAL is empty."""
+        self.commits = 0
+        """Number of successful commits."""
+        self.transactions = 0
+        """Number of transactions processed, including failed ones."""
+
+    def start(self) -> None:
+        self._thread.start()
+
+    @property
+    def has_deferred(self) -> bool:
+        """Whether a deferred transaction has yet to be committed."""
+        self._forget_done()
+        return bool(self._deferred)
+
+    def _forget_done(self) -> None:
+        while self._deferred and self._deferred[0].is_done:
+            self._deferred.popleft()
+
+    def submit(self, work: Transaction | Job, *, may_wait: bool = False) -> Ticket:
+        """Queue a transaction without blocking, or raise `StoreError` (`closed` or `backlog`)."""
+        if self._closed:
+            raise StoreError("the store is closed", reason="closed")
+        if self._queue.qsize() >= BACKLOG_LIMIT:
+            raise StoreError(
+                f"{BACKLOG_LIMIT} transactions are waiting to be written", reason="backlog", hint="check the disk load"
+            )
+        ticket = Ticket(work, may_wait=may_wait)
+        if may_wait:
+            self._forget_done()
+            self._deferred.append(ticket)
+        self._queue.put(ticket)
+        return ticket
+
+    async def close(self) -> None:
+        """Write all queued transactions and close the connection, waiting up to `CLOSE_S` even if cancelled."""
+        self._closed = True
+        self._queue.put(None)
+        with trio.move_on_after(CLOSE_S) as scope:
+            scope.shield = True
+            await trio.to_thread.run_sync(self._thread.join, abandon_on_cancel=True)
+
+    # --- in the writer's thread -----------------------------------------------------------------
+
+    def _run(self) -> None:
+        group: list[Ticket] = []
+        try:
+            closing = False
+            while not closing:
+                group, closing = self._next_group()
+                if group:
+                    self._commit(group)
+                    self._wake(group)
+                    group = []
+                else:
+                    self._checkpoint()
+        finally:
+            self._closed = True
+            self._connection.close()
+            self._fail_remaining([*group, *self._delayed.take(math.inf)])
+
+    def _next_group(self) -> tuple[list[Ticket], bool]:
+        """Return the next group to commit and whether the writer is closing.
+
+        After `_idle_s` without work, return an empty group to trigger a checkpoint.
+        """
+        group: list[Ticket] = []
+        commit_at, idle_at = self._delayed.next_due, time.monotonic() + self._idle_s
+        while len(group) < GROUP_LIMIT:
+            until = commit_at if commit_at < math.inf else idle_at
+            try:
+                ticket = self._queue.get(timeout=None if until == math.inf else max(0.0, until - time.monotonic()))
+            except queue.Empty:
+                break
+            if ticket is None:
+                return [*group, *self._delayed.take(math.inf)], True
+            due = time.monotonic() + (WAIT_S if ticket.may_wait else 0.0)
+            commit_at = min(commit_at, due)
+            group += self._admit(ticket, due)
+        return [*group, *self._delayed.take(time.monotonic() if group else math.inf)], False
+
+    def _admit(self, ticket: Ticket, due: float) -> list[Ticket]:
+        """Return the tickets that join the next commit when `ticket` arrives."""
+        actions = ticket.work.actions if isinstance(ticket.work, Transaction) else ()
+        return self._delayed.add(ticket, actions, due if ticket.may_wait else None)
+
+    def _commit(self, group: list[Ticket]) -> None:
+        self.transactions += len(group)
+        try:
+            if self._connection.in_transaction:  # a disk error made the previous rollback fail
+                self._connection.execute("ROLLBACK")
+            self._connection.execute("BEGIN IMMEDIATE")
+            changes = self._connection.total_changes
+            is_batched = self._write_batched(group)
+            if not is_batched:
+                for ticket in group:
+                    self._write_isolated(ticket)
+            counter = self._counter if self._connection.total_changes != changes else None  # or an empty commit syncs
+            if counter:
+                counter.increment(self._connection)
+            self._connection.execute("COMMIT")
+            if counter:
+                counter.committed()
+            self.commits += 1
+            self._idle_s = min(self._idle_s, IDLE_S if is_batched else IDLE_AFTER_JOB_S)
+        except sqlite3.Error as error:
+            for ticket in group:
+                ticket.fail(store_error(error, "writing the store"))
+            self._roll_back()
+            self.health.on_error(store_error(error, "writing the store"))
+
+    def _write_batched(self, group: list[Ticket]) -> bool:
+        """Write the whole group with batched statements, or write nothing and return False if that is not possible.
+
+        This fast path uses no savepoint, because SQLite would copy every page changed after it to a separate journal.
+        """
+        statements = Statements()
+        for ticket in group:
+            if not isinstance(ticket.work, Transaction):
+                return False
+            statements.add(ticket.work)
+        try:
+            statements.run(self._connection)
+        except STATEMENT_ERRORS as error:
+            if is_fatal(error):
+                raise
+            self._connection.execute("ROLLBACK")
+            self._connection.execute("BEGIN IMMEDIATE")
+            return False
+        return True
+
+    def _write_isolated(self, ticket: Ticket) -> None:
+        work = ticket.work
+        if isinstance(work, Transaction):
+            statements = Statements()
+            statements.add(work)
+            error = self._write(statements.run)
+        else:
+            error = self._write(lambda connection: ticket.set_result(work(connection)))
+        if error:
+            ticket.fail(store_error(error, "writing rows"))
+
+    def _write(self, work: Job) -> Exception | None:
+        """Run `work` in a savepoint. Return its error after rolling back, or raise if the whole commit is lost."""
+        self._connection.execute("SAVEPOINT work")
+        try:
+            work(self._connection)
+        except STATEMENT_ERRORS as error:
+            if is_fatal(error):
+                raise
+            self._connection.execute("ROLLBACK TO work")
+            self._connection.execute("RELEASE work")
+            return error
+        self._connection.execute("RELEASE work")
+        return None
+
+    def _roll_back(self) -> None:
+        # On a full disk SQLite has often rolled back already. If this fails too, closing the connection rolls back.
+        with contextlib.suppress(sqlite3.Error):
+            if self._connection.in_transaction:
+                self._connection.execute("ROLLBACK")
+
+    def _checkpoint(self) -> None:
+        # If the disk is full or a reader is active, the WAL stays valid until the next checkpoint.
+        with contextlib.suppress(sqlite3.Error):
+            (timeout_ms,) = self._connection.execute("PRAGMA busy_timeout").fetchone()
+            self._connection.execute("PRAGMA busy_timeout = 0")  # waiting for a backup to finish would delay commits
+            try:
+                (is_busy, *_), *_ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+            finally:
+                self._connection.execute(f"PRAGMA busy_timeout = {timeout_ms}")
+            if not is_busy:
+                self._idle_s = math.inf
+
+    def wal_bytes(self) -> int:
+        """Return the current size of the WAL file."""
+        try:
+            return os.stat(self._wal).st_size
+        except FileNotFoundError:
+            return 0
+
+    def _wake(self, group: list[Ticket]) -> None:
+        # If the Trio run has finished, no waiters remain.
+        with contextlib.suppress(trio.RunFinishedError):
+            self._token.run_sync_soon(_wake_all, group)
+
+    def _fail_remaining(self, rest: list[Ticket]) -> None:
+        """Fail the tickets left by a bug in this thread or submitted during shutdown, so that no waiter hangs."""
+        with contextlib.suppress(queue.Empty):
+            while True:
+                ticket = self._queue.get_nowait()
+                if ticket is not None:
+                    rest.append(ticket)
+        for ticket in rest:
+            ticket.fail(StoreError("the store was closed before the transaction was written", reason="closed"))
+        if rest:
+            self._wake(rest)
+
+
+def _wake_all(tickets: list[Ticket]) -> None:
+    for ticket in tickets:
+        ticket.wake()

@@ -1,0 +1,42 @@
+"""Inspect the bridge courier through its files, which are all that it shares with the rest of fleettrio."""
+
+from __future__ import annotations
+
+import os
+
+from fleettrio._util.locks import lock_holder, lock_path
+from fleettrio._util.processes import arguments_of, has_open
+from fleettrio._util.usertext import UnreadableText, parse_toml
+from fleettrio.bridge.amq.root import Root
+from fleettrio.errors import ConfigError, FleetTrioError
+
+__all__ = ("has_rendezvous", "replaceable_courier")
+
+
+def has_rendezvous(root: Root) -> bool:
+    """Return whether the bridge is configured to use a courier. Raise `ConfigError` if its settings are unreadable."""
+    try:
+        return bool(parse_toml(root.settings_file.read_text("utf-8-sig", "replace")).get("rendezvous"))
+    except FileNotFoundError:
+        return False
+    except UnreadableText as error:
+        raise ConfigError([f"bridge.toml: {error}"], hint=f"edit {root.settings_file}") from None
+
+
+def replaceable_courier(root: Root) -> int:
+    """Return the pid of the running courier, or 0. Raise `FleetTrioError` if a service cannot take over from it."""
+    locked = root.bridge / "run"
+    pid = lock_holder(locked)
+    if pid is None:
+        return 0
+    if not pid or not has_open(pid, os.path.realpath(lock_path(locked))):
+        raise FleetTrioError(
+            f"a `fleettrio-bridge run` with an unknown process id is using {root.path}",
+            hint="stop it, then run the command again",
+        )
+    if any(argument.startswith("--allow-source-host") for argument in arguments_of(pid)):
+        raise FleetTrioError(
+            f"the courier (process {pid}) runs with --allow-source-host, but its service would accept every peer",
+            hint=f"remove the unwanted peers from {root.settings_file}, stop the courier, then run the command again",
+        )
+    return pid

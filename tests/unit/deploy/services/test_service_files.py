@@ -1,0 +1,161 @@
+"""Units, as read by the real systemd, and launchd agents."""
+
+from __future__ import annotations
+
+import plistlib
+import re
+import subprocess
+import sys
+
+import msgspec
+import pytest
+
+from fleettrio.config.paths import resolve_paths
+from fleettrio.deploy.broker.settings import files_of
+from fleettrio.deploy.services.catalogue import describe_service
+from fleettrio.deploy.services.launchd import Launchd
+from fleettrio.deploy.services.manager import ROLES, ManagerError, State
+from fleettrio.deploy.services.systemd import Systemd
+from fleettrio.errors import ConfigError
+from tests.support.service_manager import FakeManager, read_unit
+
+AWKWARD = "a b %h 100% $HOME ${HOME} \"q\" 'r' \\n ; é <&>"
+
+
+@pytest.fixture
+def fake(tmp_path):
+    fake = FakeManager(tmp_path)
+    yield fake
+    fake.kill_all()
+
+
+@pytest.fixture
+def env(fake, tmp_path):
+    return fake.create() | {"FLEETTRIO_HOME": str(tmp_path / AWKWARD)}
+
+
+def describe(role, env):
+    return describe_service(role, resolve_paths(env), env)
+
+
+def verify(env, *files, level="info"):
+    command = ["systemd-analyze", "--user", "verify", *files]
+    return subprocess.run(command, env=env | {"SYSTEMD_LOG_LEVEL": level}, capture_output=True, text=True, check=False)
+
+
+def test_systemd_accepts_every_unit_without_a_warning(env, fake):
+    manager = Systemd(resolve_paths(env), env)
+    for role in ROLES:
+        manager.install(describe(role, env))
+    result = verify(env, *map(manager.file, ROLES))
+    assert (result.returncode, result.stdout, result.stderr) == (0, "", "")
+    assert fake.enabled() == sorted(map(manager.name, ROLES))
+    assert {manager.file(role).stat().st_mode & 0o777 for role in ROLES} == {0o600}
+
+
+@pytest.mark.parametrize("folder", ["a b %h", "$x ${y} $$"])
+def test_systemd_reads_back_awkward_paths(env, tmp_path, folder):
+    (python := tmp_path / folder / "python").parent.mkdir()
+    python.symlink_to(sys.executable)
+    service = describe("daemon", env)
+    service = msgspec.structs.replace(service, argv=(str(python), *service.argv[1:]))
+    manager = Systemd(resolve_paths(env), env)
+    manager.install(service)
+
+    dump = verify(env, manager.file("daemon"), level="debug")
+    assert dump.returncode == 0  # which includes finding the program
+    settings = re.findall(r"^\t+([\w ]+): (.*)$", dump.stdout, re.MULTILINE)
+    assert dict(value.split("=", 1) for key, value in settings if key == "Environment") == service.env
+    expected = {"StandardOutputFileToAppend": str(service.log), "KillMode": "process", "Restart": "on-failure"}
+    assert dict(settings).items() >= expected.items()
+    job = read_unit(manager.file("daemon"))
+    assert (tuple(job.argv), job.env, job.log) == (service.argv, service.env, str(service.log))
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_plist_holds_the_command_and_only_the_daemon_abandons_its_children(env, role):
+    service = describe(role, env)
+    job = plistlib.loads(Launchd(resolve_paths(env), env).render(service))
+    assert (tuple(job["ProgramArguments"]), job["EnvironmentVariables"]) == (service.argv, service.env)
+    assert (job["RunAtLoad"], job["KeepAlive"]) == (True, {"SuccessfulExit": False})
+    assert job["AbandonProcessGroup"] == (role == "daemon")
+
+
+def test_service_records_the_home_and_tools_but_no_identity_or_api_key(env):
+    carried = {"RABBITMQ_SBIN": "/opt/rabbit/sbin", "FLEETTRIO_LOG_LEVEL": "debug"}
+    dropped = {"FLEETTRIO_TOKEN": "t", "ANTHROPIC_API_KEY": "k", "TMUX": "x"}
+    recorded = describe("broker", env | carried | dropped | {"PATH": ".::/opt/bin:/opt/bin"}).env
+    assert recorded.items() >= carried.items()
+    assert not recorded.keys() & dropped.keys()
+    folders = recorded["PATH"].split(":")
+    assert (folders[0], folders.count("/opt/bin"), "." in folders, "/usr/bin" in folders) == (
+        "/opt/bin",
+        1,
+        False,
+        True,
+    )
+
+
+def test_broker_has_the_same_log_with_and_without_a_service(env):
+    assert describe("broker", env).log == files_of(resolve_paths(env)).log_file
+
+
+def test_service_of_the_default_home_selects_it_whatever_the_managers_environment(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    paths, recorded = resolve_paths({}), describe("daemon", {}).env
+    for name in ("XDG_STATE_HOME", "XDG_CONFIG_HOME"):
+        monkeypatch.setenv(name, recorded[name])
+    assert resolve_paths({"FLEETTRIO_HOME": "/other", **recorded}) == paths
+
+
+@pytest.mark.parametrize("kind", [Systemd, Launchd])
+def test_each_home_and_role_has_its_own_file(env, kind):
+    homes = [resolve_paths({"FLEETTRIO_HOME": home}) for home in ("/a/home", "/b/home")]
+    assert len({kind(paths, env).file(role) for paths in homes for role in ROLES}) == 6
+
+
+@pytest.mark.parametrize("kind", [Systemd, Launchd])
+@pytest.mark.parametrize("value", ["a\x01b", "\udcff"])
+def test_value_that_a_file_cannot_hold_is_refused(env, kind, value):
+    manager = kind(resolve_paths(env), env)
+    with pytest.raises(ConfigError):
+        manager.install(describe("daemon", env | {"RABBITMQ_SBIN": value}))
+    assert manager.installed() == []
+
+
+@pytest.mark.parametrize("kind", [Systemd, Launchd])
+def test_service_that_the_manager_refuses_is_not_left_installed(env, fake, kind):
+    manager = kind(resolve_paths(env), env)
+    fake.unreachable.touch()
+    with pytest.raises(ManagerError):
+        manager.install(describe("daemon", env))
+    assert (manager.installed(), bool(manager.problem())) == ([], True)
+
+
+def test_real_systemctl_without_a_session_is_reported_as_unreachable(tmp_path):
+    env = {"HOME": str(tmp_path), "XDG_RUNTIME_DIR": str(tmp_path), "FLEETTRIO_HOME": str(tmp_path)}
+    assert Systemd(resolve_paths(env), env | {"PATH": "/usr/bin:/bin"}).problem()
+    assert Systemd(resolve_paths(env), env | {"PATH": str(tmp_path)}).problem()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [Systemd, Launchd])
+def test_service_life_cycle(env, fake, tmp_path, kind):
+    manager = kind(resolve_paths(env), env)
+    service = msgspec.structs.replace(describe("daemon", env), argv=("/bin/sleep", "600"), log=tmp_path / "log")
+    assert (manager.problem(), manager.is_current(service)) == ("", False)
+    manager.install(service)
+    assert (manager.is_current(service), manager.state("daemon")) == (True, State("stopped"))
+    manager.start("daemon")
+    running = manager.state("daemon")
+    manager.start("daemon")
+    assert manager.state("daemon") == running == State("running", fake.pid(manager.name("daemon")))
+    fake.kill_all()
+    assert manager.state("daemon") == State("failed")
+    manager.start("daemon")
+    assert manager.state("daemon").name == "running"
+    for _ in range(2):
+        manager.stop("daemon")
+    assert manager.state("daemon") == State("stopped")
+    manager.remove("daemon")
+    assert (manager.installed(), fake.enabled()) == ([], [])
