@@ -3,8 +3,8 @@
 import pytest
 
 from fleettrio.testing.regions import Region, RegionFleet
-from tests.e2e.admin.test_link_outage import cut, rotate
-from tests.e2e.admin.test_rotate import attach, send, take
+from tests.e2e.fleet.test_link_outage import cut, rotate
+from tests.e2e.fleet.test_rotate import attach, send, take
 from tests.support.e2e.fleet_files import revision
 
 pytestmark = pytest.mark.slow

@@ -3,7 +3,7 @@
 from fleettrio import schema
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.waiting import wait_until
-from tests.e2e.admin.test_rotate import attach, progress, send, take, wait_progress
+from tests.e2e.fleet.test_rotate import attach, progress, send, take, wait_progress
 from tests.support.e2e.fleet_files import revision
 
 
