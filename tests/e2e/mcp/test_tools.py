@@ -14,9 +14,9 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
+from tests.support.api.hints import HAVE_A_TOOL
 from tests.support.e2e.mcp_clients import HANDSHAKES, raw_mcp_client, sdk_client, tool_data, tool_error
 from tests.support.repositories import Repo
-from tests.unit.daemon.api.views.test_hints import HAVE_A_TOOL
 
 DEFAULT_TOOLS = [
     "fleet_send",

@@ -18,8 +18,8 @@ from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.agents.room import SOURCE, StandIn, TmuxRoom, until
 from fleettrio.testing.herdr_server import HerdrServer
+from tests.support.api.attaching import HARNESS, OPERATOR, ApiFactory, attach_api, in_pane, room
 from tests.support.macos import each_system, macos
-from tests.unit.daemon.api.agents.test_attach import HARNESS, OPERATOR, ApiFactory, attach_api, in_pane, room
 
 __all__ = ("attach_api", "each_system", "macos", "room")  # the fixtures
 

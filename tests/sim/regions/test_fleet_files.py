@@ -9,7 +9,7 @@ from fleettrio.daemon.routing.status import describe_relay
 from fleettrio.wire.fleetfile import read_fleet, sign_fleet
 from fleettrio.wire.relay import FleetSync
 from tests.sim.regions.member import signed
-from tests.sim.regions.test_scenarios import LINE, PAIR, TRIANGLE, scenario
+from tests.sim.regions.scenario import LINE, PAIR, TRIANGLE, scenario
 
 
 async def cut(net, *pair, seconds=25):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fleettrio.transports.nonces import MAX_EXPECTED, PromptConfirmations, carries_frame
 from fleettrio.transports.text.frame import frame
-from tests.unit.transports.text.test_frame import FACTS
+from tests.support.frames import FACTS
 
 
 def test_prompt_with_the_nonce_confirms_a_delivery_once() -> None:

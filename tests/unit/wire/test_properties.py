@@ -18,8 +18,8 @@ from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.headers import RawHeaders
 from fleettrio.wire.plain import dump_plain, load_plain
 from fleettrio.wire.signing import Parsed, Refusal, parse_delivery
+from tests.support.bodies import BODIES
 from tests.unit.accel.implementations import COMPILED, IMPLEMENTATIONS, outcome
-from tests.unit.wire.test_bodies import BODIES
 
 keys = st.text(max_size=23).filter(lambda text: len(text.encode("utf-8", "surrogatepass")) <= 23)
 values = st.one_of(

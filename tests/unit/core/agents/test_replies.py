@@ -9,23 +9,9 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import WaitResult
 from fleettrio.core.model.requests import AttachRequested
-from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, agent, pair, summarise
-
-
-def start_task(world: World, alpha: Host, beta: Host, **fields: object) -> MsgId:
-    """Deliver a task from the lead and observe the worker working on it."""
-    task = alpha.send("worker@beta", sender="lead", **fields)  # type: ignore[arg-type]
-    world.settle()
-    beta.inject(task, "worker")
-    observe(beta, "working")
-    world.settle()
-    return task
-
-
-def observe(host: Host, status: str, *, looked: bool = True, name: str = "worker") -> None:
-    host.last = host.run(ev.AgentSeen(host.gid(name), status, looked))
+from tests.support.core.turns import observe, start_task
 
 
 def _is_presence(action: do.Action) -> bool:

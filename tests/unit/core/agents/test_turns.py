@@ -14,7 +14,7 @@ from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, agent, pair, summarise
 from tests.support.core.hook_delivery import HookClient
 from tests.support.core.spawning import hosts, launched, ready, spawn, spawned
-from tests.unit.core.agents.test_replies import observe, start_task
+from tests.support.core.turns import observe, start_task
 
 
 def type_prompt(host: Host, name: str = "worker") -> None:

@@ -9,7 +9,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.drift import Drift, WorktreeSnapshot
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import pair
-from tests.unit.core.control.test_claims import answer, call, refusal
+from tests.support.core.claims import answer, call, refusal
 
 
 def holder(arbiter):

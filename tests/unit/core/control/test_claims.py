@@ -3,50 +3,25 @@
 from __future__ import annotations
 
 import re
-from typing import Any
 
 import msgspec
 import pytest
 
 from fleettrio.core.control.claims import key_problem
-from fleettrio.core.control.rpc import RpcResult
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
-from fleettrio.ids import HostId, Tag
+from fleettrio.ids import Tag
 from fleettrio.wire.bodies import RpcBody, RpcCall
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.parsed import Parsed
-from tests.support.core.builders import TRACE, Host, World, agent, fleet_of, pair, salt_of, summarise
+from tests.support.core.builders import Host, agent, fleet_of, pair, salt_of, summarise
+from tests.support.core.claims import answer, call, refusal, with_reader
 
 MINUTE = 60.0
-
-
-def call(at: Host, to: str, name: str, who: str, **args: object) -> int:
-    """Call the procedure `name` on host `to` as entity `who` of host `at`, and return the call id."""
-    call_id = at.call()
-    params = {"key": "issue-149", "gid": str(at.gid(who)), "salt": salt_of(who), **args}
-    request = ask.RpcRequested(
-        call=call_id, host=HostId(to), name=name, args=params, msg_id=at.new_id(), trace_id=TRACE
-    )
-    at.last = at.run(request)
-    return call_id
-
-
-def answer(at: Host, call_id: int) -> dict[str, Any]:
-    result = at.results[call_id]
-    assert isinstance(result, RpcResult), result
-    assert isinstance(result.value, dict)
-    return result.value
-
-
-def refusal(at: Host, call_id: int) -> do.Fail:
-    result = at.results[call_id]
-    assert isinstance(result, do.Fail)
-    return result
 
 
 @pytest.mark.parametrize("key", ["", "  ", " a", "k" * 201, "a\n", "alpha:"])
@@ -322,16 +297,6 @@ def test_pull_delivery_requires_the_claim() -> None:
     world.settle()
     assert alpha.drain("lead") == []
     assert alpha.state(sent, "lead") == "failed(claimed-by)"
-
-
-def with_reader() -> tuple[World, Host, Host]:
-    """Return `pair()` with an additional pull client, `reader`, on beta."""
-    world, alpha, beta = pair()
-    beta.run(AttachRequested(beta.call(), agent("reader", "beta", takes="pull", transport="pull")))
-    beta.run(ev.HeartbeatDue())
-    beta.wait(2)
-    world.settle()
-    return world, alpha, beta
 
 
 @pytest.mark.parametrize("to", ["worker@beta", "lead"])

@@ -9,31 +9,16 @@ from fleettrio.core.control.pause import NOTHING_TO_RESUME
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control
-from fleettrio.core.model.requests import AttachRequested, PauseRequested
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import SentState
 from fleettrio.daemon.api.views.status_text import sent_status_text
-from fleettrio.ids import HostId, MsgId, TraceId
+from fleettrio.ids import TraceId
 from fleettrio.wire.bodies import PauseBody
 from fleettrio.wire.envelope import Kind
 from tests.support.core.asks import send_question, start_listening
 from tests.support.core.builders import TRACE, Clock, Host, World, agent, fleet_of, pair, summarise
-from tests.unit.core.inbound.test_loop_guard import agent_pair, deliver, ping_pong
-
-
-def set_paused(
-    host: Host, target: str, at: str = "", *, on: bool = True, sender: str = "human"
-) -> tuple[MsgId, list[do.Action]]:
-    """Pause or resume `target` on the host named `at`, by default `host` itself."""
-    request = PauseRequested(
-        call=host.call(),
-        sender=host.gid(sender),
-        host=HostId(at or host.name),
-        target=target,
-        on=on,
-        msg_id=host.new_id(),
-        trace_id=TRACE,
-    )
-    return request.msg_id, host.run(request)
+from tests.support.core.loops import agent_pair, deliver, ping_pong
+from tests.support.core.pauses import set_paused
 
 
 def test_paused_message_is_queued_and_delivered_on_resume() -> None:

@@ -10,11 +10,11 @@ from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.requests import ReplyReminderRequested
 from tests.support.core.asks import send_question
 from tests.support.core.builders import Host, World, pair, summarise
+from tests.support.core.drift import NOTE, SNAPSHOT, STALE, pair_with_worktrees
 from tests.support.core.hook_delivery import HookClient
 from tests.support.core.messages import send_task
+from tests.support.core.pauses import set_paused
 from tests.support.core.spawning import stop
-from tests.unit.core.control.test_pause import set_paused
-from tests.unit.core.inbound.test_drift_check import NOTE, SNAPSHOT, STALE, pair_with_worktrees
 
 
 @pytest.fixture

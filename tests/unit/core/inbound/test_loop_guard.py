@@ -8,48 +8,10 @@ from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.events import PromptTyped
-from fleettrio.core.model.requests import AttachRequested
-from fleettrio.core.model.rows import Entity, InboxRow
-from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
+from fleettrio.ids import HostId, MsgId
 from tests.support.core.asks import answer_ids, pulled_ids, send_answer, send_question, start_listening, wait_for_answer
-from tests.support.core.builders import START, WAITING, Host, World, agent, gid_of, pair
-
-
-def agent_pair() -> tuple[World, Host, Host]:
-    """Return two hosts with push agents: `one` on alpha, `two` on beta and `third` on each."""
-    world = World("alpha", "beta")
-    alpha, beta = world.hosts
-    for host, names in ((alpha, ("one", "third")), (beta, ("two", "third"))):
-        for name in names:
-            attach(host, agent(name, host.name))
-    world.open()
-    return world, alpha, beta
-
-
-def attach(host: Host, entity: Entity) -> None:
-    host.run(AttachRequested(host.call(), entity))
-
-
-def deliver(world: World, host: Host, msg_id: MsgId, name: str) -> bool:
-    """Inject the message and leave the agent idle. Return False if the message is held."""
-    world.settle()
-    if host.row(msg_id, name).held:
-        return False
-    host.inject(msg_id, name)
-    host.run(ev.AgentSeen(host.gid(name), "working"), ev.AgentSeen(host.gid(name), "idle"))
-    world.settle()
-    return True
-
-
-def ping_pong(world: World, one: Host, two: Host, limit: int = 40) -> tuple[int, MsgId]:
-    """Exchange messages between `one` and `two` until one is held. Return the number delivered and the held id."""
-    sides = [(one, "one", two, "two"), (two, "two", one, "one")]
-    for number in range(limit):
-        host, name, other, to = sides[number % 2]
-        msg_id = host.send(f"{to}@{other.name}", sender=name)
-        if not deliver(world, other, msg_id, to):
-            return number, msg_id
-    raise AssertionError(f"nothing was held within {limit} messages")
+from tests.support.core.builders import Host, World, agent, gid_of, pair
+from tests.support.core.loops import agent_pair, attach, deliver, ping_pong, row_at_depth
 
 
 def alarms(*hosts: Host) -> list[str]:
@@ -313,26 +275,6 @@ def test_history_is_bounded_per_host() -> None:
     history = guard._history[HostId("beta")]
     assert len(history.flows) <= 1_024
     assert len(history.bodies) <= 1_024
-
-
-def row_at_depth(gid: Gid, depth: int = 0) -> InboxRow:
-    """Return an inbox row from an unknown agent with the given hop depth."""
-    return InboxRow(
-        msg_id=MsgId("m"),
-        gid=gid,
-        leaf=Leaf(b""),
-        state=WAITING,
-        kind="SEND",
-        sender=gid_of("stranger", "alpha"),
-        from_host=HostId("alpha"),
-        trace_id=TraceId("f" * 32),
-        ts=START,
-        expires_at=WallMs(START + 3_600_000),
-        arrived_at=START,
-        seq=0,
-        size=0,
-        depth=depth,
-    )
 
 
 def test_question_loop_fails_the_ask_and_raises_alarm() -> None:

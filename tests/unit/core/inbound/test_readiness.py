@@ -6,9 +6,9 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import TRACE, Host, pair, summarise
+from tests.support.core.drift import SNAPSHOT, pair_with_worktrees
 from tests.support.core.messages import signed_send
-from tests.unit.core.control.test_pause import set_paused
-from tests.unit.core.inbound.test_drift_check import SNAPSHOT, pair_with_worktrees
+from tests.support.core.pauses import set_paused
 
 SINGLE_COMMIT = ["commit waiting", "record injecting", "ack", "inject"]
 

@@ -10,7 +10,7 @@ from fleettrio.ids import MsgId
 from fleettrio.wire.causal import read_causal
 from fleettrio.wire.envelope import decode_envelope
 from tests.support.core.builders import TRACE, Host, pair, summarise
-from tests.unit.core.inbound.test_loop_guard import deliver, row_at_depth
+from tests.support.core.loops import deliver, row_at_depth
 
 
 def schedule(host: Host, to: str, after_s: float, sender: str = "human", **fields: object) -> MsgId:

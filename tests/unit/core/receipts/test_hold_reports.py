@@ -6,8 +6,8 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE, agent, pair
-from tests.unit.core.control.test_claims import with_reader
-from tests.unit.core.receipts.test_lost_messages import view
+from tests.support.core.claims import with_reader
+from tests.support.core.views import view
 
 
 def seen(world, msg_id):

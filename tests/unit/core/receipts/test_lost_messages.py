@@ -5,13 +5,9 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.errors import FAILED
 from tests.support.core.builders import pair
-
-
-def view(host, msg_id):
-    return sent_view(host.sent(msg_id), host.gateway, host.clock.now.wall)
+from tests.support.core.views import view
 
 
 def send_and_withhold(alpha, **fields):

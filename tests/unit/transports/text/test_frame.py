@@ -9,24 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fleettrio.transports.text.frame import MARK, FrameInfo, frame, unframe
+from fleettrio.transports.text.frame import MARK, frame, unframe
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.transports.tools import SHELL, Interface
+from tests.support.frames import FACTS
 
 if TYPE_CHECKING:
     from tests.support.transport_fixtures import Hostile
-
-FACTS = FrameInfo(
-    sender="lead@alpha",
-    is_person=False,
-    verified=True,
-    kind="SEND",
-    intent="directive",
-    age_ms=130_000,
-    short_id="9c41d2aa",
-    nonce="5f1c77e2",
-    wants_reply=True,
-)
 
 
 def test_frame_of_a_task_message(snapshot) -> None:

@@ -11,9 +11,9 @@ from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.support.api.callers import CONNECTION, caller_of
 from tests.support.core.builders import agent
 from tests.support.runtime_host import running
-from tests.unit.daemon.api.messages.test_inspect import CONNECTION, caller_of
 
 AGENTS = [agent("worker", "alpha", takes="pull", transport="pull", groups=("all",))]
 

@@ -15,7 +15,7 @@ from fleettrio.daemon.api.agents.spawn import SpawnMethods
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
-from fleettrio.daemon.api.server.listener import CallError, Connection
+from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.ids import Gid, MsgId, short_id
@@ -23,12 +23,12 @@ from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.nonces import nonces_in
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
+from tests.support.api.callers import CONNECTION, caller_of
 from tests.support.core.builders import agent
 from tests.support.hostile_corpus import HOSTILE, leaks
-from tests.support.runtime_host import ManagedPane, RuntimeHost, running, until, until_stored
+from tests.support.runtime_host import ManagedPane, running, until, until_stored
 
 TIMESTAMP = r"at (\d{4}-\d\d-\d\d \d\d:\d\d|\d\d:\d\d:\d\d)"
-CONNECTION = Connection(pid=1, uid=0)
 NAMES = ("lead", "worker", "stranger")
 AGENTS = [agent(name, "alpha", takes="pull", transport="pull") for name in NAMES]
 
@@ -38,10 +38,6 @@ def fails_with(reason: str, match: str | None = None):
     with pytest.raises(CallError, match=match) as refused:
         yield refused
     assert refused.value.reason == reason
-
-
-def caller_of(shell: RuntimeHost, name: str) -> Caller:
-    return Caller(shell.gid(name), name, name == "human")
 
 
 async def test_the_same_recipient_by_name_address_and_gid_gets_one_message(tmp_path: Path) -> None:

@@ -28,14 +28,12 @@ from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.ids import short_id
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.tools import Interface
+from tests.support.api.hints import HAVE_A_TOOL
 from tests.support.core.builders import agent
+from tests.support.core.views import rows
 from tests.support.runtime_host import RuntimeHost, running
-from tests.unit.daemon.api.views.test_status_text import rows
 
 SOURCES = Path(fleettrio.__file__).parent
-HAVE_A_TOOL = re.compile(
-    r"fleettrio (?:send|reply|ask|answer|list|trace|show|inbox|stop|spawn|claim|release|broadcast)\b"
-)
 HAVE_AN_ARGUMENT = re.compile(r"--(?:expires|timeout|remind|path|supersedes|coord)\b")
 HINT_POSITIONS = {"Fail": 4, "CallError": 3, "UnknownRecipient": 1}
 """The index of the `hint` argument. `message` precedes it and `tool_hint` follows it."""

@@ -7,13 +7,13 @@ import re
 import msgspec
 import pytest
 
-from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
+from fleettrio.core.model.rows import InboxState, SentState
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.daemon.api.views import reasons
 from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
-from fleettrio.ids import MsgId, WallMs, short_id
-from tests.support.core.builders import Host, pair
-from tests.unit.core.control.test_pause import set_paused
+from fleettrio.ids import WallMs, short_id
+from tests.support.core.pauses import set_paused
+from tests.support.core.views import rows
 
 TABLES = {
     "failed": reasons.FAILED,
@@ -21,13 +21,6 @@ TABLES = {
     "unknown": reasons.UNKNOWN,
     "outcome-unknown": reasons.UNKNOWN,
 }
-
-
-def rows() -> tuple[Host, Host, SentRow, InboxRow]:
-    world, alpha, beta = pair()
-    msg_id: MsgId = alpha.send("worker@beta")
-    world.settle()
-    return alpha, beta, alpha.sent(msg_id), beta.row(msg_id, "worker")
 
 
 def is_sentence(text: str) -> bool:

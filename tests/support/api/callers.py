@@ -1,0 +1,13 @@
+"""Callers for tests that call socket methods directly."""
+
+from __future__ import annotations
+
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import Connection
+from tests.support.runtime_host import RuntimeHost
+
+CONNECTION = Connection(pid=1, uid=0)
+
+
+def caller_of(shell: RuntimeHost, name: str) -> Caller:
+    return Caller(shell.gid(name), name, name == "human")
