@@ -152,6 +152,15 @@ def check_lock_file() -> Iterator[str]:
         yield "requirements.lock: must not name an index or a URL"
 
 
+def check_tree() -> Iterator[str]:
+    block = read("docs/architecture.md").partition("```text\nfleettrio/\n")[2].partition("```")[0]
+    shown = {name for line in block.splitlines() for name in line.strip().partition("  ")[0].split()}
+    package = ROOT / "src" / "fleettrio"
+    found = {file.name for file in package.glob("*.py")} | {f"{file.parent.name}/" for file in package.glob("*/*.py")}
+    for name in sorted(shown ^ found):
+        yield f"docs/architecture.md: the tree of packages and src/fleettrio disagree about {name}"
+
+
 def check_performance() -> Iterator[str]:
     if (words := len(read("docs/performance.md").split())) > MAX_PERFORMANCE_WORDS:
         yield f"docs/performance.md: has {words} words; the limit is {MAX_PERFORMANCE_WORDS}, tables included"
@@ -161,7 +170,7 @@ def check_performance() -> Iterator[str]:
 
 def main() -> None:
     problems = [*check_help(), *check_generated_pages(), *check_wire_page(), *check_bridge_page(), *check_lock_file()]
-    problems += check_performance()
+    problems += [*check_tree(), *check_performance()]
     # CHANGES.md is exempt, because it may name things that no longer exist.
     pages = {page for pattern in ("*.md", "docs/**/*.md", "benchmarks/**/*.md") for page in ROOT.glob(pattern)}
     for page in sorted(pages - {ROOT / "CHANGES.md"}):
