@@ -1,28 +1,19 @@
-"""The daemon's clocks, and detection of process stalls.
-
-`FLEETTRIO_CLOCK_OFFSET_MS` shifts the wall clock by up to ten years in either direction. Use it in tests, or to see how
-clock skew affects a fleet.
-"""
+"""The daemon's clocks, and detection of process stalls."""
 
 from __future__ import annotations
 
-import os
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Protocol
 
 import msgspec
 import trio
 
-from fleettrio.errors import ConfigError
-from fleettrio.ids import Now, Seconds, WallMs
+from fleettrio._util.wallclock import WallClock
+from fleettrio.ids import Now, Seconds
 
 __all__ = ("Clock", "Stall", "StallDetector", "SystemClock", "since_boot", "stall_limit")
-
-OFFSET_VARIABLE = "FLEETTRIO_CLOCK_OFFSET_MS"
-MAX_OFFSET_MS = 10 * 365 * 24 * 60 * 60 * 1000
-"""Ten years. Timestamps stored under a larger offset could not be sent to another host."""
 
 
 class Clock(Protocol):
@@ -32,21 +23,8 @@ class Clock(Protocol):
         """Return the current wall-clock and monotonic time. Must be called inside Trio."""
 
 
-class SystemClock:
+class SystemClock(WallClock):
     """The system's wall clock, with Trio's clock as the monotonic one so that tests can use a mock clock."""
-
-    def __init__(self, env: Mapping[str, str] | None = None) -> None:
-        text = (os.environ if env is None else env).get(OFFSET_VARIABLE, "0")
-        try:
-            self.offset_ms = int(text)
-        except ValueError:
-            raise ConfigError([f"{OFFSET_VARIABLE}: {text[:40]!r} is not a whole number of milliseconds"]) from None
-        if abs(self.offset_ms) > MAX_OFFSET_MS:
-            raise ConfigError([f"{OFFSET_VARIABLE}: {text[:40]} is more than ten years ({MAX_OFFSET_MS} ms)"])
-
-    def wall(self) -> WallMs:
-        """Return the wall-clock time. Also works outside Trio."""
-        return WallMs(time.time_ns() // 1_000_000 + self.offset_ms)
 
     def now(self) -> Now:
         return Now(self.wall(), Seconds(trio.current_time()))

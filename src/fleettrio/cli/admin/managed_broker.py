@@ -162,7 +162,7 @@ def _write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None
 
 
 def _found_fleet(paths: Paths, host: str) -> None:
-    from fleettrio.daemon.clock import SystemClock
+    from fleettrio._util.wallclock import WallClock
     from fleettrio.identity.host import load_fleet
     from fleettrio.identity.keys import make_host_key, make_operator_token
     from fleettrio.identity.owner import create_fleet
@@ -171,7 +171,7 @@ def _found_fleet(paths: Paths, host: str) -> None:
     make_host_key(paths, HostId(host))
     make_operator_token(paths)
     if load_fleet(paths) is None:
-        fleet = create_fleet(paths, FleetId(f"fleet-{secrets.token_hex(3)}"), SystemClock().wall())
+        fleet = create_fleet(paths, FleetId(f"fleet-{secrets.token_hex(3)}"), WallClock().wall())
         echo(f"fleet {fleet.fleet_id}: created, owned by {host}")
 
 

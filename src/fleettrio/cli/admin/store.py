@@ -9,10 +9,10 @@ import pathlib
 import click
 
 from fleettrio._util.locks import lock_holder
+from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo
 from fleettrio.config.paths import Paths, resolve_paths
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.daemon.store import backup as backups
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.integrity import check_store
@@ -77,7 +77,7 @@ def fix_store() -> int:
         if error.reason != "corrupt":
             raise
         _require_stopped(paths)
-        repaired = repair(paths.store, key.host, SystemClock().wall())
+        repaired = repair(paths.store, key.host, WallClock().wall())
         echo("rebuilt the store from its readable rows; messages without a body will fail")
         _print_outcome(paths, repaired.damaged_file, is_in_doubt=repaired.lost_state)
     else:

@@ -14,6 +14,7 @@ from typing import BinaryIO
 import click
 import msgspec
 
+from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect, reload_daemon
 from fleettrio.cli.common.grants import parse_grants
 from fleettrio.cli.common.group import Group
@@ -30,7 +31,6 @@ from fleettrio.cli.fleet.host_logins import (
 from fleettrio.cli.fleet.host_rotate import rotate
 from fleettrio.cli.fleet.host_updates import Updates, distribute
 from fleettrio.config.settings import Config, load_config
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.errors import ConfigError
 from fleettrio.identity import host as identity
 from fleettrio.identity import keys, owner
@@ -127,7 +127,7 @@ def list_hosts(as_json: bool) -> None:
     if any(row.needs_import for row in table.hosts):
         click.echo()
         updates.print_advice()
-    if me.fleet.is_expired(SystemClock().wall()):
+    if me.fleet.is_expired(WallClock().wall()):
         click.echo(
             f"\nwarning: this fleet file expired on {_format_date(table.not_after)}; sign a new one on the owner's host"
         )
@@ -164,7 +164,7 @@ def add(line: tuple[str, ...], grants: str, coord_id: str | None, yes: bool) -> 
     _confirm(f"Does this phrase match the one shown on {added.host}?", yes=yes)
     wanted = parse_grants(grants)
     _, before = owner.owned_fleet(config.paths)
-    fleet = owner.add_host(config.paths, added, wanted, SystemClock().wall(), coord_id)
+    fleet = owner.add_host(config.paths, added, wanted, WallClock().wall(), coord_id)
     click.echo(f"added host {added.host} to fleet {fleet.fleet_id}, revision {fleet.rev}")
     distribute(config, fleet, first_import=fleet.hosts.keys() - before.hosts.keys())
     if added.host in before.hosts and "report" in wanted ^ before.grants(added.host):
@@ -189,7 +189,7 @@ def grant(host_id: str, grants: tuple[str, ...], remove: bool) -> None:
     named = parse_grants(",".join(grants))
     if not named:
         raise click.UsageError("name at least one grant")
-    fleet = owner.change_grants(config.paths, HostId(host_id), named, SystemClock().wall(), remove=remove)
+    fleet = owner.change_grants(config.paths, HostId(host_id), named, WallClock().wall(), remove=remove)
     click.echo(f"grants of {host_id} in revision {fleet.rev}: {' '.join(sorted(fleet.grants(host_id))) or 'none'}")
     distribute(config, fleet)
     if "report" in named:
@@ -268,7 +268,7 @@ def revoke(host_id: str, yes: bool) -> None:
         choices = " ".join(sorted(known.hosts))
         raise ConfigError([f"host {host_id!r} is not in fleet {known.fleet_id} (hosts: {choices})"])
     _confirm(f"Revoke all keys of {host_id}? This cannot be undone.", yes=yes, advice="")
-    fleet = owner.revoke_host(config.paths, HostId(host_id), SystemClock().wall())
+    fleet = owner.revoke_host(config.paths, HostId(host_id), WallClock().wall())
     click.echo(f"revoked host {host_id} in fleet {fleet.fleet_id}, revision {fleet.rev}")
     distribute(config, fleet)
     if host_id in config.bridge.hosts:
@@ -299,7 +299,7 @@ def remove_host(host_id: str, yes: bool, login_only: bool) -> None:
         return
     if host_id in before.hosts:
         _confirm(f"Remove {host_id} and delete the messages queued for it? This cannot be undone.", yes=yes, advice="")
-    fleet = owner.remove_host(config.paths, HostId(host_id), SystemClock().wall())
+    fleet = owner.remove_host(config.paths, HostId(host_id), WallClock().wall())
     click.echo(f"removed host {host_id} from fleet {fleet.fleet_id}, revision {fleet.rev}")
     distribute(config, fleet)
     if host_id in config.bridge.hosts:

@@ -6,12 +6,12 @@ import shlex
 
 import click
 
+from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import reload_daemon
 from fleettrio.cli.common.output import echo
 from fleettrio.config.settings import Config
 from fleettrio.config.uris import parse_uri
 from fleettrio.core.model.topology import permissions_of
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.broker.logins import reconcile
 from fleettrio.errors import BrokerUnavailable, ConfigError
@@ -28,7 +28,7 @@ def reconcile_logins(config: Config) -> bool:
     if (broker := find_broker(config.paths)) is None:
         return False
     try:
-        reconcile(config.paths, broker, SystemClock().wall())
+        reconcile(config.paths, broker, WallClock().wall())
     except BrokerUnavailable:  # it reconciles when it starts
         return False
     return True
@@ -74,7 +74,7 @@ def remove_login(config: Config, host: HostId) -> None:
     """Delete the login of a removed host and then its queues, which it could otherwise declare again."""
     if broker := find_broker(config.paths):
         try:
-            reconcile(config.paths, broker, SystemClock().wall())
+            reconcile(config.paths, broker, WallClock().wall())
             broker.remove_queues(host)
         except BrokerUnavailable as error:
             message = f"cannot delete the queues of {host}: the managed broker is not running"

@@ -9,6 +9,7 @@ import time
 import click
 import msgspec
 
+from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
@@ -17,7 +18,6 @@ from fleettrio.cli.fleet.host_updates import distribute
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import Config, load_config
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.identity.rotation import accept_request
 from fleettrio.schema.rotation import Rotate, RotationStatus
@@ -92,7 +92,7 @@ def _run(client: Client, *, force: bool, retire: bool) -> RotationStatus:
 
 def _accept(config: Config, line: str) -> None:
     request = read_request(from_line(line))
-    fleet, is_new = accept_request(config.paths, request, SystemClock().wall())
+    fleet, is_new = accept_request(config.paths, request, WallClock().wall())
     key = request.key
     if not is_new:
         click.echo(f"fleet {fleet.fleet_id}, revision {fleet.rev}, already has this change")

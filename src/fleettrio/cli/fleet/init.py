@@ -6,13 +6,13 @@ import os
 
 import click
 
+from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.config import add_broker
 from fleettrio.cli.common.connect import reload_daemon
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import Config, load_config
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import make_operator_token, read_host_key, read_owner_key, rename_host
@@ -56,7 +56,7 @@ def init(host_id: str | None, new_fleet: str | None, broker: str | None) -> None
     click.echo(f"host {key.host}: key {'already exists' if existing else 'created'} in {paths.keys_dir}")
     click.echo(f"  {words(read_host_line(line).key)}")
     if new_fleet is not None:
-        fleet = create_fleet(paths, FleetId(new_fleet), SystemClock().wall())
+        fleet = create_fleet(paths, FleetId(new_fleet), WallClock().wall())
         click.echo(f"fleet {fleet.fleet_id}: created, revision {fleet.rev}, owned by this host. Owner phrase:")
         click.echo(f"  {words(fleet.owner_key)}")
     click.echo("\nPublic key line for this host (safe to share):\n")

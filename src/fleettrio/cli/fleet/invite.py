@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from fleettrio._util.usertext import decode_text
+from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.grants import parse_grants
 from fleettrio.cli.common.operator import require_operator
@@ -24,7 +25,6 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.uris import AMBIGUITY, ENCODING_FIX, parse_uri
 from fleettrio.core.model.topology import Permissions
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.deploy.broker.admin import find_broker, password_hash
 from fleettrio.errors import BrokerUnavailable, ConfigError
 from fleettrio.identity.invitations import issue
@@ -94,7 +94,7 @@ def invite(
         host=HostId(host_id),
         owner=fleet.owner_key,
         secret=secrets.token_bytes(32),
-        expires_at=WallMs(SystemClock().wall() + INVITATION_LIFE_MS),
+        expires_at=WallMs(WallClock().wall() + INVITATION_LIFE_MS),
         uris=tuple(address.without_login for address in addresses),
         ca=_certificates(section.ca_file),
         user=user,

@@ -19,6 +19,7 @@ import msgspec
 from fleettrio._util.files import locked
 from fleettrio._util.observe import failpoint
 from fleettrio._util.usertext import decode_text
+from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.daemon import restart_daemon, stop_daemon
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.operator import require_operator
@@ -27,7 +28,6 @@ from fleettrio.cli.common.output import echo, print_json
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.editing import edit_toml, subtable
 from fleettrio.config.settings import Config, load_config
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.deploy.broker.admin import password_hash
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.joining import JoinProgress, begin_join, install_identity, read_progress, save_progress
@@ -120,7 +120,7 @@ def _join(config: Config, invitation: Invitation, password_file: str | None) -> 
     assert key is not None
     _check_settings(config, invitation)
     if not progress.fleet_file:
-        if SystemClock().wall() > invitation.expires_at:
+        if WallClock().wall() > invitation.expires_at:
             hint = f"run `fleettrio invite {invitation.host}` on the owner's host, or correct this machine's clock"
             raise JoinRefused("expired", "the invitation has expired: it is valid for 15 minutes", hint)
         if invitation.user:
