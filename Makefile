@@ -32,7 +32,7 @@ demo: dev ## run a demo fleet on this machine
 	@$(BIN)/fleettrio demo
 
 test: test-tools ## run the quick tests, with a real broker and tmux
-	$(PYTEST) -m 'not slow and not timing' tests
+	FLEETTRIO_TEST_SAMPLE=1 $(PYTEST) -m 'not slow and not timing' tests
 
 test-all: test-tools ## run the quick and the slow tests
 	$(PYTEST) -m 'not timing' tests

@@ -16,6 +16,7 @@ import pytest
 import structlog
 
 from fleettrio.testing.broker_node import BrokerNode
+from tests.support.sampling import examples
 
 pytest_plugins = ["tests.support.plugins.tiers"]
 
@@ -25,11 +26,18 @@ time.tzset()
 
 # No deadlines, because CI machines are busy. Fixed seeds, so that runs are repeatable.
 hypothesis.settings.register_profile(
-    "fleettrio", deadline=None, derandomize=True, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+    "fleettrio",
+    max_examples=examples(100),
+    deadline=None,
+    derandomize=True,
+    suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
 hypothesis.settings.load_profile("fleettrio")
 
 _VHOSTS = itertools.count(1)
+_BROKERS: list[BrokerNode] = []
+
+gc.set_threshold(50_000)  # with the default, collections take a large part of the time of the simulations
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell's background jobs ignore SIGINT and their children inherit that, but some tests send it.
@@ -61,8 +69,18 @@ def home() -> Iterator[Path]:
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerNode]:
     """One broker per pytest worker, with TLS on a second port. A test that stops or freezes it must restore it."""
     with BrokerNode(tmp_path_factory.mktemp("broker"), tls=True) as node:
+        _BROKERS.append(node)
         yield node
         node.kill()  # a clean shutdown takes seconds, and the data is not needed
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _delete_virtual_hosts() -> Iterator[None]:
+    """Delete what a module's fleets leave on the shared broker, which would have to recover it at every restart."""
+    yield
+    for node in _BROKERS:
+        if node.is_running:
+            node.evaluate('[rabbit_vhost:delete(V, <<"tests">>) || V <- rabbit_vhost:list_names(), V =/= <<"/">>].')
 
 
 @pytest.fixture

@@ -24,9 +24,15 @@ def package() -> dict[str, ast.Module]:
     return parsed(PACKAGE)
 
 
+@functools.cache
+def nodes(tree: ast.AST) -> tuple[ast.AST, ...]:
+    """Every node of `tree`. Walking the whole package takes seconds, so the rules share one walk."""
+    return tuple(ast.walk(tree))
+
+
 def imported(tree: ast.Module) -> Iterator[str]:
     """Every module that `tree` imports, at the top and inside functions, with the names taken out of packages."""
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module:
@@ -36,7 +42,7 @@ def imported(tree: ast.Module) -> Iterator[str]:
 
 def called(tree: ast.AST, name: str) -> Iterator[ast.Call]:
     """Calls of `name(…)` and `anything.name(…)`, with or without type arguments."""
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.Call):
             function = node.func.value if isinstance(node.func, ast.Subscript) else node.func
             if (isinstance(function, ast.Attribute) and function.attr == name) or (

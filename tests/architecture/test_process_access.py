@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.architecture.sources import package
+from tests.architecture.sources import nodes, package
 
 ALLOWED = {
     "_util/processes.py": "the one implementation",
@@ -18,8 +18,8 @@ NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/cwd", "/proc/self/fd", "/pro
 
 def unportable(tree):
     """Yield the paths in /proc, `ps` commands and Linux-only names that the code uses."""
-    docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
-    for node in ast.walk(tree):
+    docstrings = {node.value for node in nodes(tree) if isinstance(node, ast.Expr)}
+    for node in nodes(tree):
         if isinstance(node, ast.Attribute) and node.attr in ("waitid", "SIGRTMIN", "SIGRTMAX"):
             yield node.attr
         elif isinstance(node, ast.Constant) and node not in docstrings and node.value not in NOT_ABOUT_PROCESSES:

@@ -9,7 +9,7 @@ import re
 
 import pytest
 
-from tests.architecture.sources import called, imported, package
+from tests.architecture.sources import PACKAGE, called, imported, nodes, package
 
 NURSERY_OWNERS = {
     "daemon/main.py",
@@ -37,7 +37,7 @@ def test_nurseries_open_only_where_tasks_are_owned() -> None:
 
 def test_no_nursery_leaves_its_owners_file() -> None:
     others = {name for name in package() if name not in NURSERY_OWNERS and not name.startswith(TOOLS)}
-    assert [name for name in others if "Nursery" in ast.unparse(package()[name])] == []
+    assert [name for name in others if "Nursery" in (PACKAGE / name).read_text()] == []
 
 
 def test_the_model_broker_itself_has_no_tasks_and_no_clock() -> None:
@@ -60,7 +60,7 @@ def test_catch_all_handlers_exist_only_at_isolation_boundaries() -> None:
     broad = [
         f"{name}:{node.lineno}"
         for name, tree in package().items()
-        for node in ast.walk(tree)
+        for node in nodes(tree)
         if isinstance(node, ast.ExceptHandler)
         and (node.type is None or (isinstance(node.type, ast.Name) and node.type.id in {"Exception", "BaseException"}))
         and not any(isinstance(inside, ast.Raise) for inside in ast.walk(node))
@@ -91,7 +91,7 @@ def test_an_unbounded_memory_channel_is_detected(function, capacity):
 
 def foreign_assignments(tree):
     """Yield assignments to an attribute of a collaborator: `self.other.x`, or `other.x` in a constructor."""
-    for function in ast.walk(tree):
+    for function in nodes(tree):
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
             owner = r"self\.\w+|executor|gateway|realm" + (r"|(?!self\b)\w+" if function.name == "__init__" else "")
             for node in ast.walk(function):

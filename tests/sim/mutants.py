@@ -51,6 +51,8 @@ class Mutant:
     name: str
     patches: tuple[tuple[Any, str, Callable[[Any], Any]], ...]
     simulate: Callable[[int], Run] = run_seed
+    seed: int = 0
+    """A seed that is known to expose the bug, and is tried first."""
 
     @contextlib.contextmanager
     def applied(self) -> Iterator[None]:
@@ -69,7 +71,7 @@ def first_failing_run(mutant: Mutant) -> Run | None:
     """Return the first run in which the mutant violates a guarantee, if any."""
     # A mutant may also disorder its writes, but only a violated guarantee counts.
     with mutant.applied(), mock.patch("tests.sim.disk.check_write_order", return_value=None):
-        for seed in range(MAX_SEEDS):
+        for seed in dict.fromkeys((mutant.seed, *range(MAX_SEEDS))):
             run = mutant.simulate(seed)
             if run.violations:
                 return run
@@ -241,42 +243,48 @@ def _never_revoked(_: Any) -> Any:
 
 
 MUTANTS = (
-    Mutant("ack before commit", ((Executor, "_perform", _ack_first),)),
+    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), seed=37),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),)),
-    Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),)),
+    Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),), seed=3),
     Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows))),
-    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),)),
-    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),)),
+    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),), seed=3),
+    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),), seed=90),
     Mutant("recipient taken from the routing key", ((InboxQueue, "takes", _accept_any_recipient),)),
-    Mutant("receipt accepted from any host", ((incoming, "receipt_source", _accept_any_source),)),
+    Mutant("receipt accepted from any host", ((incoming, "receipt_source", _accept_any_source),), seed=5),
     Mutant(
         "receipt not resent",
         ((ReceiptQueue, "session_opened", _send_nothing), (ReceiptQueue, "retry", _send_nothing)),
+        seed=5,
     ),
-    Mutant("coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),)),
+    Mutant(
+        "coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),), seed=7
+    ),
     Mutant(
         "receipt to a lead not resent",
         (
             (CoordinatorReceiptQueue, "session_opened", _send_nothing),
             (CoordinatorReceiptQueue, "retry", _send_nothing),
         ),
+        seed=15,
     ),
     Mutant(
         "lower epoch accepted",
         ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
+        seed=8,
     ),
-    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),)),
-    Mutant("failed retry fails the message", ((outbox, "may_have_copy", _ignore_earlier_copies),)),
+    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=23),
+    Mutant("failed retry fails the message", ((outbox, "may_have_copy", _ignore_earlier_copies),), seed=24),
     Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),)),
-    Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),)),
-    Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),)),
+    Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=26),
+    Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),), seed=3),
     Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),)),
     Mutant(
         "higher revision replaces the fleet file",
         ((fleetfile, "supersedes", _highest_revision_wins), (distribution, "supersedes", _ignore_equal_revision)),
         run_membership,
+        seed=3,
     ),
-    Mutant("sent to a revoked host", ((Links, "revocation", _never_revoked),), run_membership),
+    Mutant("sent to a revoked host", ((Links, "revocation", _never_revoked),), run_membership, seed=3),
 )
 
 

@@ -10,8 +10,8 @@ import pytest
 from tests.sim.run import run_seed
 from tests.sim.seeds import MIN_EVENTS, Tally, regression_seeds
 
-QUICK_SEEDS = 50
-SEEDS = int(os.environ.get("FLEETTRIO_SIM_SEEDS", "200"))
+QUICK_SEEDS = 10
+SEEDS = int(os.environ.get("FLEETTRIO_SIM_SEEDS", "240"))
 """Further seeds for the slow test: enough to measure how often each kind of fault occurs."""
 
 
@@ -39,5 +39,6 @@ def test_guarantees_hold_for_regression_seeds() -> None:
 
 
 def test_runs_are_deterministic() -> None:
-    assert [run_seed(seed) for seed in (3, 7)] == [run_seed(seed) for seed in (3, 7)]
-    assert run_seed(3).digest != run_seed(7).digest
+    first, other, again = map(run_seed, (3, 7, 3))
+    assert first == again
+    assert first.digest != other.digest

@@ -12,7 +12,7 @@ __all__ = ("BOUND_S", "HostTrouble", "wait_until")
 
 BOUND_S = 90.0
 """A generous timeout that detects hangs without failing on a busy machine."""
-_POLL_INTERVAL_S = 0.02
+_POLL_INTERVAL_S, _MAX_POLL_INTERVAL_S = 0.02, 0.1
 
 T = TypeVar("T")
 
@@ -27,8 +27,12 @@ def wait_until(what: str, find: Callable[[], T | None], limit_s: float = BOUND_S
     Raises `HostTrouble`, naming the condition `what`, after `limit_s` seconds.
     """
     deadline = time.monotonic() + limit_s
-    while not (found := find()):
-        if time.monotonic() > deadline:
+    while True:
+        began = time.monotonic()
+        if found := find():
+            return found
+        now = time.monotonic()
+        if now > deadline:
             raise HostTrouble(f"timed out after {limit_s:g} s waiting for: {what}")
-        time.sleep(_POLL_INTERVAL_S)
-    return found
+        # A costly poll must leave the processor to the processes that it waits for.
+        time.sleep(min(max(_POLL_INTERVAL_S, 4 * (now - began)), _MAX_POLL_INTERVAL_S))

@@ -14,7 +14,7 @@ from fleettrio.wire.relay import Hop
 from tests.sim.mutants import Mutant
 from tests.sim.regions.run import LINK_FAULTS, run_regions
 
-QUICK_SEEDS, SEEDS = 2, 16
+QUICK_SEEDS, SEEDS = 1, 16
 
 
 @pytest.mark.parametrize("seed", range(QUICK_SEEDS))

@@ -22,6 +22,7 @@ from fleettrio.cli.messages.sending import send_message
 from fleettrio.cli.messages.taking import take_messages
 from fleettrio.client import light
 from fleettrio.transports.text import sanitise
+from tests.support.sampling import examples
 
 WORDS = st.sampled_from(
     [
@@ -60,7 +61,7 @@ def parse_with_click(command, arguments):
 
 
 @pytest.mark.parametrize(("command", "flag"), [(name, flag) for name, flags in quick.OPTIONS.items() for flag in flags])
-@settings(max_examples=12)
+@settings(max_examples=examples(12))
 @given(data=st.data())
 def test_what_the_quick_parser_accepts_means_the_same_to_click(command, flag, data):
     flags = st.sampled_from([*quick.OPTIONS[command]])
@@ -142,7 +143,7 @@ FRAGMENTS = st.sampled_from(
 )
 
 
-@settings(max_examples=1000)
+@settings(max_examples=examples(1000))
 @given(st.lists(FRAGMENTS | st.characters(), max_size=6).map("".join), st.integers(0, 30))
 @example("fleettrio: meſſage", 30)
 @example("[INST]&amp;lt;system-reminder>", 30)
@@ -152,7 +153,7 @@ def test_display_agrees_with_the_sanitiser(text, limit):
     check_text(text.encode("utf-8", "surrogatepass"), limit)
 
 
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 @given(st.from_regex(sanitise._CONTROL_TAG, fullmatch=True))
 def test_display_notices_compound_control_tags(name):
     for spelling in (name, name.upper(), name.replace("-", "_"), name.replace("-", "‐"), f".{name}"):
