@@ -1,7 +1,7 @@
 """The entry point of `fleettrio` and `python -m fleettrio`.
 
-`mcp`, `hook` and the common forms of `send`, `reply` and `inbox --take` must start quickly, so they are dispatched
-before the rest of the CLI is imported.
+`mcp`, `hook`, `--help` and the common forms of `send`, `reply` and `inbox --take` must start quickly, so they are
+dispatched before the rest of the CLI is imported.
 """
 
 from __future__ import annotations
@@ -39,6 +39,11 @@ def _run() -> None:
         from fleettrio.cli.quick import exit_if_handled
 
         exit_if_handled(sys.argv[1], sys.argv[2:])
+    if sys.argv[1:] in (["--help"], ["-h"]):
+        from fleettrio.cli.usage import print_help
+
+        print_help()
+        return
     from fleettrio.cli.main import main as run
 
     run()

@@ -11,8 +11,8 @@ from collections import Counter
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.daemon.api.hooks.events import EventType, HookEvent
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, TurnTracker
+from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from tests.support.core.builders import pair
 
 FAULTS = ("late-hook", "missing-hook", "reordered-hook", "late-transport", "restart", "clear", "operator-steers")

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from fleettrio.bench.processes import MeasurementFailed, run_process, wait_ready
-from fleettrio.integrations.harnesses import claude
+from fleettrio.integrations.harnesses.claude import configuration as claude
 from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.agents.room import harness as harness_command

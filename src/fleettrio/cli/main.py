@@ -1,4 +1,4 @@
-"""The `fleettrio` entry point: the command table, top-level help and error handling.
+"""The `fleettrio` entry point: the command table and error handling.
 
 Command modules are imported on demand, so that each command loads only what it needs.
 
@@ -54,7 +54,6 @@ COMMANDS = {
     "cli.admin.setup": ("setup",),
     "cli.admin.uninstall": ("uninstall",),
     "cli.agents.spawn": ("spawn", "stop", "prune"),
-    "cli.agents.start": ("claude", "codex", "opencode"),
     "cli.messages.inbox": ("inbox", "show", "cancel"),
     "cli.messages.trace": ("trace",),
     "cli.agents.pause": ("pause", "resume"),
@@ -62,33 +61,7 @@ COMMANDS = {
     "cli.messages.send": ("send", "reply"),
     "cli.messages.broadcast": ("broadcast",),
 }
-"""Maps each module to the commands that it defines."""
-HELP_SECTIONS = {
-    "Messaging": ("send", "reply", "broadcast", "ask", "answer", "inbox", "show", "trace", "cancel"),
-    "Agents": ("claude", "codex", "opencode", "spawn", "stop", "attach", "detach", "claim", "release", "token", "mcp"),
-    "Fleet": ("list", "ping", "pause", "resume", "invite", "join", "init", "host", "broker", "regions", "dlq"),
-    "Operations": (
-        "up",
-        "down",
-        "restart",
-        "service",
-        "status",
-        "dashboard",
-        "doctor",
-        "logs",
-        "metrics",
-        "backup",
-        "restore",
-        "config",
-        "setup",
-        "notify",
-        "prune",
-        "demo",
-        "bench",
-        "uninstall",
-    ),
-}
-"""The headings of `fleettrio --help` and their commands, in display order."""
+"""Maps each module to the commands that it defines. Each registered harness has a command too."""
 _ATTRIBUTES = {"list": "list_agents"}
 """Function names that differ from their command's name."""
 
@@ -97,10 +70,14 @@ class _LazyGroup(Group):
     """A group that imports each command on first use."""
 
     def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:
-        return HELP_SECTIONS
+        from fleettrio.cli.usage import HELP_SECTIONS
+
+        return {heading: list(summaries) for heading, summaries in HELP_SECTIONS.items()}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted(name for names in COMMANDS.values() for name in names)
+        from fleettrio.integrations.harnesses import HARNESSES
+
+        return sorted(name for names in (*COMMANDS.values(), HARNESSES) for name in names)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         for module, names in COMMANDS.items():
@@ -108,7 +85,11 @@ class _LazyGroup(Group):
                 command = getattr(importlib.import_module(f"{_PACKAGE}.{module}"), _ATTRIBUTES.get(cmd_name, cmd_name))
                 assert isinstance(command, click.Command)
                 return command
-        return None
+        if cmd_name not in self.list_commands(ctx):
+            return None
+        from fleettrio.cli.agents.start import launch_command
+
+        return launch_command(cmd_name)
 
 
 @click.group(

@@ -23,10 +23,10 @@ from pathlib import Path
 from typing import Any
 
 import fleettrio
+from fleettrio._util.environment import HARNESS_MARKS
 from fleettrio._util.processes import suspend
 from fleettrio.client.connection import Client, ConnectionLost, DaemonMissing
 from fleettrio.config.paths import resolve_paths
-from fleettrio.daemon.api.auth.processes import HARNESS_MARKS
 from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.identity.private_files import make_private_folder, write_private
 from fleettrio.schema import AgentView, Empty, Status

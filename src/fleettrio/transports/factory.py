@@ -12,6 +12,7 @@ from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses import find_integration
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.child_process import ChildProcess
 from fleettrio.transports.codex_queue import CodexQueue
@@ -76,7 +77,7 @@ def pull_transport() -> NullTransport:
 
 def transport_key(entity: Entity) -> tuple[object, ...]:
     """Return the fields that determine an agent's transport. It can be reused while they are unchanged."""
-    api = entity.api if entity.harness == "opencode" else ""
+    api = _api_of(entity)
     session = entity.session if api or entity.transport == "herdr" else ""
     return (entity.transport, entity.target, entity.harness, entity.pid, entity.tty, entity.program, api, session)
 
@@ -112,8 +113,13 @@ def transport_names(entity: Entity) -> tuple[str, ...]:
 
 def _has_api(entity: Entity) -> bool:
     """Return whether the agent runs in a terminal and is also reachable through its harness's HTTP server."""
-    is_served = entity.harness == "opencode" and bool(entity.api and entity.session)
-    return is_served and entity.transport not in WITHOUT_TERMINAL
+    return bool(_api_of(entity) and entity.session) and entity.transport not in WITHOUT_TERMINAL
+
+
+def _api_of(entity: Entity) -> str:
+    """Return the URL of the agent's server if its harness accepts messages there, or else an empty string."""
+    integration = find_integration(entity.harness)
+    return entity.api if integration and integration.has_http_api else ""
 
 
 def _api_transports(entity: Entity, env: Mapping[str, str], echoes: PromptConfirmations | None) -> list[Transport]:

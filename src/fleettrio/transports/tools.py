@@ -9,11 +9,10 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-__all__ = ("MCP_HARNESSES", "SHELL", "Interface", "ToolClient", "ToolRegistry")
+from fleettrio.integrations.harnesses import HARNESSES, find_integration
 
-_PREFIXES = {"claude": "mcp__fleet__", "codex": "", "opencode": "fleet_"}
-"""The prefix each harness adds to the tools of the server `fleet`. Codex lists them unchanged in a namespace."""
-MCP_HARNESSES = tuple(_PREFIXES)
+__all__ = ("SHELL", "Interface", "ToolClient", "ToolRegistry")
+
 _TOOL_NAME = re.compile(
     r"\b(?:fleet_(?:send|poll|reply|read|ask|answer|list|trace|spawn|broadcast|stop)|msg_send|inbox_(?:read|ack))\b(?!@)"
 )
@@ -29,7 +28,8 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
 
     def qualify(self, text: str) -> str:
         """Spell the tool names in `text` as the client shows them. Never pass a message body."""
-        prefix = _PREFIXES.get(self.harness)
+        integration = find_integration(self.harness)
+        prefix = integration.tool_prefix if integration else ""
         return _TOOL_NAME.sub(rf"{prefix}\g<0>", text) if prefix else text
 
     def phrase(self, call: str, command: str) -> str:
@@ -98,7 +98,7 @@ class ToolRegistry:
         program, the MCP client may not be the process that reads the text. Both get the command as a fallback.
         """
         client = self._find(gid)
-        if harness in MCP_HARNESSES:
+        if harness in HARNESSES:
             return Interface(
                 commands=client is None,
                 harness=harness,

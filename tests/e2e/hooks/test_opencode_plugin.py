@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from fleettrio.integrations.harnesses import opencode
+from fleettrio.integrations.harnesses.opencode import configuration as opencode
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host

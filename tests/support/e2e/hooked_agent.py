@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from fleettrio.core.agents.replies import END_DETAILS
-from fleettrio.integrations.harnesses import claude, codex
+from fleettrio.integrations.harnesses.claude import configuration as claude
+from fleettrio.integrations.harnesses.codex import configuration as codex
 from fleettrio.testing.agents.room import StandIn, TmuxRoom, harness
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
 from fleettrio.testing.waiting import wait_until

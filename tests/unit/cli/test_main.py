@@ -11,8 +11,9 @@ import click
 import pytest
 
 from fleettrio import schema
-from fleettrio.cli.main import COMMANDS, HELP_SECTIONS
 from fleettrio.cli.main import cli as root
+from fleettrio.cli.main import run
+from fleettrio.cli.usage import HELP_SECTIONS, help_text
 from tests.support.cli.fake_daemon import Cli
 
 
@@ -28,15 +29,30 @@ def walk(command: click.Command) -> Iterator[click.Command]:
 
 def test_every_command_is_in_exactly_one_help_section() -> None:
     listed = sorted(name for names in HELP_SECTIONS.values() for name in names)
-    assert listed == sorted({name for names in COMMANDS.values() for name in names})
+    assert listed == sorted(set(root.list_commands(click.Context(root))))
 
 
 def test_help_has_one_untruncated_line_per_command(cli: Cli) -> None:
     text = cli("--help").text
     for heading, names in HELP_SECTIONS.items():
         lines = text.partition(f"\n{heading}:\n")[2].partition("\n\n")[0].splitlines()
-        assert tuple(line.split()[0] for line in lines) == names
+        assert tuple(line.split()[0] for line in lines) == tuple(names)
         assert all(len(line) <= 80 and not line.endswith("...") for line in lines)
+
+
+def test_help_without_click_equals_the_commands_own_at_every_width(monkeypatch, capsys):
+    for columns in (1, *range(51, 82), 200):
+        monkeypatch.setenv("COLUMNS", str(columns))
+        assert run(["--help"]) == 0
+        assert help_text() == capsys.readouterr().out, columns
+
+
+@pytest.mark.parametrize("option", ["--help", "-h"])
+def test_help_loads_neither_click_nor_a_harness(option):
+    program = "import sys; from fleettrio.__main__ import main; main(); print(*sys.modules, file=sys.stderr)"
+    done = subprocess.run([sys.executable, "-c", program, option], capture_output=True, text=True, check=True)
+    assert done.stdout.startswith("Usage: fleettrio ")
+    assert not {"click", "msgspec", "fleettrio.integrations.harnesses.record"} & set(done.stderr.split())
 
 
 def test_every_command_and_option_has_help() -> None:

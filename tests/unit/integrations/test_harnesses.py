@@ -11,7 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.integrations.harnesses import claude, codex, opencode, programs
+from fleettrio.integrations.edits.toml_edit import toml
+from fleettrio.integrations.harnesses import programs
+from fleettrio.integrations.harnesses.claude import configuration as claude
+from fleettrio.integrations.harnesses.codex import configuration as codex
+from fleettrio.integrations.harnesses.opencode import configuration as opencode
 from fleettrio.integrations.harnesses.programs import Style
 
 HOOK = "/opt/fleettrio/bin/fleettrio-hook"
@@ -141,7 +145,7 @@ def test_codex_overrides_are_toml_and_trust_exactly_our_hooks() -> None:
 
 @pytest.mark.parametrize("value", ['"quoted" \\ back', "tab\tline\n", "\x7f\x1b", "ü€🦊", True, [1, "a"], {"a b": {}}])
 def test_values_round_trip_through_toml(value: object) -> None:
-    assert tomllib.loads(f"x={codex.toml(value)}")["x"] == value
+    assert tomllib.loads(f"x={toml(value)}")["x"] == value
 
 
 @pytest.mark.usefixtures("installed")

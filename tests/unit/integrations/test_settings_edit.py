@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
-from fleettrio.integrations.setup.json_edit import (
+from fleettrio.integrations.edits.json_edit import (
     EditError,
     Entry,
     add_entries,

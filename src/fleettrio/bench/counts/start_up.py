@@ -22,6 +22,7 @@ COMMANDS = {
     "hook": (sys.executable, "-P", "-m", "fleettrio.clients.hook", "claude"),
     "mcp": (*COMMAND, "mcp"),
     "status": (*COMMAND, "status"),
+    "help": (*COMMAND, "--help"),
 }
 """`status` stands for the commands that click parses."""
 _PROMPT = json.dumps({"hook_event_name": "UserPromptSubmit", "prompt": "hello", "session_id": "s"}).encode()

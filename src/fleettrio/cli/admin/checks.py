@@ -27,10 +27,9 @@ from fleettrio.deploy.broker.installation import server_folder
 from fleettrio.deploy.broker.settings import BrokerFiles, files_of
 from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.private_files import private_problem
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.harnesses.programs import can_run, hook_argv, mcp_command
 from fleettrio.integrations.setup.changes import Setup
-from fleettrio.integrations.setup.conflicts import find_conflicts
-from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check
 
@@ -138,7 +137,7 @@ def _check_harness(harness: str, env: Mapping[str, str], paths: Paths) -> Iterat
     command = f"fleettrio setup {harness}"
     try:
         setup = Setup(harness, env, UndoLog(paths))
-        is_installed, missing, conflicting = setup.is_installed(), setup.missing(), find_conflicts(setup.plan)
+        is_installed, missing, conflicting = setup.is_installed(), setup.missing(), setup.conflicts()
     except ConfigError as problem:
         yield Check(harness, ok=False, detail=problem.problems[0], fix=problem.hint or command)
         return

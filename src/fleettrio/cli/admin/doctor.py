@@ -19,8 +19,8 @@ from fleettrio.cli.common.output import echo, print_json
 from fleettrio.client.connection import CallFailed, ConnectionLost
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import FAILED
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.setup.changes import Setup
-from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check, DoctorReport, Done, Empty
 from fleettrio.transports.text.sanitise import one_line

@@ -21,7 +21,7 @@ from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.api.views.times import via_label
 from fleettrio.errors import FAILED, UNKNOWN
-from fleettrio.integrations.setup.plans import HARNESSES
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import AgentView, Cancel, Empty, MessageView, Send, SendResult, Show, Shown, Status, Wait, Waited
 
 __all__ = ("probe",)

@@ -12,9 +12,8 @@ import click
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import resolve_paths
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.setup.changes import Change, Setup, require_writable
-from fleettrio.integrations.setup.conflicts import find_conflicts
-from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.transports.text.sanitise import clean
 
@@ -47,12 +46,12 @@ def setup(harness: str, undo: bool, yes: bool, dry_run: bool) -> int:
 
 
 def _set_up(installer: Setup, *, yes: bool, dry_run: bool) -> int:
-    changes, conflicting = installer.plan_install(), find_conflicts(installer.plan)
+    changes, conflicting = installer.plan_install(), installer.conflicts()
     _preview(changes, dry_run=dry_run)
     for conflict in conflicting:
         note(f"warning: {display_path(conflict.file)} {conflict.detail}")
     if not changes:
-        echo(f"{installer.plan.title} is already set up; nothing to change")
+        echo(f"{installer.title} is already set up; nothing to change")
     if dry_run or not changes:
         return 0
     confirm("Apply these changes anyway?" if conflicting else "Apply these changes?", yes=yes)
@@ -62,7 +61,7 @@ def _set_up(installer: Setup, *, yes: bool, dry_run: bool) -> int:
     if backups:
         echo(f"backup: {display_path(backups[0].parent)}", indent="  ")
     echo(installer.plan.advice, indent="  ")
-    echo(f"to undo: fleettrio setup {installer.plan.harness} --undo", indent="  ")
+    echo(f"to undo: fleettrio setup {installer.harness} --undo", indent="  ")
     return 0
 
 
@@ -71,7 +70,7 @@ def _undo(installer: Setup, *, yes: bool, dry_run: bool) -> int:
     if not changes:
         if installer.is_recorded and not dry_run:
             installer.undo([])
-        echo(f"{installer.plan.title} is not set up; nothing to undo")
+        echo(f"{installer.title} is not set up; nothing to undo")
         return 0
     _preview(changes, dry_run=dry_run)
     if dry_run:

@@ -24,8 +24,8 @@ from fleettrio.daemon.store.snapshot import pending_work
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.deploy.services.catalogue import log_file
 from fleettrio.errors import FAILED, ConfigError, StoreError
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.setup.changes import Setup
-from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
 
 __all__ = ("uninstall",)

@@ -1,4 +1,4 @@
-"""`claude`, `codex` and `opencode`: launch a harness that is attached as an agent from the start.
+"""`fleettrio HARNESS`, such as `fleettrio claude`: launch a harness that is attached as an agent from the start.
 
 Inside tmux, the command execs the harness, which keeps the process and terminal and sets the exit code. Outside tmux,
 the command creates a session on fleettrio's own tmux server, runs itself again there and attaches the terminal.
@@ -23,25 +23,26 @@ from fleettrio.cli.common.output import note, print_json, warn_ignored
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import Client
 from fleettrio.errors import NO_BROKER, FleetTrioError
-from fleettrio.integrations.harnesses.launch import INSTALL, Launch, plan
+from fleettrio.integrations.harnesses import HARNESSES, integration_of
+from fleettrio.integrations.harnesses.launch import Launch, is_utility
 from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-__all__ = ("claude", "codex", "ensure_daemon", "opencode")
+__all__ = ("ensure_daemon", "launch_command")
 
 _START_TIMEOUT_S = 60.0
-_TRANSPORT_ENV = ("PATH", "CODEX_HOME", "OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD")
-"""Variables from the agent's environment that the daemon needs to deliver messages to it."""
 
 
-def _command(harness: str, title: str, example: str) -> click.Command:
-    """Build the launch command for one harness."""
+def launch_command(harness: str) -> click.Command:
+    """Build the command that launches one of `HARNESSES`."""
+    integration = integration_of(harness)
 
     @click.command(
         harness,
-        epilog=f"\b\nExamples:\n  fleettrio {harness} --name a\n  fleettrio {harness} --name b -- {example}\n"
+        epilog=f"\b\nExamples:\n  fleettrio {harness} --name a\n"
+        f"  fleettrio {harness} --name b -- {integration.example}\n"
         f"  fleettrio {harness} --detach    # start in the background",
-        help=f"Start {title} as an agent.\n\n"
+        help=f"Start {HARNESSES[harness]} as an agent.\n\n"
         "The agent receives messages and has tools to send them. Inside tmux it runs in the current pane; otherwise "
         "it opens in a new tmux session (press Ctrl-b d to leave it running). Starts the daemon if needed, and does "
         "not change your settings.\n\n"
@@ -68,12 +69,14 @@ def _command(harness: str, title: str, example: str) -> click.Command:
     ) -> int:
         program = shutil.which(harness)
         if program is None:
-            raise FleetTrioError(f"{harness} is not installed, or not on PATH", hint=f"install it: {INSTALL[harness]}")
-        launch = plan(harness, program, arguments, os.environ)
-        if not launch.is_agent:
+            raise FleetTrioError(
+                f"{harness} is not installed, or not on PATH", hint=f"install it: {integration.install}"
+            )
+        if is_utility(arguments, integration.utilities):
             if given := given_options(click.get_current_context()):
                 warn_ignored(", ".join(given), f"because these arguments do not start a {harness} session")
-            _exec(program, launch, {})
+            _exec(program, Launch(arguments), {})
+        launch = integration.launch(program, arguments, os.environ)
         if detach and here:
             raise click.UsageError("--detach cannot be combined with --here")
         if as_json and not detach:
@@ -93,7 +96,7 @@ def _command(harness: str, title: str, example: str) -> click.Command:
         request.pane = "" if detach else current_pane(os.environ)
         if request.pane:
             with ensure_daemon() as client:
-                attached = _attach(client, request, program)
+                attached = _attach(client, request, program, ("PATH", *integration.transport_variables))
             note(f"{attached.name}@{attached.host} receives messages in this pane")
             return _exec(program, launch, {TOKEN_VARIABLE: attached.token, "FLEETTRIO_NAME": attached.name})
         if here:
@@ -117,10 +120,9 @@ def ensure_daemon() -> Client:
     return connect()
 
 
-def _attach(client: Client, request: Attach, program: str) -> Attached:
-    attached = attach_with_env(
-        client, request, {name: os.environ[name] for name in _TRANSPORT_ENV if name in os.environ}
-    )
+def _attach(client: Client, request: Attach, program: str, variables: Sequence[str]) -> Attached:
+    """Attach the agent, with the `variables` that the daemon needs to deliver messages to it."""
+    attached = attach_with_env(client, request, {name: os.environ[name] for name in variables if name in os.environ})
     if not os.access(program, os.X_OK):  # removed since the PATH lookup
         client.call("detach", Detach(attached.name))
         raise FleetTrioError(f"{program} is not executable", hint="reinstall it")
@@ -178,8 +180,3 @@ def _check_caller(client: Client, name: str, *, detach: bool) -> None:
     raise FleetTrioError(
         f"only the operator can start an agent this way: {reason}", hint="agents can use `fleettrio spawn`"
     )
-
-
-claude = _command("claude", "Claude Code", "--model opus")
-codex = _command("codex", "Codex", "--search")
-opencode = _command("opencode", "opencode", "--continue")

@@ -27,7 +27,8 @@ class _Rule(NamedTuple):
 
 _NEEDS_WAIT = _Rule("--timeout", "without --wait", lambda given: not given["wait"])
 _NO_WAIT = _Rule("--timeout", "with --no-wait", lambda given: not given["wait"])
-_NEEDS_NAME = _Rule("--take", "without --name", lambda given: not given["name"])
+_NEEDS_NAME = _Rule("--take", "without --name", lambda given: "name" in given and not given["name"])
+"""Applies to every command that has both options: `attach`, and the command of each harness."""
 
 RULES: Mapping[str, tuple[_Rule, ...]] = {
     "fleettrio send": (
@@ -44,7 +45,6 @@ RULES: Mapping[str, tuple[_Rule, ...]] = {
     "fleettrio spawn": (_NO_WAIT,),
     "fleettrio stop": (_NO_WAIT,),
     "fleettrio attach": (
-        _NEEDS_NAME,
         _Rule(
             "--pid",
             "with --pane, --here, --herdr, --command or --transport",
@@ -56,9 +56,6 @@ RULES: Mapping[str, tuple[_Rule, ...]] = {
             lambda given: given["takes"] == "pull" and given["transport"] != "herdr",
         ),
     ),
-    "fleettrio claude": (_NEEDS_NAME,),
-    "fleettrio codex": (_NEEDS_NAME,),
-    "fleettrio opencode": (_NEEDS_NAME,),
     "fleettrio claim": (_Rule("--lapsed", "with --list", lambda given: given["listed"]),),
     "fleettrio doctor": (
         _Rule("--limit", "without --probe", lambda given: not given["harness"]),
@@ -98,7 +95,7 @@ def warn_about_ignored_options(ctx: click.Context) -> None:
     for name, option in given.items():
         if ctx.params.get(option.name) == option.default == "":  # typically an unset shell variable
             warn_ignored(name, "because its value is empty")
-    for rule in RULES.get(ctx.command_path, ()):
+    for rule in (_NEEDS_NAME, *RULES.get(ctx.command_path, ())):
         names = [name for name in rule.options.split() if name in given]
         if names and rule.applies(ctx.params):
             warn_ignored(", ".join(names), rule.condition)

@@ -10,9 +10,9 @@ from __future__ import annotations
 import hmac
 import os
 
+from fleettrio._util.environment import HARNESS_MARKS
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, try_connect
 from fleettrio.config.paths import Paths
-from fleettrio.daemon.api.auth.processes import HARNESS_MARKS
 from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import read_operator_token
 

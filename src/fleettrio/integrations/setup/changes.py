@@ -21,9 +21,11 @@ import msgspec
 from fleettrio import __version__
 from fleettrio._util.dotfiles import Dotfile, missing_folders, read_dotfile, write_dotfile, write_error
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.harnesses.programs import Style, finds_programs
-from fleettrio.integrations.setup.entries import Created, Edit, FileEdit
-from fleettrio.integrations.setup.plans import HARNESSES, Plan, plan
+from fleettrio.integrations.edits.conflicts import Conflict
+from fleettrio.integrations.edits.entries import Created, Edit, FileEdit
+from fleettrio.integrations.edits.plans import home_of
+from fleettrio.integrations.harnesses import HARNESSES, integration_of
+from fleettrio.integrations.harnesses.programs import Style, finds_programs, launchers
 from fleettrio.integrations.setup.undo_log import FileRecord, Record, UndoLog, digest
 
 __all__ = ("Change", "Setup", "require_writable")
@@ -46,8 +48,11 @@ class Setup:
     """Installs and removes fleettrio's configuration for one harness, using this home's undo log."""
 
     def __init__(self, harness: str, env: Mapping[str, str], undo_log: UndoLog) -> None:
-        self.plan: Plan = plan(harness, env)
-        self._released = {edit.path: edit for edit in plan(harness, env, Style.RELEASED).edits}
+        self.harness, self.title = harness, HARNESSES[harness]
+        self._integration = integration_of(harness)
+        self.plan = self._integration.plan(env, Style.PORTABLE)
+        self._released = {edit.path: edit for edit in self._integration.plan(env, Style.RELEASED).edits}
+        self._launchers = [FileEdit(*script, b"fleettrio") for script in launchers(harness, home_of(env)).items()]
         self._env = env
         self._undo_log = undo_log
         self._record = undo_log.read(harness)
@@ -67,14 +72,18 @@ class Setup:
         missing = [path for path in outdated if not _is_complete(self._released[path])]
         if all(map(_is_complete, self._released.values())):  # they need no launcher
             return missing
-        launchers = [edit.path for edit in self.plan.launchers if not _is_complete(edit)]
-        return missing + launchers if launchers and not finds_programs(self.plan.harness, self._env) else missing
+        scripts = [edit.path for edit in self._launchers if not _is_complete(edit)]
+        return missing + scripts if scripts and not finds_programs(self.harness, self._env) else missing
+
+    def conflicts(self) -> list[Conflict]:
+        """Return the settings that keep the integration from working. May raise `ConfigError`."""
+        return list(self._integration.conflicts(self.plan.folder))
 
     # Installing
 
     def plan_install(self) -> list[Change]:
         """Return the changes that setup would make. Raise `ConfigError` if a file cannot be parsed or merged."""
-        edits = (*self.plan.launchers, *self.plan.edits)
+        edits = (*self._launchers, *self.plan.edits)
         return [change for edit in edits if (change := self._install_change(edit)) is not None]
 
     def _install_change(self, edit: Edit) -> Change | None:
@@ -91,7 +100,7 @@ class Setup:
     def _shared_folders(self, file: Dotfile) -> list[str]:
         """Return the file's parents that another harness's setup created, so that the last undo can remove them."""
         created: set[str] = set()
-        for harness in HARNESSES.keys() - {self.plan.harness}:
+        for harness in HARNESSES.keys() - {self.harness}:
             with contextlib.suppress(ConfigError):
                 if record := self._undo_log.read(harness):
                     created.update(*(written.folders for written in record.files))
@@ -100,7 +109,7 @@ class Setup:
     def install(self, changes: list[Change]) -> list[Path]:
         """Apply the changes and return the paths of the backups. On `ConfigError`, every file is rolled back."""
         require_writable(changes)
-        harness = self.plan.harness
+        harness = self.harness
         copies: dict[str, bytes] = {}
         files: list[FileRecord] = []
         for number, change in enumerate(changes):
@@ -148,7 +157,7 @@ class Setup:
 
     def _all_edits(self) -> list[Edit]:
         """Return the plan's edits, plus those at paths that an earlier setup used with other environment variables."""
-        edits = [*self.plan.edits, *self.plan.launchers]
+        edits = [*self.plan.edits, *self._launchers]
         for written in self._record.files if self._record else []:
             path = Path(written.path)
             if all(edit.path != path for edit in edits):
@@ -161,7 +170,7 @@ class Setup:
             return None
         if written is not None and digest(file.data) == written.after:
             with contextlib.suppress(ConfigError):  # without the backup, removing the entries is equivalent
-                before = self._undo_log.read_backup(self.plan.harness, written)
+                before = self._undo_log.read_backup(self.harness, written)
                 return Change(file, before, note="created by setup" if before is None else "restored from backup")
         after = edit.revert(file, None if written is None else written.made)
         if after == file.data:
@@ -183,12 +192,12 @@ class Setup:
             path, data, written = change.file.path, change.file.data, self._record_of(change.file.path)
             is_as_written = written is not None and digest(data) == written.after
             if data is not None and path in ours and ours[path] != data and not is_as_written:
-                saved.append(self._undo_log.save_edited(self.plan.harness, path.name, data))
+                saved.append(self._undo_log.save_edited(self.harness, path.name, data))
         for change in changes:
             write_dotfile(change.file, change.after)
         for written in self._record.files if self._record else []:
             _remove_empty(written.folders)
-        self._undo_log.forget(self.plan.harness)
+        self._undo_log.forget(self.harness)
         return saved
 
     def _record_of(self, path: Path) -> FileRecord | None:

@@ -14,10 +14,11 @@ import pytest
 
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.api.mcp.registry import TOOLS
+from fleettrio.integrations.edits.json_edit import read_json
+from fleettrio.integrations.edits.toml_edit import read_toml
+from fleettrio.integrations.harnesses import integration_of
+from fleettrio.integrations.harnesses.programs import Style
 from fleettrio.integrations.setup.changes import Setup
-from fleettrio.integrations.setup.json_edit import read_json
-from fleettrio.integrations.setup.plans import plan
-from fleettrio.integrations.setup.toml_edit import read_toml
 from fleettrio.integrations.setup.undo_log import UndoLog
 from tests.architecture.sources import ROOT
 from tests.support.cli.fake_daemon import Cli
@@ -470,11 +471,11 @@ def test_purge_deletes_only_fleettrio_files(user: User) -> None:
 @pytest.mark.parametrize(("harness", "page"), [("claude", "claude-code"), ("codex", "codex"), ("opencode", "opencode")])
 def test_harness_docs_list_every_file_that_setup_writes(harness: str, page: str) -> None:
     text = (ROOT / "docs" / "how-to" / f"{page}.md").read_text("utf-8")
-    for piece in plan(harness, {"HOME": "~"}).edits:
+    for piece in integration_of(harness).plan({"HOME": "~"}, Style.PORTABLE).edits:
         assert f"`{piece.path}`" in text
 
 
-@pytest.mark.parametrize("page", ["src/fleettrio/integrations/setup/SKILL.md", "docs/how-to/script.md"])
+@pytest.mark.parametrize("page", ["src/fleettrio/integrations/harnesses/claude/SKILL.md", "docs/how-to/script.md"])
 def test_agent_instructions_mention_only_existing_tools(page: str) -> None:
     named = set(re.findall(r"\bfleet_\w+", (ROOT / page).read_text("utf-8")))
     assert named

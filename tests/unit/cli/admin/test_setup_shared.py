@@ -11,9 +11,8 @@ import pytest
 
 from fleettrio import schema
 from fleettrio._util.dotfiles import read_dotfile, write_dotfile
-from fleettrio.integrations.harnesses import programs
-from fleettrio.integrations.setup.plans import HARNESSES, plan
-from fleettrio.integrations.setup.toml_edit import read_toml
+from fleettrio.integrations.edits.toml_edit import read_toml
+from fleettrio.integrations.harnesses import HARNESSES, integration_of, programs
 
 SHARED = {"CLAUDE_CONFIG_DIR": "claude", "CODEX_HOME": "codex", "XDG_CONFIG_HOME": "."}
 
@@ -46,7 +45,7 @@ class Machine:
 
     def set_up_as_released(self, harness):
         self._enter()
-        for edit in plan(harness, os.environ, programs.Style.RELEASED).edits:
+        for edit in integration_of(harness).plan(os.environ, programs.Style.RELEASED).edits:
             file = read_dotfile(edit.path)
             write_dotfile(file, edit.apply(file)[0])
 

@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 
-from fleettrio.integrations.setup.plans import HARNESSES
+from fleettrio.integrations.harnesses import HARNESSES
 from tests.support.cli.fake_daemon import Cli
 
 EMPTY_SETTINGS = {

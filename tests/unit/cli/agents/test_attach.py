@@ -16,6 +16,7 @@ from fleettrio.cli.common.connect import reload_daemon
 from fleettrio.cli.main import COMMANDS
 from fleettrio.cli.main import cli as root
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses import HARNESSES
 from tests.support.cli.canned import agent, fleet, sent
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
 
@@ -292,12 +293,12 @@ def test_missing_or_invalid_choice_prints_one_error_listing_choices(cli: Cli, ar
 
 def every_command() -> list[tuple[str, click.Command]]:
     with click.Context(root) as ctx:
-        found = [(name, root.get_command(ctx, name)) for names in COMMANDS.values() for name in names]
+        found = [(name, root.get_command(ctx, name)) for name in root.list_commands(ctx)]
     return [(name, command) for name, command in found if command is not None]
 
 
 def test_every_registered_command_exists() -> None:
-    assert {name for name, _ in every_command()} == {name for names in COMMANDS.values() for name in names}
+    assert {name for name, _ in every_command()} == set(HARNESSES).union(*COMMANDS.values())
 
 
 @pytest.mark.parametrize("args", [[], *([name] for name, _ in every_command())])

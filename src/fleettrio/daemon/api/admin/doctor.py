@@ -29,6 +29,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.errors import NODE_DOWN_FIX, StoreError
 from fleettrio.ids import HostId, WallMs
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import CLOCK_WARN_MS, KEPT_OFF, Check
 
 __all__ = ("Diagnostics", "agent_checks", "broker_status", "reporter_permission_error")
@@ -53,7 +54,6 @@ _LINK_STATES = {
 }
 
 _MAX_NAMES_SHOWN = 4
-_HOOKED = frozenset({"claude", "codex", "opencode"})
 
 
 def broker_status(link: BrokerLink, *, is_kept_off: bool = False, is_declaring: bool = False) -> str:
@@ -355,7 +355,8 @@ class Diagnostics:
 def agent_checks(gateway: Gateway, config: Config, seen: Mapping[str, WallMs], now: WallMs) -> list[Check]:
     """Report on hooks and sandboxing. `seen` maps each harness to its latest hook call since the daemon started."""
     local = [agent for agent in gateway.roster.entities.values() if agent.harness and agent.status != "away"]
-    checks = [_hooks(harness, seen.get(harness), now) for harness in sorted({a.harness for a in local} & _HOOKED)]
+    hooked = HARNESSES.keys() & {agent.harness for agent in local}
+    checks = [_hooks(harness, seen.get(harness), now) for harness in sorted(hooked)]
     unsandboxed = [agent for agent in local if not _is_sandboxed(agent, gateway, config)]
     return [*checks, _sandbox(unsandboxed)] if local else checks
 

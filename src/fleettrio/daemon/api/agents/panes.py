@@ -13,19 +13,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from pathlib import Path
 
 import msgspec
 import trio
 
 from fleettrio import schema
-from fleettrio._util.processes import environment_of
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.agents.names import Location
 from fleettrio.daemon.api.auth.callers import Caller, is_terminal
 from fleettrio.daemon.api.server import permissions
 from fleettrio.daemon.api.server.listener import CallError, Connection
 from fleettrio.errors import FAILED, USAGE, ConfigError
+from fleettrio.integrations.harnesses import find_integration
 from fleettrio.panes.foreground import Foreground, foreground
 from fleettrio.panes.herdr import Herdr, HerdrError, parse_herdr_target
 from fleettrio.panes.processes import Process, process_of
@@ -39,7 +38,6 @@ from fleettrio.transports.tmux import TmuxTransport
 
 __all__ = ("PaneAgent", "check_free", "inspect_herdr_terminal", "inspect_tmux_pane")
 
-_MAX_FILE_BYTES = 65_536
 _SESSION = re.compile(r"[A-Za-z0-9_.:-]{1,128}")
 
 
@@ -171,19 +169,9 @@ async def _describe(transport: Transport, harness: str, program: str, where: str
 
 
 def _session_of(harness: str, pid: int) -> str:
-    """Read Claude Code's session id from its per-process file, or return an empty string. May block."""
-    if harness != "claude" or pid <= 0:
+    """Return the session id of a harness's process, or an empty string if it is not known. May block."""
+    integration = find_integration(harness)
+    if integration is None or integration.session_of_process is None or pid <= 0:
         return ""
-    folder = Path(environment_of(pid).get("CLAUDE_CONFIG_DIR") or Path.home() / ".claude")
-    try:
-        with open(folder / "sessions" / f"{pid}.json", "rb") as file:
-            record = msgspec.json.decode(file.read(_MAX_FILE_BYTES), type=_SessionFile)
-    except (OSError, msgspec.MsgspecError):
-        return ""
-    is_valid = record.pid in (0, pid) and _SESSION.fullmatch(record.session) is not None
-    return record.session if is_valid else ""
-
-
-class _SessionFile(msgspec.Struct):
-    session: str = msgspec.field(name="sessionId", default="")
-    pid: int = 0
+    session = integration.session_of_process(pid)
+    return session if _SESSION.fullmatch(session) else ""

@@ -5,10 +5,14 @@ from __future__ import annotations
 from fleettrio._util.environment import HARNESS_MARKS
 from fleettrio._util.processes import arguments_of, environment_of, status_of
 from fleettrio.daemon.api.auth.callers import Process, hash_token
+from fleettrio.integrations.harnesses import HARNESSES, integration_of
 
-__all__ = ("HARNESS_MARKS", "read_process")
+__all__ = ("read_process",)
 
-_THREADS = ("CODEX_THREAD_ID", "CLAUDE_CODE_SESSION_ID")
+_INTEGRATIONS = sorted(map(integration_of, HARNESSES), key=lambda integration: integration.is_shared_server is None)
+"""Harnesses with a shared server come first: only their own variable distinguishes the sessions in it."""
+_THREADS = tuple(filter(None, (integration.session_variable for integration in _INTEGRATIONS)))
+_SERVER_TESTS = tuple(filter(None, (integration.is_shared_server for integration in _INTEGRATIONS)))
 
 
 def read_process(pid: int) -> Process | None:
@@ -19,11 +23,7 @@ def read_process(pid: int) -> Process | None:
     environment = environment_of(pid)
     marks = tuple(mark for mark in HARNESS_MARKS if mark in environment)
     thread = next(filter(None, map(environment.get, _THREADS)), "")
-    is_server = _is_server(arguments_of(pid))
+    argv = arguments_of(pid)
+    is_server = any(test(argv) for test in _SERVER_TESTS)
     token = hash_token(environment.get("FLEETTRIO_TOKEN", "")) if is_server else b""
     return Process(pid, status.ppid, status.tty, marks, status.session, thread, is_server, token)
-
-
-def _is_server(argv: list[str]) -> bool:
-    """Return whether this is Codex's `app-server`, which the first session starts and later sessions share."""
-    return "app-server" in argv[1:4] and any("codex" in arg.rpartition("/")[2] for arg in argv[:3])

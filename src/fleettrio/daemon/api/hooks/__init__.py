@@ -1,5 +1,5 @@
 """Hook handling for harnesses, the programs that agents run in.
 
-`claude`, `codex` and `opencode` parse each harness's hook input into the common types in `events`. `handler` applies
-those events and returns queued messages as hook output.
+Each harness's dialect (`integrations.harnesses`) parses its hook input into common events. `handler` applies those
+events and returns queued messages as hook output.
 """

@@ -29,11 +29,7 @@ from fleettrio.core.inbound.inbox import ALL_WHENS
 from fleettrio.core.model.events import AgentSeen, TurnSeen
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
-from fleettrio.daemon.api.hooks.claude import Claude
-from fleettrio.daemon.api.hooks.codex import Codex
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
-from fleettrio.daemon.api.hooks.events import Dialect, EventType, HookEvent, Unreadable
-from fleettrio.daemon.api.hooks.opencode import OpenCode
 from fleettrio.daemon.api.hooks.spool import Spool
 from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_typed
@@ -45,11 +41,14 @@ from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.integrations.harnesses import HARNESSES, find_integration, integration_of
+from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent, Unreadable
+from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in, short_ids_in
 from fleettrio.transports.session_files import find_status_file
 
-__all__ = ("DIALECTS", "MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
+__all__ = ("MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
 
 DUPLICATE_WINDOW_S = 1.0
 """Duplicate hooks run concurrently, and no model turn is this short."""
@@ -62,8 +61,6 @@ MAX_CONTINUATIONS = 4
 REPLAY_S = 1.0
 APPLY_LIMIT_S = 30.0
 TOOLS_POLL_S, SCREEN_POLL_S = 0.1, 1.0
-
-DIALECTS: dict[str, Dialect] = {"claude": Claude(), "codex": Codex(), "opencode": OpenCode()}
 
 _WHENS = {
     EventType.PROMPT: ALL_WHENS,
@@ -123,11 +120,15 @@ class _Agent:
 class _Call:
     entity: Entity
     event: HookEvent
-    dialect: Dialect
+    integration: Integration
     connection: Connection
     program: int
     at: float
     """The monotonic time at which the hook started."""
+
+    @property
+    def dialect(self) -> Dialect:
+        return self.integration.dialect
 
     @property
     def accepts_context(self) -> bool:
@@ -186,8 +187,7 @@ class HookMethods:
         agent_states.record_waiting_hook(gid)
         if before := self._waiting.get(gid):
             before.cancel()
-        # opencode does not report which session is on the screen, so typing is safer while that is recognised.
-        is_fallback = call.dialect.name == "opencode"
+        is_fallback = call.integration.prefers_typing
         messages: list[FramedMessage] = []
         self._waiting[gid] = scope = trio.CancelScope()
         try:
@@ -224,43 +224,41 @@ class HookMethods:
             self._spool.watch({entity.session for entity in entities if entity.session and not entity.is_detached})
 
     def _identify(self, params: schema.Hook, caller: Caller, connection: Connection) -> _Call | None:
-        dialect = DIALECTS.get(params.harness)
-        if dialect is None:
-            log.warning("hook of an unknown harness", harness=params.harness[:40])
+        harness, integration = params.harness, find_integration(params.harness)
+        if integration is None:
+            log.warning("hook of an unknown harness", harness=harness[:40])
             COUNTERS.count("hook-unreadable", "harness")
             return None
         try:
-            event = dialect.read(params.input)
+            event = integration.dialect.read(params.input)
         except Unreadable as problem:
-            log.warning("hook cannot be read", harness=dialect.name, reason=str(problem)[:200])
-            COUNTERS.count("hook-unreadable", dialect.name)
+            log.warning("hook cannot be read", harness=harness, reason=str(problem)[:200])
+            COUNTERS.count("hook-unreadable", harness)
             return None
-        program, ancestors = _number(params.env, b"CLAUDE_PID"), connection.ancestors
-        entity = self._sessions.entity_of(
-            caller, connection, harness=dialect.name, session=event.session, program=program
-        )
+        program, ancestors = _program(params.env, harness), connection.ancestors
+        entity = self._sessions.entity_of(caller, connection, harness=harness, session=event.session, program=program)
         if entity is None and (connection is _SAVED or below_server(ancestors) != ancestors):
-            entity = self._sessions.recipient_of(event.prompt, dialect.name)
-        COUNTERS.count("hook" if entity else "hook-dormant", dialect.name)
+            entity = self._sessions.recipient_of(event.prompt, harness)
+        COUNTERS.count("hook" if entity else "hook-dormant", harness)
         at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
-        return _Call(entity, event, dialect, connection, program, at) if entity else None
+        return _Call(entity, event, integration, connection, program, at) if entity else None
 
     async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         call = self._identify(params, caller, connection)
         if call is None:
             return _NOTHING
-        entity, dialect = call.entity, call.dialect
+        entity, harness = call.entity, params.harness
         if entity.gid not in self._agents:
             turn = self._executor.gateway.current_turn(entity.gid)
             self._agents[entity.gid] = _Agent(TurnTracker(entity.gid, entity.session, turn), entity.session)
         agent = self._agents[entity.gid]
         async with agent.lock:
             if self._duplicates.is_duplicate(entity.gid, params.input, call.at):
-                COUNTERS.count("hook-repeated", dialect.name)
+                COUNTERS.count("hook-repeated", harness)
                 if connection is _SAVED:
                     agent.turns.output_lost()
                 return _NOTHING
-            self.last_seen[dialect.name] = self._executor.clock.now().wall
+            self.last_seen[harness] = self._executor.clock.now().wall
             text = ""
             # The event counts as applied from here on, even if the hook hangs up.
             with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
@@ -268,8 +266,8 @@ class HookMethods:
                     text = await self._apply(call, agent)
                 except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
-                    COUNTERS.count("hook-failed", dialect.name)
-        return schema.HookAnswer(dialect.context(call.event, text)) if text else _NOTHING
+                    COUNTERS.count("hook-failed", harness)
+        return schema.HookAnswer(call.dialect.context(call.event, text)) if text else _NOTHING
 
     # --- events
 
@@ -342,7 +340,7 @@ class HookMethods:
         if event.session not in ("", entity.session) or event.api not in ("", entity.api):
             await self._sessions.record(entity.gid, session=event.session, api=event.api)
         self._watch_sessions()
-        if call.dialect.name == "codex":
+        if call.integration.transcript_has_state:
             file = Path(event.transcript) if event.transcript else None
         elif (
             event.transcript != agent.transcript or agent.status_file is None or event.kind is EventType.SESSION_STARTED
@@ -415,6 +413,12 @@ class HookMethods:
 
 def _joined(messages: list[FramedMessage]) -> str:
     return "\n\n".join(message.text.framed for message in messages)
+
+
+def _program(env: bytes, harness: str) -> int:
+    """Return the process id of the hook's harness or, failing that, of a harness that it runs under; 0 if unknown."""
+    variables = filter(None, (integration_of(name).pid_variable for name in (harness, *HARNESSES)))
+    return next(filter(None, (_number(env, variable.encode()) for variable in variables)), 0)
 
 
 def _number(env: bytes, variable: bytes) -> int:

@@ -18,8 +18,8 @@ from collections import deque
 from collections.abc import Iterable
 
 from fleettrio.core.model.events import Event, HookDeliveryObserved, PromptTyped, TurnSeen
-from fleettrio.daemon.api.hooks.events import EventType, HookEvent
 from fleettrio.ids import Gid, MsgId
+from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.transports.nonces import carries_frame
 
 __all__ = ("ENDS", "Step", "TurnTracker", "is_typed")

@@ -9,8 +9,8 @@ import trio
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.mcp.context import McpContext
 from fleettrio.daemon.api.server.listener import Connection, Handler, Lines
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import Attach, Mcp
-from fleettrio.transports.tools import MCP_HARNESSES
 
 if TYPE_CHECKING:  # importing this loads the SDK
     from fleettrio.daemon.api.mcp.server import Server
@@ -33,7 +33,7 @@ class McpEndpoint:
         """Wrap `attach` to load the SDK before a harness starts; its first request then cannot time out on that."""
 
         async def handler(params: Attach, caller: Caller, connection: Connection) -> object:
-            if params.harness in MCP_HARNESSES:
+            if params.harness in HARNESSES:
                 await self._loaded()
             return await attach(params, caller, connection)
 

@@ -12,6 +12,7 @@ from fleettrio.daemon.api.mcp.context import Call, ToolResult
 from fleettrio.daemon.runtime.tasks.framing import frame_metadata
 from fleettrio.errors import is_failure
 from fleettrio.ids import Gid, MsgId, short_id
+from fleettrio.integrations.harnesses import find_integration
 from fleettrio.schema import InboxMessage, MessageView, SendResult
 from fleettrio.transports.text.frame import frame
 from fleettrio.transports.text.sanitise import one_line
@@ -37,16 +38,13 @@ NOT_DELIVERED = "not_delivered"
 """Result key for the caller's failed messages, which come first in the text."""
 DEFAULT_BUDGET = 60_000
 """Size of all messages in one result (see `_size`) for a client whose limit is not known."""
-_BUDGETS = {"claude": 24_000, "codex": 9_000, "opencode": 40_000}
-"""Below each client's limit for tool output: 25,000 tokens; 10,000 bytes; 50 KiB or 2,000 lines."""
 MIN_MESSAGE_BUDGET = 1_000
 """Reserved for each message of a result."""
-_LINE_SIZE = 21
-"""Keeps a result for opencode below 2,000 lines."""
 
 
 def budget_for(call: Call) -> int:
-    return _BUDGETS.get(call.interface.harness, DEFAULT_BUDGET)
+    integration = find_integration(call.interface.harness)
+    return integration.result_budget if integration else DEFAULT_BUDGET
 
 
 def max_messages(call: Call, limit: int) -> int:
@@ -56,8 +54,8 @@ def max_messages(call: Call, limit: int) -> int:
 
 def _size(call: Call, value: object) -> int:
     """Count the bytes of `value` as JSON, which is how clients show structured results."""
-    data = msgspec.json.encode(value)
-    return max(len(data), data.count(b"\\n") * _LINE_SIZE) if call.interface.harness == "opencode" else len(data)
+    data, integration = msgspec.json.encode(value), find_integration(call.interface.harness)
+    return max(len(data), data.count(b"\\n") * integration.line_size) if integration else len(data)
 
 
 def page(

@@ -20,9 +20,10 @@ from fleettrio.daemon.api.server import jsonrpc
 from fleettrio.daemon.api.server.leases import Lease, Leases
 from fleettrio.daemon.api.server.listener import Lines
 from fleettrio.ids import Gid
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import Confirm, Mcp
 from fleettrio.transports.text.sanitise import clean
-from fleettrio.transports.tools import MCP_HARNESSES, SHELL, Interface, ToolClient
+from fleettrio.transports.tools import SHELL, Interface, ToolClient
 
 __all__ = ("INSTRUCTIONS", "Server", "to_sdk_tool")
 
@@ -159,7 +160,7 @@ def _harness_of(ctx: _Context) -> str:
     """Return the harness that the client identifies itself as, or an empty string for other programs."""
     client = ctx.session.client_params
     name = client.client_info.name.casefold() if client is not None else ""
-    return next((harness for harness in MCP_HARNESSES if name.startswith(harness)), "")
+    return next((harness for harness in HARNESSES if name.startswith(harness)), "")
 
 
 def _wants_progress(meta: Mapping[str, Any] | None) -> bool:

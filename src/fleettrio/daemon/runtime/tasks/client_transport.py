@@ -1,10 +1,10 @@
-"""Delivery to Claude Code, Codex or opencode in a terminal, with the checks that a screen alone cannot make.
+"""Delivery to a registered harness in a terminal, with the checks that a screen alone cannot make.
 
 Rules:
 1. A client that has just started gets a few seconds to list its MCP tools.
 2. After a task was submitted, the next message waits for the prompt hook: the screen may still look idle.
 3. An idle client whose screen shows no composer for `UNRECOGNISED_S` is reported, with its version. Nothing is typed
-   into it. Codex is then reached by `codex queue`; the others by their waiting hook (`api.hooks`).
+   into it. It is then reached by its harness's fallback transport, or by its waiting hook (`api.hooks`).
 """
 
 from __future__ import annotations
@@ -19,20 +19,21 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
+from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.client_program import client_environment, client_version
 from fleettrio.transports.codex_queue import CodexQueue
 from fleettrio.transports.factory import WITHOUT_TERMINAL
-from fleettrio.transports.tools import MCP_HARNESSES
 
 __all__ = ("ClientTransport", "awaits_tools", "is_client")
 
 UNRECOGNISED_S = 2.0
 POLL_S = 3.0
+_FALLBACKS = {CodexQueue.name: CodexQueue}
 
 
 def is_client(entity: Entity) -> bool:
-    return entity.harness in MCP_HARNESSES and entity.transport not in WITHOUT_TERMINAL
+    return entity.harness in HARNESSES and entity.transport not in WITHOUT_TERMINAL
 
 
 def awaits_tools(gid: Gid, executor: Executor, lead_s: float = 0.0) -> bool:
@@ -69,7 +70,7 @@ class ClientTransport:
         gid, self._chosen = self._entity.gid, self._terminal
         found = await self._check_screen(when)
         if problem := self._states.screen_problems.get(gid):
-            found = await self._reserve_queue() or NotReady(found.state, problem)
+            found = await self._reserve_fallback() or NotReady(found.state, problem)
         if isinstance(found, NotReady):
             return found
         if awaits_tools(gid, self._executor):
@@ -99,17 +100,19 @@ class ClientTransport:
             self._states.set_screen_problem(gid, f"the screen of {client} is not recognised: no input box was found")
         return found
 
-    async def _reserve_queue(self) -> Reserved | None:
+    async def _reserve_fallback(self) -> Reserved | None:
         entity = self._executor.gateway.roster.entities.get(self._entity.gid)
-        if entity is None or entity.harness != "codex":
+        name = integration_of(self._entity.harness).fallback_transport
+        if entity is None or name is None or entity.harness != self._entity.harness:
             return None
         try:
-            queue = CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=self._executor.echoes)
-        except ConfigError:  # no hook has named its thread yet
+            env = client_environment(entity, self._env)
+            fallback = _FALLBACKS[name](entity.session, env=env, echoes=self._executor.echoes)
+        except ConfigError:  # no hook has named its session yet
             return None
-        if self._states.not_ready(entity.gid, "idle") or isinstance(found := await queue.reserve("idle"), NotReady):
+        if self._states.not_ready(entity.gid, "idle") or isinstance(found := await fallback.reserve("idle"), NotReady):
             return None
-        self._chosen = queue
+        self._chosen = fallback
         return found
 
     def _awaits_prompt_hook(self) -> bool:

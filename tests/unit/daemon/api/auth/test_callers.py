@@ -12,9 +12,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from fleettrio._util.environment import HARNESS_MARKS
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, CallerRules, Process, TokenUse, hash_token, lineage
-from fleettrio.daemon.api.auth.processes import HARNESS_MARKS, read_process
+from fleettrio.daemon.api.auth.processes import read_process
 from fleettrio.ids import Gid
 
 HUMAN = "gid-human"

@@ -9,25 +9,29 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fleettrio.daemon.api.hooks.claude import Claude
-from fleettrio.daemon.api.hooks.codex import Codex
-from fleettrio.daemon.api.hooks.events import Dialect, EventType, HookEvent, Unreadable
-from fleettrio.daemon.api.hooks.handler import DIALECTS, DuplicateFilter
-from fleettrio.daemon.api.hooks.opencode import OpenCode
+from fleettrio.daemon.api.hooks.handler import DuplicateFilter
 from fleettrio.ids import Gid
-from fleettrio.integrations.harnesses import claude, codex
+from fleettrio.integrations.harnesses import HARNESSES, integration_of
+from fleettrio.integrations.harnesses.claude import configuration as claude
+from fleettrio.integrations.harnesses.claude.dialect import Claude
+from fleettrio.integrations.harnesses.codex import configuration as codex
+from fleettrio.integrations.harnesses.codex.dialect import Codex
+from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent, Unreadable
+from fleettrio.integrations.harnesses.opencode.dialect import OpenCode
 
 EVENTS = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop", "PermissionRequest", "SessionEnd")
 CONTEXT_EVENTS = EVENTS[:4]
 
+DIALECTS = {harness: integration_of(harness).dialect for harness in HARNESSES}
+
 
 def parse(dialect: Dialect, event: str, **fields: Any) -> HookEvent:
-    name = "event" if dialect.name == "opencode" else "hook_event_name"
+    name = "event" if isinstance(dialect, OpenCode) else "hook_event_name"
     return dialect.read(json.dumps({name: event, **fields}).encode())
 
 
 @pytest.mark.parametrize("event", CONTEXT_EVENTS)
-@pytest.mark.parametrize("dialect", [Claude(), Codex()], ids=lambda dialect: dialect.name)
+@pytest.mark.parametrize("dialect", [Claude(), Codex()], ids=["claude", "codex"])
 def test_context_is_the_whole_output(dialect: Dialect, event: str) -> None:
     output = json.loads(dialect.context(parse(dialect, event), "grüße\n│ x"))
     assert output == {"hookSpecificOutput": {"hookEventName": event, "additionalContext": "grüße\n│ x"}}
@@ -40,7 +44,7 @@ def test_turn_is_continued_by_context_in_claude_and_by_reason_in_codex() -> None
     assert json.loads(Codex().context(parse(Codex(), "Stop"), "more")) == {"decision": "block", "reason": "more"}
 
 
-@pytest.mark.parametrize("dialect", DIALECTS.values(), ids=lambda dialect: dialect.name)
+@pytest.mark.parametrize("dialect", DIALECTS.values(), ids=list(DIALECTS))
 def test_other_events_accept_no_context(dialect: Dialect) -> None:
     for event in ("PermissionRequest", "SessionEnd", "Notification", "Interrupt", "session.idle", "NewerEvent", ""):
         assert not dialect.accepts_context(parse(dialect, event))
@@ -73,7 +77,7 @@ def test_compacting_or_clearing_does_not_end_the_agent() -> None:
     assert not parse(Claude(), "SessionEnd", reason="prompt_input_exit").is_clear
 
 
-@pytest.mark.parametrize("dialect", DIALECTS.values(), ids=lambda dialect: dialect.name)
+@pytest.mark.parametrize("dialect", DIALECTS.values(), ids=list(DIALECTS))
 def test_fields_of_the_wrong_type_count_as_missing(dialect: Dialect) -> None:
     odd = {"session_id": 7, "session": [], "prompt": {"a": 1}, "last_assistant_message": 1, "agent_id": None}
     found = parse(dialect, "UserPromptSubmit", **odd)
@@ -82,7 +86,7 @@ def test_fields_of_the_wrong_type_count_as_missing(dialect: Dialect) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"null", b"7", b"[" * 100_000, b"\xff"])
-@pytest.mark.parametrize("dialect", DIALECTS.values(), ids=lambda dialect: dialect.name)
+@pytest.mark.parametrize("dialect", DIALECTS.values(), ids=list(DIALECTS))
 def test_input_other_than_a_json_object_is_unreadable(dialect: Dialect, data: bytes) -> None:
     with pytest.raises(Unreadable):
         dialect.read(data)

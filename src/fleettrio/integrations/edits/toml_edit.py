@@ -10,6 +10,7 @@ is refused.
 from __future__ import annotations
 
 import contextlib
+import json
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -17,10 +18,9 @@ from typing import Any
 import msgspec
 
 from fleettrio._util.usertext import UnreadableText, parse_toml
-from fleettrio.integrations.harnesses.codex import toml
-from fleettrio.integrations.setup.json_edit import EditError
+from fleettrio.integrations.edits.json_edit import EditError
 
-__all__ = ("has_table", "read_toml", "table_of", "with_table", "without_table")
+__all__ = ("has_table", "read_toml", "table_of", "toml", "with_table", "without_table")
 
 _HEADER = re.compile(r"[ \t]*\[")
 _TOKEN = re.compile(r"""\"{3}|'{3}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|\#.*""")
@@ -151,3 +151,15 @@ def read_toml(text: str) -> dict[str, Any]:
 def _value(value: object) -> str:
     """Format a string, number, boolean or list of these, for which TOML and JSON have the same syntax."""
     return msgspec.json.encode(value).decode()
+
+
+def toml(value: object) -> str:
+    """Format a value as one line of TOML."""
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, Mapping):
+        return "{" + ",".join(f"{json.dumps(key)}={toml(inner)}" for key, inner in value.items()) + "}"
+    if isinstance(value, list | tuple):
+        return "[" + ",".join(map(toml, value)) + "]"
+    # A JSON string is a valid TOML string, except that TOML requires DEL to be escaped.
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -10,7 +10,7 @@ from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, hook_argv
 
 __all__ = ("HOOK_VARIABLE", "PLUGIN", "config", "environment", "mcp_entry", "plugin_text")
 
-PLUGIN = Path(__file__).with_name("opencode_plugin.js")
+PLUGIN = Path(__file__).with_name("plugin.js")
 """opencode has no hook commands, so it loads this plugin instead."""
 HOOK_VARIABLE = "FLEETTRIO_HOOK"
 """The variable that passes the hook's command line to the plugin, as a JSON list."""

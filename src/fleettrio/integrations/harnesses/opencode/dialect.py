@@ -1,10 +1,10 @@
-"""The input and output formats of the opencode plugin (`integrations/harnesses/opencode_plugin.js`)."""
+"""The input and output formats of the opencode plugin (`plugin.js`)."""
 
 from __future__ import annotations
 
 import msgspec
 
-from fleettrio.daemon.api.hooks.events import EventType, Fields, HookEvent
+from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 
 __all__ = ("OpenCode",)
 
@@ -28,15 +28,13 @@ class _Output(msgspec.Struct, frozen=True):
     context: str
 
 
-class OpenCode:
+class OpenCode(Dialect):
     """The `Dialect` for opencode."""
 
-    name = "opencode"
     queues = False
     begins_idle = False
 
-    def read(self, data: bytes) -> HookEvent:
-        fields = Fields.parse(data)
+    def event_of(self, fields: Fields) -> HookEvent:
         event = fields.text("event")
         return HookEvent(
             kind=_EVENT_TYPES.get(event, EventType.OTHER),
@@ -51,9 +49,6 @@ class OpenCode:
 
     def accepts_context(self, event: HookEvent) -> bool:
         return event.kind is EventType.PROMPT
-
-    def alters(self, event: HookEvent, text: str) -> bool:
-        return False
 
     def context(self, event: HookEvent, text: str) -> bytes:
         return msgspec.json.encode(_Output(text))

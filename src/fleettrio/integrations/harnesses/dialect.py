@@ -1,4 +1,4 @@
-"""Harness-independent hook events, and the `Dialect` protocol that parses them.
+"""Harness-independent hook events, and the `Dialect` classes that parse them.
 
 Input is parsed leniently: unknown fields are ignored, and a field of the wrong type counts as missing. Output is built
 from types that contain only the keys that the harness accepts for that event.
@@ -6,14 +6,15 @@ from types that contain only the keys that the harness accepts for that event.
 
 from __future__ import annotations
 
+import abc
 import enum
 import json
 from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import Any, ClassVar
 
 import msgspec
 
-__all__ = ("Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
+__all__ = ("CommandDialect", "Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
 
 
 class EventType(enum.StrEnum):
@@ -85,23 +86,69 @@ class Fields:
         return value.encode("utf-8", "replace").decode() if isinstance(value, str) else None
 
 
-class Dialect(Protocol):
+class Dialect(abc.ABC):
     """The hook input and output formats of one harness."""
 
-    name: str
-    queues: bool
+    queues: ClassVar[bool]
     """Whether the prompt hook also runs for a queued prompt, which the user may still withdraw."""
-    begins_idle: bool
+    begins_idle: ClassVar[bool]
     """Whether a session starts before its first prompt, rather than with it."""
 
     def read(self, data: bytes) -> HookEvent:
         """Parse hook input. Raises `Unreadable` unless it is a JSON object."""
+        return self.event_of(Fields.parse(data))
 
+    @abc.abstractmethod
+    def event_of(self, fields: Fields) -> HookEvent:
+        """Translate the fields of a hook's input."""
+
+    @abc.abstractmethod
     def accepts_context(self, event: HookEvent) -> bool:
         """Return whether the hook's output can add text to the model's context at this event."""
 
     def alters(self, event: HookEvent, text: str) -> bool:
         """Return whether the harness would change `text` on its way to the model."""
+        return False
 
+    @abc.abstractmethod
     def context(self, event: HookEvent, text: str) -> bytes:
         """Encode the hook output that passes `text` to the agent. At the end of a turn, this continues the turn."""
+
+
+class _Specific(msgspec.Struct, rename="camel", frozen=True):
+    hook_event_name: str
+    additional_context: str
+
+
+class _Output(msgspec.Struct, rename="camel", frozen=True):
+    """Hook output without a `decision`, whose reason may show the hook's command line to the model."""
+
+    hook_specific_output: _Specific
+
+
+class CommandDialect(Dialect):
+    """The format that Claude Code and Codex share: `hook_event_name` in, and `hookSpecificOutput` out."""
+
+    event_types: ClassVar[Mapping[str, EventType]]
+    context_events: ClassVar[tuple[str, ...]]
+    """The events whose output can add to the model's context."""
+    turn_field: ClassVar[str]
+
+    def event_of(self, fields: Fields) -> HookEvent:
+        name = fields.text("hook_event_name")
+        return HookEvent(
+            kind=self.event_types.get(name, EventType.OTHER),
+            name=name,
+            session=fields.text("session_id"),
+            turn=fields.text(self.turn_field),
+            prompt=fields.text("prompt"),
+            final_output=fields.text_or_none("last_assistant_message"),
+            transcript=fields.text("transcript_path"),
+            is_subagent=bool(fields.text("agent_id")),
+        )
+
+    def accepts_context(self, event: HookEvent) -> bool:
+        return event.name in self.context_events
+
+    def context(self, event: HookEvent, text: str) -> bytes:
+        return msgspec.json.encode(_Output(_Specific(event.name, text)))

@@ -19,8 +19,8 @@ import msgspec
 
 from fleettrio._util.dotfiles import SHEBANG, Dotfile, as_bytes, as_text
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.setup.json_edit import EditError, Entry, add_entries, containers, has_all, remove_entries
-from fleettrio.integrations.setup.toml_edit import has_table, table_of, with_table, without_table
+from fleettrio.integrations.edits.json_edit import EditError, Entry, add_entries, containers, has_all, remove_entries
+from fleettrio.integrations.edits.toml_edit import has_table, table_of, with_table, without_table
 
 __all__ = ("Created", "Edit", "FileEdit", "JsonEdit", "TomlEdit", "is_our_server")
 

@@ -12,9 +12,10 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from fleettrio.integrations.edits.toml_edit import toml
 from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, forwarded_variables, hook_command, mcp_command
 
-__all__ = ("EVENTS", "hooks", "mcp_entry", "overrides", "toml", "trusted_hash")
+__all__ = ("EVENTS", "hooks", "mcp_entry", "overrides", "trusted_hash")
 
 EVENTS = (
     "SessionStart",
@@ -82,15 +83,3 @@ def _state_key(event: str) -> str:
 
 def _snake(event: str) -> str:
     return re.sub(r"(?<!^)(?=[A-Z])", "_", event).lower()
-
-
-def toml(value: object) -> str:
-    """Format a value as one line of TOML, for `-c`."""
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    if isinstance(value, Mapping):
-        return "{" + ",".join(f"{json.dumps(key)}={toml(inner)}" for key, inner in value.items()) + "}"
-    if isinstance(value, list | tuple):
-        return "[" + ",".join(map(toml, value)) + "]"
-    # A JSON string is a valid TOML string, except that TOML requires DEL to be escaped.
-    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -1,0 +1,35 @@
+"""The integration with Claude Code."""
+
+from __future__ import annotations
+
+from fleettrio.integrations.harnesses.claude import launch, setup
+from fleettrio.integrations.harnesses.claude.dialect import Claude
+from fleettrio.integrations.harnesses.claude.sessions import session_of_process
+from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.record import Integration
+
+__all__ = ("INTEGRATION",)
+
+INTEGRATION = Integration(
+    install="npm install -g @anthropic-ai/claude-code",
+    example="--model opus",
+    utilities=launch.UTILITIES,
+    launch=launch.launch,
+    plan=setup.plan,
+    conflicts=setup.conflicts,
+    dialect=Claude(),
+    transcript_has_state=False,
+    prefers_typing=False,
+    has_http_api=False,
+    fallback_transport=None,
+    transport_variables=(),
+    tool_prefix=f"mcp__{MCP_NAME}__",
+    result_budget=24_000,  # the limit is 25,000 tokens
+    line_size=0,
+    marks=("CLAUDECODE", "CLAUDE_CODE_SESSION_ID"),
+    hook_variables=("CLAUDE_PID", "CLAUDE_CODE_SESSION_ID"),
+    pid_variable="CLAUDE_PID",
+    session_variable="CLAUDE_CODE_SESSION_ID",
+    session_of_process=session_of_process,
+    is_shared_server=None,
+)

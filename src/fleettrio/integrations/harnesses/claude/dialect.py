@@ -1,0 +1,46 @@
+"""Claude Code's hook input and output formats, as observed in 2.1.332 and 2.1.197."""
+
+from __future__ import annotations
+
+import msgspec
+
+from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
+
+__all__ = ("Claude",)
+
+_EVENT_TYPES = {
+    "SessionStart": EventType.SESSION_STARTED,
+    "UserPromptSubmit": EventType.PROMPT,
+    "PreToolUse": EventType.TOOL_USE,
+    "PostToolUse": EventType.TOOL_USE,
+    "PostToolUseFailure": EventType.TOOL_USE,
+    "PermissionRequest": EventType.NEEDS_INPUT,
+    "Stop": EventType.TURN_ENDED,
+    "StopFailure": EventType.FAILED,
+    "SessionEnd": EventType.SESSION_ENDED,
+}
+_NOTIFICATION_TYPES = {
+    "permission_prompt": EventType.NEEDS_INPUT,
+    "elicitation_dialog": EventType.NEEDS_INPUT,
+    "idle_prompt": EventType.IDLE,
+}
+
+
+class Claude(CommandDialect):
+    """The `Dialect` for Claude Code. At a Stop, context alone continues the turn."""
+
+    queues = True
+    begins_idle = True
+    event_types = _EVENT_TYPES
+    context_events = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop")
+    turn_field = "prompt_id"
+
+    def event_of(self, fields: Fields) -> HookEvent:
+        event = super().event_of(fields)
+        kind = event.kind
+        if event.name == "Notification":
+            kind = _NOTIFICATION_TYPES.get(fields.text("notification_type"), EventType.OTHER)
+        if event.name == "SessionStart" and fields.text("source") == "compact":
+            kind = EventType.OTHER  # compaction does not start a new session
+        is_clear = event.name == "SessionEnd" and fields.text("reason") in ("clear", "resume")
+        return msgspec.structs.replace(event, kind=kind, is_clear=is_clear)

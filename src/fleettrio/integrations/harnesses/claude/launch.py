@@ -1,0 +1,36 @@
+"""The command line that starts Claude Code as an agent."""
+
+from __future__ import annotations
+
+import json
+import uuid
+from collections.abc import Mapping
+
+from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses.claude import configuration
+from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
+from fleettrio.integrations.harnesses.programs import MCP_NAME
+
+__all__ = ("UTILITIES", "launch")
+
+UTILITIES = frozenset(
+    {"agents", "auth", "auto-mode", "config", "doctor", "install", "mcp", "migrate-installer", "plugin", "plugins"}
+    | {"project", "remote-control", "setup-token", "update", "upgrade"}
+)
+_SESSION = frozenset({"--session-id", "--resume", "-r", "--continue", "-c", "--from-pr", "--teleport"})
+
+
+def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:
+    if any(arg == "--settings" or arg.startswith("--settings=") for arg in arguments):
+        raise ConfigError(
+            ["cannot pass --settings: claude accepts it only once, and fleettrio needs it for its hooks"],
+            hint="put your settings in a settings file, or run `fleettrio setup claude` and then plain `claude`",
+        )
+    session = option_value(arguments, ("--session-id", "--resume", "-r"))
+    is_given = any(arg.partition("=")[0] in _SESSION for arg in arguments)
+    session_args = () if is_given else ("--session-id", session := str(uuid.uuid4()))
+    known = session if UUID.fullmatch(session) and "--fork-session" not in arguments else ""
+    servers = {"mcpServers": {MCP_NAME: configuration.mcp_entry()}}
+    # --mcp-config consumes all arguments up to the next option, so it must not directly precede the user's prompt.
+    config_args = ("--mcp-config", json.dumps(servers), "--settings", json.dumps(configuration.settings()))
+    return Launch((*config_args, *session_args, *arguments), session=known)

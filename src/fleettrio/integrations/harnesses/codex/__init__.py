@@ -1,0 +1,39 @@
+"""The integration with Codex."""
+
+from __future__ import annotations
+
+from fleettrio.integrations.harnesses.codex import launch, setup
+from fleettrio.integrations.harnesses.codex.dialect import Codex
+from fleettrio.integrations.harnesses.record import Integration
+
+__all__ = ("INTEGRATION",)
+
+
+def _is_server(argv: list[str]) -> bool:
+    """Return whether this is Codex's `app-server`, which the first session starts and later sessions share."""
+    return "app-server" in argv[1:4] and any("codex" in arg.rpartition("/")[2] for arg in argv[:3])
+
+
+INTEGRATION = Integration(
+    install="npm install -g @openai/codex",
+    example="--search",
+    utilities=launch.UTILITIES,
+    launch=launch.launch,
+    plan=setup.plan,
+    conflicts=setup.conflicts,
+    dialect=Codex(),
+    transcript_has_state=True,
+    prefers_typing=False,
+    has_http_api=False,
+    fallback_transport="codex-queue",
+    transport_variables=("CODEX_HOME",),
+    tool_prefix="",  # the tools are listed unchanged in a namespace
+    result_budget=9_000,  # the limit is 10,000 bytes
+    line_size=0,
+    marks=("CODEX_THREAD_ID",),
+    hook_variables=(),
+    pid_variable=None,
+    session_variable="CODEX_THREAD_ID",
+    session_of_process=None,
+    is_shared_server=_is_server,
+)

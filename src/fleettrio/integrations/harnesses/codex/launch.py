@@ -1,0 +1,37 @@
+"""The command line that starts Codex as an agent."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Mapping
+
+from fleettrio.integrations.harnesses.codex import configuration
+from fleettrio.integrations.harnesses.launch import UUID, Launch
+
+__all__ = ("UTILITIES", "launch")
+
+UTILITIES = frozenset(
+    {"agents", "app-server", "apply", "a", "archive", "cloud", "completion", "debug", "delete", "doctor", "exec-server"}
+    | {"features", "help", "login", "logout", "mcp", "mcp-server", "migrate-nfs-db", "migrate-rollouts", "plugin"}
+    | {"queue", "remote-control", "sandbox", "unarchive", "update"}
+)
+_HELP_S = 15.0
+
+
+def launch(program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:
+    first = arguments[0] if arguments else ""
+    # Without --no-daemon, a shared server starts the hooks and tools, with the identity of its first session.
+    is_headless = first in ("exec", "e", "review")
+    no_daemon = () if is_headless or not _supports(program, "--no-daemon") else ("--no-daemon",)
+    overrides = [arg for value in configuration.overrides(required=True) for arg in ("-c", value)]
+    is_resumed = first == "resume" and len(arguments) > 1 and UUID.fullmatch(arguments[1])
+    return Launch((*no_daemon, *overrides, *arguments), session=arguments[1] if is_resumed else "")
+
+
+def _supports(program: str, option: str) -> bool:
+    """Return whether the program's help mentions `option`. An older version would refuse to start with it."""
+    try:
+        done = subprocess.run([program, "--help"], capture_output=True, timeout=_HELP_S, check=False)
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+    return option.encode() in done.stdout

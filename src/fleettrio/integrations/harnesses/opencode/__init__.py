@@ -1,0 +1,34 @@
+"""The integration with opencode."""
+
+from __future__ import annotations
+
+from fleettrio.integrations.harnesses.opencode import launch, setup
+from fleettrio.integrations.harnesses.opencode.dialect import OpenCode
+from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.record import Integration
+
+__all__ = ("INTEGRATION",)
+
+INTEGRATION = Integration(
+    install="npm install -g opencode-ai",
+    example="--continue",
+    utilities=launch.UTILITIES,
+    launch=launch.launch,
+    plan=setup.plan,
+    conflicts=lambda _folder: (),
+    dialect=OpenCode(),
+    transcript_has_state=False,
+    prefers_typing=True,  # opencode does not report which session is on the screen
+    has_http_api=True,
+    fallback_transport=None,
+    transport_variables=("OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD"),
+    tool_prefix=f"{MCP_NAME}_",
+    result_budget=40_000,  # the limit is 50 KiB or 2,000 lines
+    line_size=21,
+    marks=("OPENCODE_PID",),
+    hook_variables=("OPENCODE_PID",),
+    pid_variable=None,
+    session_variable=None,
+    session_of_process=None,
+    is_shared_server=None,
+)

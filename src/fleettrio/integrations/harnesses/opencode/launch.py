@@ -1,0 +1,39 @@
+"""The environment that starts opencode as an agent."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+
+from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses.launch import Launch, option_value
+from fleettrio.integrations.harnesses.opencode import configuration
+
+__all__ = ("UTILITIES", "launch")
+
+UTILITIES = frozenset(
+    {"acp", "agent", "auth", "completion", "db", "debug", "export", "github", "import", "mcp", "models", "plugin"}
+    | {"pr", "providers", "serve", "session", "stats", "uninstall", "upgrade", "web"}
+)
+_CONFIG = "OPENCODE_CONFIG_CONTENT"
+
+
+def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) -> Launch:
+    given = env.get(_CONFIG, "")
+    try:
+        theirs = json.loads(given) if given.strip() else {}
+        if not isinstance(theirs, dict):
+            raise ValueError("expected an object")
+    except ValueError as problem:
+        raise ConfigError(
+            [f"{_CONFIG} is set, but is not a valid JSON object: {problem}"],
+            hint=f"fix or unset {_CONFIG}",
+        ) from None
+    ours = configuration.config()
+    merged = {
+        **theirs,
+        "plugin": [*theirs.get("plugin", []), *ours["plugin"]],
+        "mcp": {**theirs.get("mcp", {}), **ours["mcp"]},
+    }
+    session = option_value(arguments, ("--session", "-s"))
+    return Launch(arguments, {_CONFIG: json.dumps(merged), **configuration.environment()}, session=session)

@@ -1,0 +1,29 @@
+"""The edits that setup makes to opencode's settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from fleettrio.integrations.edits.entries import FileEdit, JsonEdit
+from fleettrio.integrations.edits.json_edit import Entry
+from fleettrio.integrations.edits.plans import Plan, home_of
+from fleettrio.integrations.harnesses.opencode import configuration
+from fleettrio.integrations.harnesses.programs import MCP_NAME, Style
+
+__all__ = ("plan",)
+
+
+def plan(env: Mapping[str, str], style: Style) -> Plan:
+    folder = Path(env.get("XDG_CONFIG_HOME") or home_of(env) / ".config") / "opencode"
+    files = (folder / "opencode.jsonc", folder / "opencode.json")
+    settings = next((file for file in files if file.exists()), files[-1])
+    return Plan(
+        folder,
+        (
+            JsonEdit(settings, (Entry(("mcp", MCP_NAME), configuration.mcp_entry(style)),)),
+            FileEdit(folder / "plugins" / "fleettrio.js", configuration.plugin_text(style).encode(), b"fleettrio"),
+        ),
+        "opencode loads the plugin the next time it starts. If the npm registry is unreachable, that start may take a"
+        " minute, because opencode tries once to download the plugin interface.",
+    )

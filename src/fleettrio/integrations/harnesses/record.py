@@ -1,0 +1,80 @@
+"""The record of everything that differs between harnesses, apart from their screens (`transports.harness`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from fleettrio.integrations.edits.conflicts import Conflict
+from fleettrio.integrations.edits.plans import Plan
+from fleettrio.integrations.harnesses.dialect import Dialect
+from fleettrio.integrations.harnesses.launch import Launch
+from fleettrio.integrations.harnesses.programs import Style
+
+__all__ = ("Integration",)
+
+
+class Integration(msgspec.Struct, frozen=True, kw_only=True):
+    """How fleettrio works with one harness. No field has a default, so that none can be overlooked."""
+
+    # Launch
+
+    install: str
+    """The command that installs the harness."""
+    example: str
+    """Arguments of the harness to show in `fleettrio NAME --help`."""
+    utilities: frozenset[str]
+    """The subcommands that start no session. They run unmodified and create no agent."""
+    launch: Callable[[str, tuple[str, ...], Mapping[str, str]], Launch]
+    """Plan a session from the executable and the user's arguments and environment. May raise `ConfigError`."""
+
+    # Setup
+
+    plan: Callable[[Mapping[str, str], Style], Plan]
+    """Return the edits that `setup` makes. File locations follow the harness's own environment variables."""
+    conflicts: Callable[[Path], Iterable[Conflict]]
+    """Find the conflicts in the plan's folder. Raises `ConfigError` if a file cannot be read."""
+
+    # Hooks
+
+    dialect: Dialect
+    transcript_has_state: bool
+    """Whether the session's state is read from its transcript, rather than from a status file."""
+    prefers_typing: bool
+    """Whether the waiting hook delivers only while the screen is not recognised."""
+
+    # Delivery
+
+    has_http_api: bool
+    """Whether the server that a hook reports is tried before the terminal, with the `http` transport."""
+    fallback_transport: Literal["codex-queue"] | None
+    """The transport that reaches the session while its screen is not recognised."""
+    transport_variables: tuple[str, ...]
+    """The variables of the agent's environment that those transports need."""
+
+    # MCP tools
+
+    tool_prefix: str
+    """The prefix that the harness adds to the names of the tools."""
+    result_budget: int
+    """The size of all messages in one result, in bytes. It is below the harness's limit for tool output."""
+    line_size: int
+    """The minimum number of bytes that a line counts as, if the harness also limits lines; otherwise 0."""
+
+    # Identifying callers
+
+    marks: tuple[str, ...]
+    """Variables that the harness sets for its children. They must be in `_util.environment.HARNESS_MARKS`."""
+    hook_variables: tuple[str, ...]
+    """Variables that its hooks send to the daemon. They must be in `integrations.hook.FORWARDED_VARIABLES`."""
+    pid_variable: str | None
+    """The one of `hook_variables` whose process id identifies the agent and its status file."""
+    session_variable: str | None
+    """The one of `marks` that holds the session id."""
+    session_of_process: Callable[[int], str] | None
+    """Return the session id of a running harness from its process id, or an empty string. May block."""
+    is_shared_server: Callable[[list[str]], bool] | None
+    """Return whether a command line is that of a server in which several sessions run."""

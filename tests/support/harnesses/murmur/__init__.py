@@ -1,0 +1,57 @@
+"""The integration with `murmur`, an imaginary harness that runs the command after `--hook` for each prompt."""
+
+from __future__ import annotations
+
+from fleettrio.integrations.edits.conflicts import Conflict
+from fleettrio.integrations.edits.entries import FileEdit
+from fleettrio.integrations.edits.plans import Plan, home_of
+from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent
+from fleettrio.integrations.harnesses.launch import Launch
+from fleettrio.integrations.harnesses.programs import hook_command
+from fleettrio.integrations.harnesses.record import Integration
+
+
+class Murmur(Dialect):
+    queues = False
+    begins_idle = False
+
+    def event_of(self, fields):
+        return HookEvent(kind=EventType.PROMPT, name="said", session=fields.text("chat"), prompt=fields.text("said"))
+
+    def accepts_context(self, event):
+        return True
+
+    def context(self, event, text):
+        return f"<heard>\n{text}\n</heard>\n".encode()
+
+
+def plan(env, style):
+    folder = home_of(env) / ".murmur"
+    return Plan(
+        folder, (FileEdit(folder / "hook", hook_command("murmur", style).encode(), b"fleettrio"),), "Restart it."
+    )
+
+
+INTEGRATION = Integration(
+    install="pip install murmur",
+    example="--quiet",
+    utilities=frozenset({"login"}),
+    launch=lambda _program, arguments, _env: Launch(("--hook", hook_command("murmur"), *arguments)),
+    plan=plan,
+    conflicts=lambda folder: [Conflict(file, "disables the hook") for file in folder.glob("no-hooks")],
+    dialect=Murmur(),
+    transcript_has_state=False,
+    prefers_typing=False,
+    has_http_api=False,
+    fallback_transport=None,
+    transport_variables=(),
+    tool_prefix="",
+    result_budget=10_000,
+    line_size=0,
+    marks=(),
+    hook_variables=(),
+    pid_variable=None,
+    session_variable=None,
+    session_of_process=None,
+    is_shared_server=None,
+)
