@@ -22,9 +22,9 @@ Sections: TypeAlias = Mapping[str, type[msgspec.Struct]]
 def override_keys(sections: Sections) -> dict[str, tuple[str, str]]:
     """Map the name of each override variable to its section and key."""
     return {
-        f"FLEETTRIO_{section}_{field.name}".upper(): (section, field.name)
+        f"FLEETTRIO_{section}_{key}".upper(): (section, key)
         for section, kind in sections.items()
-        for field in msgspec.structs.fields(kind)
+        for key in kind.__struct_fields__
     }
 
 
