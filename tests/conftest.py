@@ -37,6 +37,9 @@ hypothesis.settings.load_profile("fleettrio")
 _VHOSTS = itertools.count(1)
 _BROKERS: list[BrokerNode] = []
 
+# The default renderer takes a second for each traceback.
+structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
+
 gc.set_threshold(50_000)  # with the default, collections take a large part of the time of the simulations
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
