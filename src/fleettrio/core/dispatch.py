@@ -18,6 +18,7 @@ from fleettrio.core.inbound.tombstones import is_tombstone
 from fleettrio.core.model.actions import Ack, Action
 from fleettrio.core.model.events import Arrived, DuplicateArrived
 from fleettrio.core.model.handlers import Refused
+from fleettrio.core.model.kinds import SUPPORTED_KINDS
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.receipts.refusals import Refusals
@@ -28,7 +29,7 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleet import needs_grant
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
-__all__ = ("SUPPORTED_KINDS", "Dispatcher")
+__all__ = ("Dispatcher",)
 
 MessageHandler = Callable[[VerifiedEnvelope, Gid, Now], list[Action]]
 """Handles a new message for the local entity with the given gid. The dispatcher then acknowledges it."""
@@ -38,10 +39,6 @@ ResponseHandler = Callable[[VerifiedEnvelope, Gid, SentRow | None, Now], list[Ac
 """Handles a response, given the outbox row that its `re` refers to. The dispatcher then acknowledges it."""
 TaggedHandler = Callable[[Tag, VerifiedEnvelope, Now], list[Action]]
 """Handles presence or a receipt, and must acknowledge or reject the delivery itself."""
-
-
-SUPPORTED_KINDS = tuple(str(kind) for kind in Kind if kind not in (Kind.COORD, Kind.DIRECTORY))
-"""The kinds announced in this host's heartbeat. COORD uses the coordinator's broker, and DIRECTORY the bridge."""
 
 
 class Dispatcher:

@@ -22,9 +22,9 @@ from fleettrio.core.model import requests
 from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, split_actions
 from fleettrio.core.model.events import PromptTyped
 from fleettrio.core.model.handlers import Handler, Handlers, TimerHandlers, merge_tables
+from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
-from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse

@@ -26,7 +26,7 @@ from fleettrio.core.control.rpc import Rpc
 from fleettrio.core.control.server import ControlServer
 from fleettrio.core.control.trace import Traces
 from fleettrio.core.coordinator import Coordination, CoordinatorReceiptQueue, LeadDirectory
-from fleettrio.core.dispatch import SUPPORTED_KINDS, Dispatcher
+from fleettrio.core.dispatch import Dispatcher
 from fleettrio.core.fleet.directory import Directories
 from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import BrokerLink
@@ -45,6 +45,7 @@ from fleettrio.core.model.actions import Action, DropJob, RecordClaim, RecordJob
 from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.events import AgentSeen
+from fleettrio.core.model.kinds import SUPPORTED_KINDS
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers

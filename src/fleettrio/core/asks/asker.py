@@ -36,6 +36,7 @@ from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.envelopes import GatewayIdentity, check_body, message, sent_row
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.handlers import Refused
+from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.requests import AnswerRequested, AskRequested, CallAgain, CallEnded, CancelRequested
 from fleettrio.core.model.rows import ANSWERED, CALL, Entity, InboxRow, InboxState, Key, SentRow, SentState
 from fleettrio.core.model.timers import Timers, at_wall
@@ -236,9 +237,10 @@ class PendingAsks:
 
     def session_closed(self) -> None:
         """Mark all open questions and answers that went through the broker as possibly lost."""
-        kinds = (Kind.ASK, Kind.ANSWER)
         self._maybe_lost = {
-            row.key for row in self._outbox.open_rows() if row.kind in kinds and self._roster.needs_broker(row.to_host)
+            row.key
+            for row in self._outbox.open_rows()
+            if row.kind in LIVE_KINDS and self._roster.needs_broker(row.to_host)
         }
 
     def on_agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:

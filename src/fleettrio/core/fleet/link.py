@@ -22,11 +22,12 @@ from fleettrio.core.model.actions import Action, AppendJournal, AtCoordinator, P
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.events import CloseCause, LinkActive, LinkBlocked
 from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.kinds import FANOUT_KINDS, is_persistent, lane_of
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
-from fleettrio.core.model.tiers import Lane, is_persistent, lane_of
+from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds
-from fleettrio.wire.envelope import Envelope, Kind
+from fleettrio.wire.envelope import Envelope
 
 __all__ = (
     "CONFIRM_LIMIT_S",
@@ -234,7 +235,7 @@ class BrokerLink:
         publish = Publish(
             id=self.register(purpose, lane_of(kind)),
             exchange=exchange_for(kind),
-            mandatory=kind not in (Kind.PRESENCE, Kind.BROADCAST),
+            mandatory=kind not in FANOUT_KINDS,
             persistent=is_persistent(kind),
             envelope=envelope,
             body=body,

@@ -14,10 +14,11 @@ import msgspec
 from fleettrio.core.fleet.link import BrokerLink, ForSent, Purpose
 from fleettrio.core.model.actions import AtCoordinator, Fail, Publish, RecordKey
 from fleettrio.core.model.events import BridgeStatus
+from fleettrio.core.model.kinds import NEEDS_COURIER, OUTLASTS_TRUST
 from fleettrio.core.model.rows import SentRow
 from fleettrio.errors import FAILED, NO_BROKER, ProtocolMisuse
 from fleettrio.ids import HostId, Now
-from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
+from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.fleet import Fleet
 
 __all__ = ("HOST_REVOKED", "NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links", "send_failure")
@@ -25,9 +26,6 @@ __all__ = ("HOST_REVOKED", "NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "L
 HOST_REVOKED = "host-revoked"
 NOT_LIVE = "bridge-not-live"
 NOT_LIVE_HINT = "start `fleettrio-bridge run` on both hosts, or read its output; plain messages are queued without it"
-_NEEDS_COURIER = frozenset({Kind.PING, Kind.ASK, Kind.SPAWN, Kind.STOP, Kind.RPC, Kind.TRACE, Kind.QUERY})
-"""Requests that are useless unless they are answered promptly."""
-_OUTLASTS_TRUST = RECEIPT_KINDS | {Kind.RECALL}
 
 
 def send_failure(call: int, problem: tuple[str, str], hint: str) -> Fail:
@@ -114,9 +112,9 @@ class _BridgeRoute(msgspec.Struct, frozen=True):
         return self.send_error() is None
 
     def send_error(self) -> tuple[str, str] | None:
-        if self.host in self.bridge.untrusted and self.kind not in _OUTLASTS_TRUST:
+        if self.host in self.bridge.untrusted and self.kind not in OUTLASTS_TRUST:
             return "bridge-untrusted", f"{self.host} is revoked or not in the fleet file"
-        if self.kind in _NEEDS_COURIER and not self.bridge.status.is_live:
+        if self.kind in NEEDS_COURIER and not self.bridge.status.is_live:
             return NOT_LIVE, f"{self.host} is bridged, and no courier is connected to the rendezvous"
         return None
 
@@ -171,7 +169,7 @@ class Links:
 
     def revocation(self, host: HostId, kind: str) -> tuple[str, str] | None:
         """Return the reason code and error text if a revocation keeps `kind` from being sent to `host`."""
-        return None if kind in _OUTLASTS_TRUST else self._revoked.get((host, kind == Kind.COORD))
+        return None if kind in OUTLASTS_TRUST else self._revoked.get((host, kind == Kind.COORD))
 
     def link_for(self, host: HostId, kind: str) -> Link:
         """Return the link that carries messages of `kind` to `host`."""

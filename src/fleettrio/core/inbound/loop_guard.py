@@ -33,6 +33,7 @@ from fleettrio.core.inbound.rate_limit import PER_PAIR, PER_RECIPIENT, RateLimit
 from fleettrio.core.model.actions import Action, AppendJournal
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, WallMs
@@ -247,7 +248,7 @@ class LoopGuard:
 
     def _is_first_reply(self, row: InboxRow) -> bool:
         """Return whether `row` is the first reply or answer to a message that was not itself a reply."""
-        if row.kind not in (Kind.REPLY, Kind.ANSWER) or row.re is None:
+        if row.kind not in ANSWER_KINDS or row.re is None:
             return False
         original = self._sent((row.re, row.sender))
         return original is not None and original.kind != Kind.REPLY and original.answered_by in (None, row.msg_id)

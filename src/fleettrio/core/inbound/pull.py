@@ -29,6 +29,7 @@ from fleettrio.core.inbound.gate import Gate, Hold
 from fleettrio.core.inbound.selection import Selection, Selector
 from fleettrio.core.model.actions import Action, RecordInbox, Resolve
 from fleettrio.core.model.calls import CallRegistry, Offered, PullCall, WaitCall, WaitResult
+from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
@@ -40,7 +41,6 @@ __all__ = ("LEASE_S", "PullDelivery")
 LEASE_S = 120.0
 FETCHING_S = 0.25
 """A client that fetched or acknowledged this recently is expected to fetch again immediately."""
-_ANSWERS = (Kind.REPLY, Kind.ANSWER)
 
 
 class _Offer(msgspec.Struct, frozen=True):
@@ -154,7 +154,7 @@ class PullDelivery:
     def offer_queued_replies(self, wait: WaitCall, now: Now) -> list[Action]:
         """Resolve a wait call with queued replies, which arrived before the call began or were held until now."""
         queued = self._ledger.queue(wait.gid).in_order()
-        rows = [row for row in queued if row.kind in _ANSWERS and (row.re, row.sender) in wait.rows]
+        rows = [row for row in queued if row.kind in ANSWER_KINDS and (row.re, row.sender) in wait.rows]
         deliverable = [row for row in rows if not isinstance(self._gate.check(row, now), Hold)]
         return self.offer_replies(wait, deliverable[: wait.max_answers], now) if deliverable else []
 

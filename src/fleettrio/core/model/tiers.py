@@ -7,11 +7,8 @@ Messages keep their order only within a tier. Everything addressed to an inbox i
 from __future__ import annotations
 
 import enum
-from collections.abc import Mapping
 
-from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
-
-__all__ = ("Lane", "Tier", "is_persistent", "lane_of", "tier_of")
+__all__ = ("Lane", "Tier")
 
 
 class Tier(enum.IntEnum):
@@ -28,27 +25,3 @@ class Lane(enum.StrEnum):
 
     CONTROL = "control"
     DATA = "data"
-
-
-_TIERS: Mapping[str, Tier] = {
-    **dict.fromkeys((Kind.PRESENCE, Kind.PING, Kind.PONG), Tier.LIVENESS),
-    **dict.fromkeys((Kind.TRACE, Kind.TRACED), Tier.TELEMETRY),
-    **dict.fromkeys(MESSAGE_KINDS, Tier.BULK),
-}
-_DATA_KINDS = frozenset(kind for kind, tier in _TIERS.items() if tier < Tier.CONTROL)
-_TRANSIENT_KINDS = frozenset({Kind.ASK, Kind.ANSWER, *(kind for kind, tier in _TIERS.items() if tier is not Tier.BULK)})
-
-
-def is_persistent(kind: str) -> bool:
-    """Return whether messages of this kind must survive a broker restart. The others are worthless when late."""
-    return kind not in _TRANSIENT_KINDS
-
-
-def tier_of(kind: str) -> Tier:
-    """Return the tier of a message kind. Unknown kinds are `CONTROL`."""
-    return _TIERS.get(kind, Tier.CONTROL)
-
-
-def lane_of(kind: str) -> Lane:
-    """Return the lane on which a message kind is published. Unknown kinds use the control lane."""
-    return Lane.DATA if kind in _DATA_KINDS else Lane.CONTROL

@@ -13,6 +13,7 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, Fail, RecordKey
 from fleettrio.core.model.calls import CallRegistry, SendCall
+from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.requests import (
     AnswerRequested,
     AskRequested,
@@ -22,7 +23,6 @@ from fleettrio.core.model.requests import (
     SendRequested,
 )
 from fleettrio.core.model.rows import Key, SentRow
-from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import USAGE
 from fleettrio.ids import Gid, MsgId, short_id

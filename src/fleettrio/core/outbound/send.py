@@ -23,6 +23,7 @@ from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, Accepted, Call
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
+from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.requests import CancelRequested, ReplyRequested, RetryRequested, SendRequested
 from fleettrio.core.model.rows import DEFERRED, Entity, InboxRow, Key, SentRow, SentState
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
@@ -274,7 +275,7 @@ class Sender:
             return [not_resent(event.call, "expired", "the message has expired")]
         if row.expires_at <= now.wall and not may_have_copy(row):
             return [Fail(event.call, EXPIRED, "expired", "the message has expired", "send a new message")]
-        if row.kind in (Kind.ASK, Kind.ANSWER):
+        if row.kind in LIVE_KINDS:
             text = "questions and answers cannot be retried"
             hint = "run `fleettrio ask` or `fleettrio answer` again"
             tool_hint = "call fleet_ask or fleet_answer again"

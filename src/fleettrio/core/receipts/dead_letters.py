@@ -23,6 +23,7 @@ from fleettrio.core.fleet.link import BrokerLink, ForCall
 from fleettrio.core.model.actions import Action, AppendJournal, Republish, Resolve
 from fleettrio.core.model.envelopes import GatewayIdentity, control, gateway_of
 from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.kinds import REPORTED_KINDS
 from fleettrio.core.model.requests import ReportRequested, RepublishRequested
 from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import lead_key
@@ -34,11 +35,10 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import is_gid
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("DEAD_LETTER_REASONS", "REPORTED", "REPORTED_KINDS", "DeadLetterReporter", "build_report")
+__all__ = ("DEAD_LETTER_REASONS", "REPORTED", "DeadLetterReporter", "build_report")
 
 REPORTED = "dead-letter"
 """Name of the journal entry for a report."""
-REPORTED_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.BROADCAST, Kind.COORD, Kind.ASK, Kind.SPAWN, Kind.STOP})
 _REASONS = {"expired": "expired", "maxlen": "overflow", "delivery_limit": "delivery-limit"}
 """Maps the broker's `x-death` reason to the FAILED reason. `rejected` is reported by the refusing host instead."""
 DEAD_LETTER_REASONS = frozenset(_REASONS.values())

@@ -26,9 +26,9 @@ from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
 from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import ENDED, InboxRow, Key, SentRow, SentState
 from fleettrio.core.receipts.dead_letters import DEAD_LETTER_REASONS
-from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.outcomes import REFUSED, Receipt, refusal_reason

@@ -33,6 +33,7 @@ from fleettrio.core.inbound.tombstones import (
 from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import TimerHandlers
+from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.receipts.hold_reports import HoldReports
@@ -46,12 +47,10 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import msg_id_wall_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("LIVE_KINDS", "Reconciler")
+__all__ = ("Reconciler",)
 
 RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
 RECALL_DELAY_S = 1.0
-LIVE_KINDS = frozenset({Kind.ASK, Kind.ANSWER})
-"""Message kinds for which a caller is blocked waiting."""
 
 
 class Reconciler:

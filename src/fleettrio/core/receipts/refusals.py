@@ -27,6 +27,7 @@ from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer,
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.events import RefusedArrival
 from fleettrio.core.model.handlers import TimerHandlers
+from fleettrio.core.model.kinds import NEVER_REPORTED, SHORT_LIVED
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.incoming import TRUST_REASONS
@@ -34,13 +35,11 @@ from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.core.state.receipt_queue import MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, Now, Seconds, Tag, TraceId
 from fleettrio.wire.bodies import MAX_OUTCOMES, Failed, Outcome, OutcomeEntry
-from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
+from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import Refusal
 
 __all__ = ("Refusals",)
 
-_NEVER_REPORTED = RECEIPT_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK, Kind.DIRECTORY}
-_SHORT_LIVED = frozenset({Kind.PING, Kind.PONG, Kind.QUERY, Kind.TRACE, Kind.TRACED, Kind.RPC})
 UNTRUSTED_INTERVAL_S = 1.0
 MAX_PER_INTERVAL = 4 * MAX_OUTCOMES
 MAX_BACKLOG = 32_768
@@ -86,7 +85,7 @@ class Refusals:
     def refuse(self, tag: Tag, owner: QueueOwner, refusal: Refusal, now: Now) -> list[Action]:
         self.by_reason[refusal.reason] += 1
         envelope = refusal.envelope
-        if tag.epoch == BRIDGE_EPOCH and refusal.reason == "expired" and envelope and envelope.kind in _SHORT_LIVED:
+        if tag.epoch == BRIDGE_EPOCH and refusal.reason == "expired" and envelope and envelope.kind in SHORT_LIVED:
             return [Ack(tag)]  # nothing waits for it any more, and a broker would have discarded it
         note = AppendJournal(
             "refused",
@@ -135,7 +134,7 @@ class Refusals:
             return False
         if envelope.host in self._links.bridge.hosts and tag.epoch != BRIDGE_EPOCH:
             return False  # otherwise any broker login could fill the spool by naming a bridged host
-        return envelope.kind not in _NEVER_REPORTED or refusal.reason == STALE_EPOCH
+        return envelope.kind not in NEVER_REPORTED or refusal.reason == STALE_EPOCH
 
     def _can_reach(self, host: HostId) -> bool:
         return self._links.link_for(host, Kind.FAILED).is_open

@@ -28,6 +28,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, UNANSWERABLE_STATES, CallRegistry
 from fleettrio.core.model.handlers import CoreCallbacks
+from fleettrio.core.model.kinds import ENDS_ELSEWHERE, QUERYABLE_KINDS, RECALLABLE_KINDS, RECEIPTED_KINDS
 from fleettrio.core.model.rows import AUTO, COPIES, ENDED, BridgeStage, Key, SentRow, SentState
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
@@ -53,7 +54,6 @@ __all__ = (
     "NO_CONFIRM",
     "NO_RECEIPT",
     "PARTLY",
-    "RECALLABLE_KINDS",
     "RESEND_PENDING",
     "SCAN_INTERVAL_S",
     "SCAN_TIMER",
@@ -85,13 +85,6 @@ _UNKNOWN_CODES = (SLOW_LINK, "queue-unavailable")
 """The details of an `outcome-unknown` publish result that are reason codes. Any other is free text."""
 _UNDECIDED = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN}
 _MAY_FAIL = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
-RECALLABLE_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST})
-_QUERYABLE_KINDS = RECALLABLE_KINDS | {Kind.SPAWN, Kind.STOP, Kind.PAUSE}
-"""Kinds whose outcome can be queried. Control requests cannot be recalled; another request must undo them."""
-_RECEIPTED_KINDS = _QUERYABLE_KINDS | {Kind.COORD}
-"""Kinds for which the recipient's host sends a receipt. A COORD can be neither queried nor recalled."""
-_ENDS_ELSEWHERE = frozenset({Kind.ASK, Kind.COORD})
-"""Kinds that outlast the removal of their host: a question ends with its asker's wait, and COORD has its own fleet."""
 
 
 def receipt_deadline(row: SentRow, now: Now) -> Seconds:
@@ -269,7 +262,7 @@ class Outbox:
                 confirmed = self._change(
                     row, now, can_wait, state=SentState.CONFIRMED, reason="", detail="", said_by=said_by
                 )
-                if row.kind in _QUERYABLE_KINDS:
+                if row.kind in QUERYABLE_KINDS:
                     self._timers.set_if_unset(SCAN_TIMER, Seconds(now.mono + SCAN_INTERVAL_S))
                 return confirmed
             case "nacked" if row.kind == Kind.BROADCAST:
@@ -308,7 +301,7 @@ class Outbox:
 
         The host may have delivered them before that, so they are unconfirmed and not failed.
         """
-        rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in _ENDS_ELSEWHERE]
+        rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in ENDS_ELSEWHERE]
         rows = [row for row in rows if not row.is_deferred]  # the scheduler fails these when they are due
         outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": "", "recalling": False}
         return [action for row in rows for action in self._change(row, now, said_by=_without_source(row), **outcome)]
@@ -317,7 +310,7 @@ class Outbox:
         """Record that no reply can come to those of the delivered messages whose host a revocation has cut off."""
         actions: list[Action] = []
         for stored in awaited:
-            if self._roster.is_cut_off(stored.to_host) and stored.kind not in _ENDS_ELSEWHERE:
+            if self._roster.is_cut_off(stored.to_host) and stored.kind not in ENDS_ELSEWHERE:
                 row = self.get(stored.key) or stored
                 if row.state in REPLY_COMPATIBLE_STATES and not (row.answered_by or row.answer or is_open(row)):
                     actions += self._change(row, now, answer=ENDED, reason=row.reason or HOST_REVOKED, at=row.at)
@@ -380,7 +373,7 @@ class Outbox:
 
     def to_query(self, host: HostId) -> list[SentRow]:
         """Return the rows whose outcome to request from `host` when it is first seen in a session."""
-        queryable = [r for r in self.rows.values() if r.to_host == host and r.kind in _QUERYABLE_KINDS]
+        queryable = [r for r in self.rows.values() if r.to_host == host and r.kind in QUERYABLE_KINDS]
         return [r for r in queryable if not r.recalling and self._awaits_receipt(r)]
 
     def to_recall(self, host: HostId) -> list[SentRow]:
@@ -428,7 +421,7 @@ class Outbox:
         rescan_s = math.inf
         for key, row in self.rows.items():
             self._timers.set_if_unset(("bound", *key), receipt_deadline(row, now))
-            if row.state is SentState.CONFIRMED and row.kind in _QUERYABLE_KINDS and key not in self._progress:
+            if row.state is SentState.CONFIRMED and row.kind in QUERYABLE_KINDS and key not in self._progress:
                 since_ms = now.wall - row.at
                 left_s = SCAN_INTERVAL_S - since_ms / 1000 if since_ms >= 0 else 0.0  # due now if the clock moved back
                 if left_s > 0:
@@ -460,7 +453,7 @@ class Outbox:
         return []
 
     def _awaits_receipt(self, row: SentRow) -> bool:
-        if row.is_head or row.kind not in _RECEIPTED_KINDS:
+        if row.is_head or row.kind not in RECEIPTED_KINDS:
             return False
         return row.state in WAITING_STATES or row.state is SentState.HELD
 

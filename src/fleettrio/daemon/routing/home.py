@@ -7,12 +7,13 @@ from collections.abc import Callable, Iterable, Sequence
 import msgspec
 
 from fleettrio.core.model.envelopes import exchange_for, expiration_ms, header_hints
-from fleettrio.core.model.tiers import Lane, is_persistent
+from fleettrio.core.model.kinds import FANOUT_KINDS, is_persistent
+from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, fleet_file_key
 from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, PublishStatus, RawPublish
 from fleettrio.daemon.routing.context import Context
 from fleettrio.daemon.routing.model import HOME, Connection, Publish
-from fleettrio.wire.envelope import Envelope, Kind
+from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.relay import InnerMessage
 
@@ -75,7 +76,7 @@ class HomePublisher:
             id=self._context.next_serial(),
             exchange=exchange_for(envelope.kind),
             routing_key=envelope.to,
-            mandatory=envelope.kind not in (Kind.PRESENCE, Kind.BROADCAST),
+            mandatory=envelope.kind not in FANOUT_KINDS,
             persistent=is_persistent(envelope.kind),
             expiration_ms=expiration_ms(envelope, self._context.now),
             content_type=CONTENT_TYPE,

@@ -18,6 +18,7 @@ import msgspec
 
 from fleettrio.core.model.actions import Ack, AppendJournal, Reject
 from fleettrio.core.model.envelopes import gateway_of
+from fleettrio.core.model.kinds import QUERYABLE_KINDS
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, OPS, REPORTED_KEY
 from fleettrio.core.state.outcomes import REFUSED
@@ -40,8 +41,6 @@ __all__ = ("BROKER_FAILURES", "Reports")
 BROKER_FAILURES = {PublishStatus.NACKED: "inbox-full", PublishStatus.UNROUTABLE: "unroutable"}
 RETRY_DELAY_MS, RETRY_LIMIT_MS = 30_000, 3_600_000
 MAX_IN_DOUBT = 32_768
-_TRACKED_KINDS = MESSAGE_KINDS - {Kind.COORD} | {Kind.SPAWN, Kind.STOP, Kind.PAUSE}
-"""The kinds whose sender waits for an outcome."""
 
 
 class Reports:
@@ -82,7 +81,7 @@ class Reports:
         copy, by_broker = self._home.prepare(envelope, encapsulate(item)), reason in BROKER_FAILURES.values()
         if envelope.kind in RECEIPT_KINDS and by_broker and self._is_recent(envelope):
             publishes.append(self._delayed(copy))
-        elif envelope.kind in _TRACKED_KINDS and not (by_broker and publishes):
+        elif envelope.kind in QUERYABLE_KINDS and not (by_broker and publishes):
             cause = "rejected" if reason.startswith(REFUSED) else reason
             headers = {**copy.headers, "dead": f"{cause} {delivery.queue} {context.now.wall} {context.host}"}
             address = {"exchange": OPS, "routing_key": REPORTED_KEY}
@@ -130,7 +129,7 @@ class Reports:
         context = self._context
         self._journal("relay-failed", envelope, reason, detail)
         may_have_arrived = leaf in self._in_doubt or (delivery.redelivered and envelope.ts < self._started_at)
-        if may_have_arrived or envelope.kind not in _TRACKED_KINDS or (gid := self._recipient(envelope)) is None:
+        if may_have_arrived or envelope.kind not in QUERYABLE_KINDS or (gid := self._recipient(envelope)) is None:
             return []
         body = Failed(gid=gid, leaf=leaf, reason=reason, detail=detail, at=context.now.wall).to_bytes()
         receipt, header, sig = context.sign(
@@ -144,6 +143,6 @@ class Reports:
         return None if envelope.kind == Kind.BROADCAST else Gid(envelope.to)
 
     def _journal(self, what: str, envelope: Envelope, reason: str, detail: str) -> None:
-        if envelope.kind in _TRACKED_KINDS:
+        if envelope.kind in QUERYABLE_KINDS:
             subject = envelope.msg_id, self._recipient(envelope), envelope.trace_id, envelope.host
             self._context.emit(AppendJournal(what, *subject, reason, detail))

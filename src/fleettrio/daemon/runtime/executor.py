@@ -47,8 +47,9 @@ from fleettrio.core.model.events import (
     StoreFailed,
     TraceRead,
 )
+from fleettrio.core.model.kinds import lane_of
 from fleettrio.core.model.rows import InboxState
-from fleettrio.core.model.tiers import Lane, Tier, lane_of
+from fleettrio.core.model.tiers import Lane, Tier
 from fleettrio.core.model.unchecked import unchecked
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.broker.port import CONTENT_TYPE, BrokerSession, RawPublish

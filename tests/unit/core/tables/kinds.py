@@ -5,8 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.core.model.envelopes import exchange_for
-from fleettrio.core.model.tiers import is_persistent, tier_of
-from fleettrio.core.receipts.dead_letters import REPORTED_KINDS
+from fleettrio.core.model.kinds import REPORTED_KINDS, is_persistent, tier_of
 from fleettrio.wire.envelope import default_lifetime_ms, longest_lifetime_ms
 from fleettrio.wire.fleet import ALL_GRANTS
 from fleettrio.wire.kinds import Kind

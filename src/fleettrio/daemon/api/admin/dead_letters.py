@@ -18,8 +18,8 @@ import trio
 
 from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.envelopes import EXPIRY_SLACK_MS, exchange_for
+from fleettrio.core.model.kinds import is_persistent
 from fleettrio.core.model.requests import RepublishRequested
-from fleettrio.core.model.tiers import is_persistent
 from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS
 from fleettrio.daemon.api.admin.doctor import reporter_permission_error
 from fleettrio.daemon.api.auth.callers import Caller

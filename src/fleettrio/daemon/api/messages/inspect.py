@@ -6,8 +6,8 @@ import trio
 
 from fleettrio import schema
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.kinds import RECALLABLE_KINDS
 from fleettrio.core.model.rows import InboxRow, ScheduledJob
-from fleettrio.core.state.outbox import RECALLABLE_KINDS
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.scheduled import ScheduledSends
 from fleettrio.daemon.api.messages.send import SendMethods

@@ -13,6 +13,7 @@ from fleettrio.core.control.pause import ALL
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
+from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.model.rows import ENDED as ENDED_TURN
 from fleettrio.core.state.outbox import RESEND_PENDING, SLOW_LINK
@@ -38,7 +39,6 @@ from fleettrio.wire.signing import SKEW_MS
 __all__ = ("describe_pause", "inbox_status_text", "sent_status_text")
 
 _BUSY = ("working", "blocked", "away", "stopping")
-_RETRYABLE = (Kind.SEND, Kind.REPLY, Kind.BROADCAST)
 _BRIDGE_STAGES = {
     None: "no longer in the bridge's spool",
     BridgeStage.SPOOLED: "waiting for the bridge",
@@ -162,7 +162,7 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
         return f"unknown: {_reason(UNKNOWN, row, recipient)}"
     if row.expired_in_transit:
         return f"expired: it never arrived at {row.to_host}, so it was not delivered to {recipient}"
-    if row.kind in _RETRYABLE and row.to_host not in gateway.roster.bridged and gateway.outbox.is_absent(row):
+    if row.kind in RETRYABLE_KINDS and row.to_host not in gateway.roster.bridged and gateway.outbox.is_absent(row):
         # No tool can resend under the same id, and a new message could be delivered as well as this one.
         retry = f"it is safe to resend the same body: fleettrio send --retry {short_id(row.msg_id)}"
         return f"not received by {row.to_host} yet: still at the broker, or lost; {retry}"
@@ -245,7 +245,7 @@ def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
 
 def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
     """Describe the status of a message received for the local recipient `name`."""
-    if row.kind in (Kind.ASK, Kind.ANSWER) and (sentence := _received_ask(row, name, tools)):
+    if row.kind in LIVE_KINDS and (sentence := _received_ask(row, name, tools)):
         return sentence
     match row.state:
         case InboxState.WAITING:

@@ -15,8 +15,8 @@ import trio
 
 from fleettrio.core.model.actions import Ack, Reject
 from fleettrio.core.model.events import RefusedArrival
+from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner
-from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.daemon.broker.port import RawDelivery, RawHeaders
 from fleettrio.daemon.runtime.bridge.mailbox import Entry, Mailbox

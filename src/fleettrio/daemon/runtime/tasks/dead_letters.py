@@ -14,10 +14,11 @@ import msgspec
 import trio
 
 from fleettrio._util.observe import COUNTERS, failpoint, get_logger
+from fleettrio.core.model.kinds import REPORTED_KINDS
 from fleettrio.core.model.requests import ReportRequested, RepublishRequested
 from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import DEAD_LETTERS, OPS, REPORTED_KEY
-from fleettrio.core.receipts.dead_letters import REPORTED, REPORTED_KINDS, build_report
+from fleettrio.core.receipts.dead_letters import REPORTED, build_report
 from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDelivery
 from fleettrio.daemon.runtime.outcomes import OTHER

@@ -20,7 +20,7 @@ from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
 from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
 from fleettrio.core.model.envelopes import expiration_ms, header_hints
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
-from fleettrio.core.model.tiers import tier_of
+from fleettrio.core.model.kinds import tier_of
 from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
 from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
 from fleettrio.daemon.runtime.executor import COMMIT_LIMIT_S, backlog_full
