@@ -22,7 +22,7 @@ import trio
 from aiormq.connection import Connection
 
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.daemon.broker.login import Address, is_connection_refused
+from fleettrio.daemon.broker.login import Address, is_connection_refused, tls_fix
 from fleettrio.errors import (
     CertificateRejected,
     ConfigError,
@@ -71,16 +71,6 @@ _INTERNAL_ERROR = 541
 _MIN_FRAME_MAX = 4096
 """The smallest `frame_max` that AMQP allows."""
 _HINT = "Reinstall fleettrio with the dependency versions in requirements.lock."
-_UNTRUSTED_HINT = "Set broker.ca_file to the certificate of the CA that signed the broker's certificate."
-_CERTIFICATE_HINTS = {
-    **dict.fromkeys((9, 10), "Check this machine's clock, and renew the broker's or the CA's certificate if expired."),
-    **dict.fromkeys((62, 64), "Use a host name in the broker URI that the broker's certificate lists, or reissue it."),
-    **dict.fromkeys(
-        (79, 85, 86, 89, 92),
-        "Reissue the certificates with key identifiers, and the CA's with keyUsage and critical basicConstraints.",
-    ),
-}
-"""Advice by OpenSSL's `X509_V_ERR_*` code: validity period, host name, and Python 3.13's strict checks."""
 
 
 def check_versions() -> None:
@@ -200,8 +190,7 @@ def _connect_error(address: Address, error: BaseException) -> SessionLost:
                 hint="Check that the virtual host exists and that this user has permissions in it.",
             )
         case ssl.SSLCertVerificationError(verify_code=code):
-            hint = _CERTIFICATE_HINTS.get(code, _UNTRUSTED_HINT)
-            return CertificateRejected(f"{address}: {describe_error(error)}", verify_code=code, hint=hint)
+            return CertificateRejected(f"{address}: {describe_error(error)}", verify_code=code, hint=tls_fix(code))
         case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "RECORD_LAYER_FAILURE"):  # the reply is not a TLS record
             return TlsMismatch(
                 f"{address}: the port does not use TLS, but the URI starts with amqps://",
