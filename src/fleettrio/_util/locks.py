@@ -2,14 +2,48 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
+import os
+import time
 from pathlib import Path
 
-__all__ = ("lock_holder", "lock_path")
+__all__ = ("lock_holder", "lock_path", "take_lock", "try_lock")
+
+_POLL_S = 0.05
 
 
 def lock_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.lock")
+
+
+def take_lock(path: Path, *, wait_s: float = 0.0) -> contextlib.AbstractContextManager[object]:
+    """Take the lock for `path`, and return a context manager that releases it.
+
+    Raise `BlockingIOError` if another process still holds it after `wait_s`, and `OSError` if it cannot be opened.
+    """
+    deadline = time.monotonic() + wait_s
+    with contextlib.ExitStack() as held:
+        handle = os.open(lock_path(path), os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+        # Never unlink the file: a process that has already opened it would lock an inode that no one else can see.
+        held.callback(os.close, handle)
+        while not try_lock(handle):
+            if time.monotonic() >= deadline:
+                raise BlockingIOError(f"another process holds {lock_path(path)}")
+            time.sleep(_POLL_S)
+        with contextlib.suppress(OSError):  # a full disk must not prevent start-up
+            os.ftruncate(handle, 0)
+            os.write(handle, f"{os.getpid()}\n".encode())
+        return held.pop_all()
+
+
+def try_lock(handle: int) -> bool:
+    """Try to lock an open file or folder. Closing the descriptor releases the lock."""
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def lock_holder(path: Path) -> int | None:

@@ -7,14 +7,13 @@ and each job has its own backoff, so that neither a backlog nor a failure in one
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import functools
-import os
 import random
 import time
 from collections.abc import Callable, Collection, Iterator
 from typing import NoReturn
 
+from fleettrio._util.locks import take_lock
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.courier.client import Client
 from fleettrio.bridge.courier.transfer import Poller, connect, courier_id, push_spools
@@ -53,18 +52,13 @@ def run_courier(root: Root, sources: Collection[str] = ()) -> NoReturn:
 @contextlib.contextmanager
 def _sole_courier(root: Root) -> Iterator[None]:
     """Hold the root's courier lock, which the kernel releases if the process dies. Remove `alive` at the end."""
-    path = root.bridge / "run.lock"
-    path.touch(0o600)
-    with path.open("ab") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise FleetTrioError(
-                f"another `fleettrio-bridge run` is using {root.path}", hint="keep that one, or stop it first"
-            ) from None
-        with contextlib.suppress(OSError):  # the pid lets `fleettrio service install` take over
-            lock.truncate(0)
-            os.write(lock.fileno(), f"{os.getpid()}\n".encode())
+    try:
+        lock = take_lock(root.bridge / "run")  # its pid lets `fleettrio service install` take over
+    except BlockingIOError:
+        raise FleetTrioError(
+            f"another `fleettrio-bridge run` is using {root.path}", hint="keep that one, or stop it first"
+        ) from None
+    with lock:
         try:
             yield
         finally:

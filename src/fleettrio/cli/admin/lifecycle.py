@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import pathlib
 import signal
@@ -12,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 
 from fleettrio._util.environment import inheritable, login_environment
-from fleettrio._util.locks import lock_holder, lock_path
+from fleettrio._util.locks import lock_holder, lock_path, try_lock
 from fleettrio._util.logfile import log_tail
 from fleettrio._util.processes import has_open, is_running
 from fleettrio.cli.common.connect import try_connect
@@ -74,21 +73,12 @@ def start_daemon(paths: Paths, *, keep_env: bool = False) -> Client:
     try:
         with ProgressLine() as line:
             deadline = time.monotonic() + START_TIMEOUT_S
-            while not _try_lock(lock_fd) and time.monotonic() < deadline:
+            while not try_lock(lock_fd) and time.monotonic() < deadline:
                 line.show("waiting for another command to start the daemon")
                 time.sleep(POLL_S)
         return try_connect() or _launch(paths, manager, env)
     finally:
         os.close(lock_fd)
-
-
-def _try_lock(lock_fd: int) -> bool:
-    """Try to lock the directory. Closing the descriptor releases the lock."""
-    try:
-        fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
 
 
 def _launch(paths: Paths, manager: Manager | None, env: Mapping[str, str]) -> Client:

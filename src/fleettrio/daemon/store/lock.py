@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from fleettrio._util.locks import lock_path
+from fleettrio._util.locks import lock_holder, lock_path, take_lock
 from fleettrio.config.paths import filesystem_of
 from fleettrio.daemon.store.errors import store_error
 from fleettrio.errors import StoreError
@@ -31,24 +30,18 @@ def open_store_file(path: Path) -> int:
 def hold_lock(path: Path) -> Iterator[None]:
     """Hold the lock for the store at `path`. Raise `StoreError` immediately if another process holds it."""
     _refuse_shared(path)
-    handle = open_store_file(lock_path(path))
     try:
-        try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            holder = os.pread(handle, 20, 0).decode("ascii", "replace").strip() or "unknown"
-            raise StoreError(
-                f"another fleettrio daemon (pid {holder}) holds {path}",
-                reason="locked",
-                hint="use the running daemon, stop it with `fleettrio down`, or set a different FLEETTRIO_HOME",
-            ) from None
-        with contextlib.suppress(OSError):  # the pid is informational; a full disk must not prevent start-up
-            os.ftruncate(handle, 0)
-            os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
+        lock = take_lock(path)
+    except BlockingIOError:
+        raise StoreError(
+            f"another fleettrio daemon (pid {lock_holder(path) or 'unknown'}) holds {path}",
+            reason="locked",
+            hint="use the running daemon, stop it with `fleettrio down`, or set a different FLEETTRIO_HOME",
+        ) from None
+    except OSError as error:
+        raise store_error(error, f"opening {lock_path(path)}") from error
+    with lock:
         yield
-    finally:
-        # Never unlink the file: a process that has already opened it would lock an inode that no one else can see.
-        os.close(handle)
 
 
 def _refuse_shared(path: Path) -> None:

@@ -6,7 +6,6 @@ The record outlives a supervisor that is killed, so that the next one can stop t
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import signal
 import time
@@ -15,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio._util.locks import lock_holder, lock_path
+from fleettrio._util.locks import lock_holder, lock_path, take_lock
 from fleettrio._util.processes import descendants_of, environment_of, has_open, is_running
 from fleettrio.deploy.broker.installation import BrokerNodeError
 from fleettrio.deploy.broker.node import Node
@@ -74,25 +73,15 @@ def write_record(files: BrokerFiles, record: Record) -> None:
 @contextlib.contextmanager
 def hold_lock(files: BrokerFiles) -> Iterator[None]:
     """Hold the supervisor's lock, or raise `AlreadyRunning`."""
-    handle = os.open(lock_path(_record_file(files)), os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     try:
-        deadline = time.monotonic() + _LOCK_LIMIT_S  # `supervisor_pid` takes the lock for an instant
-        while True:
-            try:
-                fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError:
-                if time.monotonic() > deadline:
-                    raise AlreadyRunning(
-                        f"the managed broker is already running (process {supervisor_pid(files) or 'unknown'})",
-                        hint="stop it with `fleettrio down`",
-                    ) from None
-                time.sleep(_POLL_S)
-        os.ftruncate(handle, 0)
-        os.write(handle, f"{os.getpid()}\n".encode())
+        lock = take_lock(_record_file(files), wait_s=_LOCK_LIMIT_S)  # `supervisor_pid` takes the lock for an instant
+    except BlockingIOError:
+        raise AlreadyRunning(
+            f"the managed broker is already running (process {supervisor_pid(files) or 'unknown'})",
+            hint="stop it with `fleettrio down`",
+        ) from None
+    with lock:
         yield
-    finally:
-        os.close(handle)
 
 
 def supervisor_pid(files: BrokerFiles) -> int:
