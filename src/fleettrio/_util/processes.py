@@ -43,10 +43,13 @@ __all__ = (
     "status_of",
     "suspend",
     "user_of",
+    "wait_for_exit",
     "working_in",
 )
 
 T = TypeVar("T")
+
+_POLL_S = 0.05
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -81,6 +84,16 @@ def is_running(pid: int, started: int | None = None) -> bool:
     # Release 0.1.0 stored 0 as every start time on macOS.
     is_unknown = started is None or (sys.platform == "darwin" and started == 0)
     return status is not None and not status.is_zombie and (is_unknown or status.started == started)
+
+
+def wait_for_exit(pid: int, limit_s: float) -> bool:
+    """Wait for any process to exit. Return False on timeout."""
+    deadline = time.monotonic() + limit_s
+    while is_running(pid):
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(_POLL_S)
+    return True
 
 
 def arguments_of(pid: int) -> list[str]:

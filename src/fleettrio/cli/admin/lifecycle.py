@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from fleettrio._util.environment import inheritable, login_environment
 from fleettrio._util.locks import lock_holder, lock_path, try_lock
 from fleettrio._util.logfile import log_tail
-from fleettrio._util.processes import has_open, is_running
+from fleettrio._util.processes import has_open, wait_for_exit
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import ProgressLine, note, warn, warn_ignored
@@ -35,7 +35,7 @@ __all__ = (
     "start_managed_broker",
     "stop_daemon",
     "stop_managed_broker",
-    "wait_for_exit",
+    "wait_for_stop",
 )
 
 START_TIMEOUT_S = 30.0
@@ -127,7 +127,7 @@ def stop_daemon() -> str:
     # Ask the daemon first, even if it is a service: it checks who the caller is, and returns a summary.
     pid, detail = _request_stop()
     if pid:
-        wait_for_exit("the daemon", pid)
+        wait_for_stop("the daemon", pid)
     paths = resolve_paths(os.environ)
     if manager := _service_manager(paths):
         require_operator(paths)
@@ -135,18 +135,15 @@ def stop_daemon() -> str:
     return (detail or "the daemon has stopped") if pid else ""
 
 
-def wait_for_exit(program: str, pid: int) -> None:
+def wait_for_stop(program: str, pid: int) -> None:
     """Wait for a process that was asked to stop. Raise `FleetTrioError` on timeout."""
     with ProgressLine() as line:
-        started = time.monotonic()
-        while is_running(pid):
-            if time.monotonic() - started > _STOP_TIMEOUT_S:
-                raise FleetTrioError(
-                    f"{program} (process {pid}) is still running after {_STOP_TIMEOUT_S:.0f} s",
-                    hint=f"wait, or run `kill -9 {pid}`",
-                )
-            line.show("stopping")
-            time.sleep(POLL_S)
+        line.show("stopping")
+        if not wait_for_exit(pid, _STOP_TIMEOUT_S):
+            raise FleetTrioError(
+                f"{program} (process {pid}) is still running after {_STOP_TIMEOUT_S:.0f} s",
+                hint=f"wait, or run `kill -9 {pid}`",
+            )
 
 
 def _request_stop() -> tuple[int, str]:

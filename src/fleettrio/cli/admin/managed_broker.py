@@ -19,6 +19,7 @@ import msgspec
 from fleettrio._util.environment import inheritable
 from fleettrio._util.files import locked
 from fleettrio._util.logfile import log_tail
+from fleettrio._util.processes import wait_for_exit
 from fleettrio.cli.common.output import ProgressLine, echo, note
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
@@ -244,7 +245,7 @@ def stop_broker(paths: Paths) -> bool:
             line.show("stopping the broker")
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-            if not running.wait_for_exit(pid, 2 * running.STOP_LIMIT_S):
+            if not wait_for_exit(pid, 2 * running.STOP_LIMIT_S):
                 raise FleetTrioError(
                     f"the managed broker (process {pid}) is still running after {2 * running.STOP_LIMIT_S:.0f} s",
                     hint=f"wait, or run `kill -9 {pid}` and then `fleettrio down`",

@@ -11,7 +11,7 @@ import msgspec
 
 from fleettrio.bridge.amq.root import Root
 from fleettrio.cli.admin.daemon import start_host
-from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker, wait_for_exit
+from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker, wait_for_stop
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
@@ -113,7 +113,7 @@ def _restart_courier(manager: Manager, running_pid: int) -> None:
     if running_pid not in (0, service_pid):
         with contextlib.suppress(ProcessLookupError):
             os.kill(running_pid, signal.SIGTERM)
-        wait_for_exit("the courier", running_pid)
+        wait_for_stop("the courier", running_pid)
     manager.start("courier")
 
 

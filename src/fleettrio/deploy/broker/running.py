@@ -8,14 +8,13 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 
 from fleettrio._util.locks import lock_holder, lock_path, take_lock
-from fleettrio._util.processes import descendants_of, environment_of, has_open, is_running
+from fleettrio._util.processes import descendants_of, environment_of, has_open, is_running, wait_for_exit
 from fleettrio.deploy.broker.installation import BrokerNodeError
 from fleettrio.deploy.broker.node import Node
 from fleettrio.deploy.broker.settings import BrokerFiles, Settings
@@ -31,13 +30,11 @@ __all__ = (
     "read_record",
     "stop_node",
     "supervisor_pid",
-    "wait_for_exit",
     "write_record",
 )
 
 STOP_LIMIT_S = 45.0
 _LOCK_LIMIT_S = 1.0
-_POLL_S = 0.05
 
 
 class AlreadyRunning(BrokerNodeError):
@@ -123,16 +120,6 @@ def stop_node(files: BrokerFiles) -> bool:
             wait_for_exit(pid, STOP_LIMIT_S)
     _record_file(files).unlink(missing_ok=True)
     return bool(processes)
-
-
-def wait_for_exit(pid: int, limit_s: float) -> bool:
-    """Wait for any process to exit. Return False on timeout."""
-    deadline = time.monotonic() + limit_s
-    while is_running(pid):
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(_POLL_S)
-    return True
 
 
 def _signal(pid: int, signum: signal.Signals) -> None:
