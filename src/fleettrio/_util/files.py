@@ -22,6 +22,7 @@ __all__ = (
     "read_regular",
     "sync_files",
     "sync_folder",
+    "write_atomic",
 )
 
 SQLITE_DURABILITY = ("PRAGMA synchronous = FULL", "PRAGMA fullfsync = ON")
@@ -71,19 +72,23 @@ def _sync(path: Path, flags: int = 0) -> None:
 
 
 def publish(path: Path, data: bytes, *, tmp: Path, sync: bool = True) -> None:
-    """Write and fsync a file in the folder `tmp`, then give it the name `path`, or raise `FileExistsError`.
+    """Create `path` with `write_atomic`, using a temporary file in the folder `tmp`."""
+    write_atomic(path, data, tmp / f".tmp-{secrets.token_hex(8)}", replace=False, sync=sync)
+
+
+def write_atomic(path: Path, data: bytes, temporary: Path, *, replace: bool, sync: bool = True) -> None:
+    """Write and fsync `temporary`, then give it the name `path`. Without `replace`, may raise `FileExistsError`.
 
     Readers never see a partial file. The new name is durable only after `sync_folder`, which a batch can share.
     Without `sync`, the contents are durable only after `sync_files`.
     """
-    temporary = tmp / f".tmp-{secrets.token_hex(8)}"
     try:
         with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(data)
             file.flush()
             if sync:
                 flush_to_disk(file.fileno())
-        os.link(temporary, path)
+        (os.replace if replace else os.link)(temporary, path)
     except OSError as error:
         error.filename = error.filename or str(path)  # a failed write or fsync names no file
         raise

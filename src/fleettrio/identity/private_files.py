@@ -6,14 +6,13 @@ looser is refused, with the command that fixes it. Fixing the mode silently woul
 
 from __future__ import annotations
 
-import contextlib
 import os
 import secrets
 import shlex
 import stat
 from pathlib import Path
 
-from fleettrio._util.files import flush_to_disk, make_folder, sync_folder
+from fleettrio._util.files import make_folder, sync_folder, write_atomic
 from fleettrio.errors import ConfigError
 
 __all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "read_secret", "write_private")
@@ -131,27 +130,11 @@ def write_private(path: Path, data: bytes, *, replace: bool) -> bool:
     the loser gets False and can read the winner's contents.
     """
     make_private_folder(path.parent)
-    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
-        _write_new(temporary, data)
-        if replace:
-            os.replace(temporary, path)
-        else:
-            try:
-                os.link(temporary, path)
-            except FileExistsError:
-                return False
+        write_atomic(path, data, path.with_name(f".{path.name}.{secrets.token_hex(4)}"), replace=replace)
         sync_folder(path.parent)
+    except FileExistsError:
+        return False
     except OSError as error:
         raise ConfigError([f"{path} cannot be written: {error.strerror}"]) from error
-    finally:
-        with contextlib.suppress(OSError):
-            temporary.unlink()
     return True
-
-
-def _write_new(path: Path, data: bytes) -> None:
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600), "wb") as file:
-        file.write(data)
-        file.flush()
-        flush_to_disk(file.fileno())
