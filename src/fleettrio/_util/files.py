@@ -8,11 +8,13 @@ import fcntl
 import os
 import secrets
 import stat
+import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 __all__ = (
     "SQLITE_DURABILITY",
+    "delete_old",
     "flush_to_disk",
     "list_messages",
     "list_names",
@@ -125,6 +127,20 @@ def list_names(folder: Path) -> list[str]:
 def list_messages(folder: Path) -> list[str]:
     """Return the sorted names of the message files in `folder`, which may be missing."""
     return [name for name in list_names(folder) if name.endswith(".md")]
+
+
+def delete_old(folder: Path, age_s: float, *, by_ctime: bool) -> None:
+    """Delete the files in `folder`, which may be missing, that are older than `age_s`. Skip those that fail.
+
+    A move changes a file's ctime but not its mtime, so `by_ctime` counts from its arrival in the folder.
+    """
+    cutoff = time.time() - age_s
+    with contextlib.suppress(FileNotFoundError), os.scandir(folder) as entries:
+        for entry in entries:
+            with contextlib.suppress(OSError):
+                found = entry.stat(follow_symlinks=False)
+                if (found.st_ctime if by_ctime else found.st_mtime) < cutoff:
+                    os.unlink(entry)
 
 
 @contextlib.contextmanager

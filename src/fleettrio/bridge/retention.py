@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import time
 from pathlib import Path
 
+from fleettrio._util.files import delete_old
 from fleettrio.bridge.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.outgoing import spool_handles
 
@@ -30,9 +30,4 @@ def prune(root: Root) -> None:
 
 def prune_folder(folder: Path) -> None:
     """Delete the files that have been in `folder` for longer than the retention period."""
-    cutoff = time.time() - RETENTION_S
-    with contextlib.suppress(FileNotFoundError), os.scandir(folder) as entries:
-        for entry in entries:
-            with contextlib.suppress(OSError):
-                if entry.stat(follow_symlinks=False).st_ctime < cutoff:  # a move changes ctime, but not mtime
-                    os.unlink(entry)
+    delete_old(folder, RETENTION_S, by_ctime=True)

@@ -9,11 +9,11 @@ from __future__ import annotations
 import contextlib
 import math
 import time
-from collections.abc import Iterable, Iterator
-from pathlib import Path
+from collections.abc import Iterator
 
 import trio
 
+from fleettrio._util.files import delete_old
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.bridge.amq.root import Root
 from fleettrio.core.model.actions import Publish
@@ -131,7 +131,9 @@ class BridgeTask:
         self._set_error("receive", self._mailbox.error)
         if now.mono >= self._prune_at:
             self._prune_at = now.mono + PRUNE_S
-            _prune((*self._spool.folders, *self._mailbox.archives))
+            for folder in (*self._spool.folders, *self._mailbox.archives):
+                with contextlib.suppress(OSError):
+                    delete_old(folder, RETENTION_MS / 1000, by_ctime=False)  # no message lives longer
         try:
             return stages, abs(time.time() - self._root.alive.stat().st_mtime) <= LIVE_S
         except OSError:
@@ -151,14 +153,3 @@ class BridgeTask:
             log.error("bridge root unusable", activity=activity, reason=error)
         if error:
             self._errors[activity] = error
-
-
-def _prune(folders: Iterable[Path]) -> None:
-    """Delete the files that are older than any message can be."""
-    cutoff = time.time() - RETENTION_MS / 1000
-    for folder in folders:
-        with contextlib.suppress(OSError):
-            for path in folder.iterdir():
-                with contextlib.suppress(OSError):
-                    if path.lstat().st_mtime < cutoff:
-                        path.unlink()
