@@ -40,6 +40,7 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import EXPIRED, NO_BROKER, USAGE
 from fleettrio.schema import AgentView, InboxMessage, MessageView
 from fleettrio.schema.asks import Answer, Ask
+from fleettrio.schema.base import DEPTH_LIMIT
 from fleettrio.schema.claims import Claim, Claimed, Release
 from fleettrio.schema.messages import Ack
 
@@ -52,7 +53,6 @@ RECONNECT_S = 60.0
 _POLL_S = 50.0
 """The longest poll that the daemon allows."""
 _MAX_RETURNED = 1024
-_MAX_DEPTH = 65_536
 _UNDELIVERABLE = frozenset({"too-late", "recipient-gone"})
 """Errors with which the daemon refuses a valid message, besides those with the exit code `NO_BROKER`."""
 
@@ -345,7 +345,7 @@ class Operations(Generic[M, K]):
                 elif awaited is not None and awaited.from_inbox is None:
                     awaited.from_inbox = message
                 else:
-                    self._depth = min(message.depth + 1, _MAX_DEPTH)
+                    self._depth = min(message.depth + 1, DEPTH_LIMIT)
                     return self._message(message)
             if not pulled.messages and time.monotonic() >= deadline:
                 return None

@@ -13,6 +13,7 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp
 
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed
+from fleettrio.client.link import CALL_TIMEOUT_S
 from fleettrio.dashboard.actions import REQUESTS, Action
 from fleettrio.dashboard.daemon import Daemon, Problem
 from fleettrio.dashboard.events import EventStream
@@ -21,8 +22,6 @@ from fleettrio.dashboard.topics import topics_of
 from fleettrio.errors import FleetTrioError
 
 __all__ = ("make_app",)
-
-_REQUEST_TIMEOUT_S = 75.0
 
 
 def make_app(daemon: Daemon, token: str) -> ASGIApp:
@@ -40,7 +39,7 @@ def make_app(daemon: Daemon, token: str) -> ASGIApp:
         if isinstance(action, Response):
             return action
         try:
-            return json_response(await daemon.run(lambda client: handler(client, action), _REQUEST_TIMEOUT_S))
+            return json_response(await daemon.run(lambda client: handler(client, action), CALL_TIMEOUT_S))
         except FleetTrioError as error:
             return json_response(Problem.of(error), 409 if isinstance(error, CallFailed) else 503)
         finally:

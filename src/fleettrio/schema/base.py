@@ -23,7 +23,8 @@ Line = Annotated[str, Meta(max_length=256)]
 """A name, address, id or label. The limit fits every valid value and keeps log lines short."""
 Path = Annotated[str, Meta(max_length=4096)]
 Seconds = Annotated[float, Meta(ge=0)]
-Depth = Annotated[int, Meta(ge=1, le=65_536)]
+DEPTH_LIMIT = 65_536
+Depth = Annotated[int, Meta(ge=1, le=DEPTH_LIMIT)]
 """A number of agent-to-agent hops since operator input."""
 Pid = Annotated[int, Meta(ge=0, le=2**31 - 1)]
 

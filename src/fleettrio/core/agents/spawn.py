@@ -25,6 +25,7 @@ from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, DropEntity, Launch, OpenInbox, RecordEntity, RecordSpawn, WatchEntity
+from fleettrio.core.model.depth import MAX_DEPTH
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Adopted, AgentSeen, Launched, SpawnFailed, SpawnReady
 from fleettrio.core.model.handlers import Handlers, Refused
@@ -36,10 +37,7 @@ from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import derive_gid, is_name
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("CRASHED", "MAX_DEPTH", "Admission", "Spawns", "unknown_profile_error")
-
-MAX_DEPTH = 32
-"""Number of agent-to-agent hops without operator input at which SPAWN requests start to fail."""
+__all__ = ("CRASHED", "Admission", "Spawns", "unknown_profile_error")
 
 CRASHED = "crashed-mid-spawn"
 _REASON_PREFIX = "spawn: "

@@ -31,7 +31,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.rate_limit import PER_PAIR, PER_RECIPIENT, RateLimiter
 from fleettrio.core.model.actions import Action, AppendJournal
-from fleettrio.core.model.depth import Depths
+from fleettrio.core.model.depth import MAX_DEPTH, Depths
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
@@ -43,7 +43,6 @@ __all__ = ("LOOP", "LoopGuard")
 
 LOOP = "loop"
 MAX_DIRECTION_CHANGES = 8
-MAX_DEPTH = 32
 SAME_BODY_MS = 5 * 60_000
 FLOWS_PER_HOST, BODIES_PER_HOST = 1_024, 1_024
 

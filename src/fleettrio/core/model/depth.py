@@ -21,7 +21,10 @@ from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, HostId, TraceId
 
-__all__ = ("Depths", "HopContext")
+__all__ = ("MAX_DEPTH", "Depths", "HopContext")
+
+MAX_DEPTH = 32
+"""The depth from which messages are held, and questions and SPAWN requests fail."""
 
 
 class HopContext(msgspec.Struct, frozen=True):

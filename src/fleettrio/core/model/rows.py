@@ -18,6 +18,7 @@ __all__ = (
     "CALL",
     "COPIES",
     "DEFERRED",
+    "DELIVERED_STATES",
     "ENDED",
     "SIZE_SEPARATOR",
     "BridgeStage",
@@ -85,6 +86,8 @@ class InboxState(enum.StrEnum):
         return self in _FINAL
 
 
+DELIVERED_STATES: frozenset[str] = frozenset({InboxState.INJECTED, InboxState.DRAINED})
+"""The states of a delivered message. `SentState` has the same values."""
 _OPEN = frozenset({InboxState.WAITING, InboxState.INJECTING, InboxState.OFFERED})
 _FINAL = frozenset(
     {

@@ -27,7 +27,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AtCoordinator, Publish
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import CoreCallbacks
-from fleettrio.core.model.rows import ENDED, InboxRow, InboxState, Key
+from fleettrio.core.model.rows import DELIVERED_STATES, ENDED, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds, TurnId
 from fleettrio.wire.bodies import Failed, Injected, Outcome, OutcomeEntry, TurnNotice
@@ -96,7 +96,7 @@ def _may_be_delayed(row: InboxRow) -> bool:
     if row.stale:  # the sender should have the drift note before the reply
         return False
     if row.kind == Kind.REPLY:
-        return row.state in (InboxState.INJECTED, InboxState.DRAINED)
+        return row.state in DELIVERED_STATES
     return row.state is InboxState.INJECTED and row.wants_reply and row.answer != ENDED
 
 

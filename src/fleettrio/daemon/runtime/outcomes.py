@@ -16,7 +16,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, StoreMessage
-from fleettrio.core.model.rows import SentRow
+from fleettrio.core.model.rows import DELIVERED_STATES, SentRow
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.ids import WallMs
 from fleettrio.wire.kinds import MESSAGE_KINDS
@@ -27,7 +27,6 @@ OTHER = "other"
 BUCKETS_MS = (5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 10_000, 30_000, 120_000, 600_000, 3_600_000, 21_600_000)
 """The upper bounds of the histograms. An idle agent takes milliseconds, and one in a long turn takes hours."""
 
-_DELIVERED = frozenset({"injected", "drained"})
 _CODE = re.compile(r"[a-z-]*")
 """The start of a reason, without a suffix such as that of `refused: signature at beta`."""
 _RECEIVED = {
@@ -84,7 +83,7 @@ class OutcomeStats:
                 row, before = action.row, action.before
                 if before is None or before.state is row.state or row.kind not in MESSAGE_KINDS:
                     continue
-                if row.state in _DELIVERED:
+                if row.state in DELIVERED_STATES:
                     self.received[row.state][""] += 1
                     self.inbox_wait.add(wall - row.arrived_at)
                 elif row.state in _RECEIVED:
@@ -98,8 +97,8 @@ class OutcomeStats:
     def _record_sent(self, row: SentRow, before: str, wall: WallMs) -> None:
         if row.state == before or not row.to_host or row.kind not in MESSAGE_KINDS:
             return
-        if row.state in _DELIVERED:
-            if before not in _DELIVERED:  # a reply that overtakes the receipt makes it `injected`, and then `drained`
+        if row.state in DELIVERED_STATES:
+            if before not in DELIVERED_STATES:  # a reply that overtakes the receipt gives `injected`, then `drained`
                 self.sent[row.state][""] += 1
                 self.latency.add(wall - row.ts)
         elif row.expired_in_transit or (row.state == "expired" and (row.said_by == "report" or REFUSED in row.reason)):

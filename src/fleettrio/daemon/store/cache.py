@@ -14,7 +14,7 @@ from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 
 from fleettrio.core.model.actions import RecordInbox, StoreAction, StoreMessage
-from fleettrio.core.model.rows import InboxState, Key
+from fleettrio.core.model.rows import DELIVERED_STATES, Key
 from fleettrio.daemon.store.tables import StoredMessage
 from fleettrio.ids import MsgId
 
@@ -22,7 +22,6 @@ __all__ = ("WriteCache",)
 
 MAX_BODIES, MAX_BYTES = 8_192, 32 * 1024 * 1024
 MAX_IDS = 65_536
-_DELIVERED = (InboxState.DRAINED, InboxState.INJECTED)
 
 
 class WriteCache:
@@ -48,7 +47,7 @@ class WriteCache:
             if type(action) is RecordInbox:
                 if action.before is None:  # otherwise the key is already cached or below the bound
                     ids[action.row.msg_id, action.row.gid] = None
-                elif action.row.state in _DELIVERED and (done := self._messages.pop(action.row.key, None)):
+                elif action.row.state in DELIVERED_STATES and (done := self._messages.pop(action.row.key, None)):
                     self._bytes -= done.row.size
             elif type(action) is StoreMessage:
                 key = action.row.msg_id, action.row.gid
