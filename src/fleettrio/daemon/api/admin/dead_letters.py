@@ -11,7 +11,7 @@ nothing yet then starts again on the next session.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import trio
@@ -46,6 +46,8 @@ FAILOVER_S = 15.0
 """The time after which a request no longer starts again."""
 _POLL_S = 0.25
 
+_Method = Callable[[Any, Realm], Awaitable[Any]]
+
 
 class DeadLetterMethods:
     """Handlers for the dead-letter queue. Only the operator may call them."""
@@ -57,11 +59,10 @@ class DeadLetterMethods:
         self._lock = trio.Lock()
 
     def methods(self) -> dict[str, Handler]:
-        methods: dict[str, Handler] = {"list": self.list, "show": self.show, "retry": self.retry, "drop": self.drop}
+        methods: dict[str, _Method] = {"list": self.list, "show": self.show, "retry": self.retry, "drop": self.drop}
         return {f"dlq_{name}": self._across_sessions(method) for name, method in methods.items()}
 
-    async def list(self, params: schema.ListLetters, caller: Caller, connection: Connection) -> schema.DeadLetters:
-        realm = self._realm(params.coordinator)
+    async def list(self, params: schema.ListLetters, realm: Realm) -> schema.DeadLetters:
         async with self._session(realm) as broker:
             try:
                 totals = [await broker.message_count(queue) or 0 for queue in (REPORTED_DEAD_LETTERS, DEAD_LETTERS)]
@@ -77,8 +78,7 @@ class DeadLetterMethods:
         reported, waiting = totals or (len(found), 0)
         return schema.DeadLetters(found[: params.limit], reported, waiting, counted=bool(totals))
 
-    async def show(self, params: schema.ShowLetter, caller: Caller, connection: Connection) -> schema.ShownLetter:
-        realm = self._realm(params.coordinator)
+    async def show(self, params: schema.ShowLetter, realm: Realm) -> schema.ShownLetter:
         async with self._session(realm) as broker:
             raw = await self._find(broker, params.id)
         letter = self._letter(raw, realm)
@@ -87,9 +87,8 @@ class DeadLetterMethods:
             letter, raw.body, one_line(summary, 200) or clean(raw.body), self._status_text(letter, realm)
         )
 
-    async def retry(self, params: schema.RetryLetter, caller: Caller, connection: Connection) -> base.Done:
+    async def retry(self, params: schema.RetryLetter, realm: Realm) -> base.Done:
         """Republish a dead letter unchanged to its original address. Recipients discard duplicates."""
-        realm = self._realm(params.coordinator)
         async with self._session(realm) as broker:
             raw = await self._find(broker, params.id)
             parsed = self._parsed(raw)
@@ -114,8 +113,8 @@ class DeadLetterMethods:
             broker.ack(raw.tag)
         return base.Done(f"resent {short_id(envelope.msg_id)}")
 
-    async def drop(self, params: schema.DropLetters, caller: Caller, connection: Connection) -> base.Done:
-        async with self._session(self._realm(params.coordinator)) as broker:
+    async def drop(self, params: schema.DropLetters, realm: Realm) -> base.Done:
+        async with self._session(realm) as broker:
             if params.id:
                 raw = await self._find(broker, params.id)
                 broker.ack(raw.tag)
@@ -134,16 +133,16 @@ class DeadLetterMethods:
 
     # --- helpers
 
-    def _across_sessions(self, method: Handler) -> Handler:
+    def _across_sessions(self, method: _Method) -> Handler:
         """Return a handler that repeats `method` on the next session if it loses its own."""
 
-        async def handle(params: Any, caller: Caller, connection: Connection) -> Any:
+        async def handle(params: Any, caller: Caller, _connection: Connection) -> Any:
             _require_operator(caller)
             realm, deadline = self._realm(params.coordinator), trio.current_time() + FAILOVER_S
             while True:
                 session = realm.session
                 try:
-                    return await method(params, caller, connection)
+                    return await method(params, realm)
                 except SessionLost as lost:
                     error = _interrupted(lost)
                 while trio.current_time() < deadline:
