@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 import click
 import msgspec
 
+from fleettrio._util.durations import format_duration
 from fleettrio._util.files import list_messages, list_names
 from fleettrio.bridge import quarantine
 from fleettrio.bridge.amq.names import is_name
@@ -22,7 +23,7 @@ from fleettrio.bridge.settings import Bridge, open_bridge
 from fleettrio.cli.bridge.common import examples, root_option
 from fleettrio.cli.bridge.trust import PeerView, view_peers
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import echo, format_duration, print_json
+from fleettrio.cli.common.output import echo, print_json
 from fleettrio.config.paths import filesystem_of
 from fleettrio.errors import ConfigError
 
@@ -62,7 +63,7 @@ def status(root: Root, as_json: bool) -> None:
     if as_json:
         print_json(result)
         return
-    age = format_duration(max(0, now_ms() - result.polled_at) / 1000)
+    age = format_duration((now_ms() - result.polled_at) / 1000)
     courier = f"last polled {age} ago" if result.polled_at else "`run` is not polling"
     rows = {
         "host": result.host,

@@ -26,7 +26,6 @@ __all__ = (
     "WIDTH",
     "ProgressLine",
     "echo",
-    "format_duration",
     "format_time",
     "note",
     "print_error",
@@ -211,14 +210,6 @@ def format_time(wall_ms: int) -> str:
     today = time.localtime()
     form = "%H:%M" if local[:3] == today[:3] else "%m-%d %H:%M" if local[0] == today[0] else "%Y-%m-%d"
     return time.strftime(form, local)
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration in a single unit: `12 s`, `3 min`, `2 h` or `5 d`."""
-    for unit, size in (("d", 86_400), ("h", 3_600), ("min", 60)):
-        if seconds >= 2 * size or (unit == "min" and seconds >= size):
-            return f"{seconds / size:.0f} {unit}"
-    return f"{seconds:.0f} s"
 
 
 def _display_width(text: str) -> int:

@@ -14,7 +14,7 @@ import time
 
 from fleettrio.cli.common.body import flush, quote_body, with_text, write_body
 from fleettrio.cli.common.display import one_line
-from fleettrio.cli.common.output import ProgressLine, echo, format_duration, format_time, note, print_error, print_json
+from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
 
@@ -55,10 +55,16 @@ def describe(message: MessageView) -> str:
         return f"{one_line(message.recipient, 40)}: {one_line(message.sentence, limit)}"
     if message.state == "scheduled":
         due = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(message.at / 1000))
-        delay = format_duration((message.at - message.ts) / 1000)
+        delay = _duration((message.at - message.ts) / 1000)
         return f"{one_line(message.recipient, 40)}  scheduled for {due} (in {delay})"
     reason = f"({message.reason})" if message.reason else ""
     return f"{one_line(message.recipient, 40)}  {one_line(message.state + reason, 28)}"
+
+
+def _duration(seconds: float) -> str:
+    from fleettrio._util.durations import format_duration  # not at start-up: a plain `send` prints none
+
+    return format_duration(seconds)
 
 
 def print_retry_hints(messages: Iterable[MessageView]) -> None:
@@ -191,7 +197,7 @@ class Waiter:
         return answer.re == key[0] and (not self._views[key].to or answer.sender_gid == key[1])
 
     def _print_answer(self, answer: InboxMessage) -> None:
-        elapsed = format_duration(time.monotonic() - self._started)
+        elapsed = _duration(time.monotonic() - self._started)
         repeat = ", possible redelivery" if answer.repeat else ""
         automatic = ", automatic reply" if answer.auto else ""
         sys.stdout.flush()
@@ -218,7 +224,7 @@ class Waiter:
     def _show_state(self) -> None:
         view = self._views[min(self._pending)]
         more = f" (and {len(self._pending) - 1} more)" if len(self._pending) > 1 else ""
-        self.line.show(f"{format_duration(time.monotonic() - self._started)}  {view.recipient}{more}: {view.sentence}")
+        self.line.show(f"{_duration(time.monotonic() - self._started)}  {view.recipient}{more}: {view.sentence}")
 
     def finish(self) -> int:
         """Print the final status of the messages and return the exit code."""

@@ -21,6 +21,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from fleettrio._util.durations import format_duration
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import Causal, is_object_id
 
@@ -185,7 +186,7 @@ def _describe_file(file: FileState, name: str, base: str, written: WallMs) -> st
     first = file.changes[-1].at if file.changes else file.modified_at
     if first and first >= written - _SLACK_MS:
         last = file.changes[0].at if file.changes else file.modified_at
-        text += f" since this was written ({_format_duration(last - written)} later)"
+        text += f" since this was written ({format_duration((last - written) / 1000)} later)"
     elif file.changes and base:
         text += f" since {base[:7]}"
     if file.changes:
@@ -227,11 +228,3 @@ def _authors(names: Iterable[str]) -> str:
     if len(known) > _MAX_AUTHORS:
         known[_MAX_AUTHORS:] = ["others"]
     return known[0] if len(known) == 1 else f"{', '.join(known[:-1])} and {known[-1]}"
-
-
-def _format_duration(ms: int) -> str:
-    seconds = max(0, ms) // 1000
-    for size, unit in ((86_400, "d"), (3_600, "h"), (60, "min")):
-        if seconds >= size:
-            return f"{seconds // size} {unit}"
-    return f"{seconds} s"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from fleettrio._util.durations import format_duration
 from fleettrio.ids import WallMs
 
 __all__ = ("ago", "clock", "dated", "via_label")
@@ -11,10 +12,7 @@ __all__ = ("ago", "clock", "dated", "via_label")
 
 def ago(timestamp: int, now: WallMs) -> str:
     """Format the time elapsed since `timestamp` in a single unit, such as `5 min`."""
-    seconds = max(0, now - timestamp) // 1000
-    if seconds < 120:
-        return f"{seconds} s"
-    return f"{seconds // 60} min" if seconds < 7200 else f"{seconds // 3600} h"
+    return format_duration((now - timestamp) / 1000)
 
 
 def clock(timestamp: int) -> str:
