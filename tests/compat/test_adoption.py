@@ -5,7 +5,9 @@ import pytest
 from fleettrio.core.model.topology import inbox_name
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.joining import addresses, attach, join, send, take, wait_state
+from tests.support.e2e.broker_admin import queue_exists
+from tests.support.e2e.calls import attach, send, take_texts, wait_state
+from tests.support.e2e.joining import addresses, join
 
 pytestmark = pytest.mark.slow
 
@@ -23,27 +25,23 @@ def fleet(broker, release_0_1):
         yield fleet
 
 
-def queues(fleet):
-    return set(fleet.broker.rabbitmqctl("list_queues", "-p", fleet.vhost, "name").split())
-
-
 def test_a_released_standalone_store_joins_under_another_id(fleet, current):
     host = fleet["laptop"]
     host.name = "ubuntu"
     host.configure()
     host.up()
     reader = attach(host, "reader")
-    sent = send(host, None, "reader", "before")
+    sent = send(host, "reader", "before").msg_id
     host.kill()
 
     host.env["PYTHONPATH"] = str(current)
     join(fleet, host, "laptop")
 
     assert addresses(host) == ["human@laptop", "reader@laptop"]
-    assert take(host, reader) == {"before": sent}
+    assert take_texts(host, reader) == {"before": sent}
     host.ok("reply", sent, "after", token=reader)
-    wait_state(host, None, sent, "answered")
-    assert list(take(host, None)) == ["after"]
+    wait_state(host, sent, "answered")
+    assert list(take_texts(host, None)) == ["after"]
 
 
 def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current):
@@ -51,19 +49,22 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     host.configure()
     host.up()
     old, _ = attach(host, "old"), attach(host, "again")
-    for_old, for_again = send(host, None, "old", "for old"), send(host, None, "again", "for again")
-    early = send(host, old, "human", "early")
+    for_old, for_again = send(host, "old", "for old").msg_id, send(host, "again", "for again").msg_id
+    early = send(host, "human", "early", token=old).msg_id
     join(fleet, host, "laptop")
     old_queue = inbox_name("laptop", host.agent("old@laptop").gid)
     new, again = attach(host, "new"), attach(host, "again")
-    late = send(host, old, "human", "late")
+    late = send(host, "human", "late", token=old).msg_id
     wait_until("desk knows the new agent", lambda: desk.agent("new@laptop"))
-    incoming, outgoing = send(desk, None, "new@laptop", "incoming"), send(host, new, "human@desk", "outgoing")
-    wait_state(desk, None, incoming, "held")
-    assert take(desk, None) == {"outgoing": outgoing}
-    wait_state(host, new, outgoing, "drained")
+    incoming, outgoing = (
+        send(desk, "new@laptop", "incoming").msg_id,
+        send(host, "human@desk", "outgoing", token=new).msg_id,
+    )
+    wait_state(desk, incoming, "held")
+    assert take_texts(desk, None) == {"outgoing": outgoing}
+    wait_state(host, outgoing, "drained", token=new)
     assert desk.agent("old@laptop") is None
-    assert old_queue in queues(fleet)
+    assert queue_exists(fleet, old_queue)
     host.stop()
     remote = [host.rows(query) for query in REMOTE_ROWS]
 
@@ -74,15 +75,15 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     host.up()
 
     assert addresses(host) == ["again@laptop", "human@laptop", "new@laptop", "old@laptop"]
-    assert take(host, None, 2) == {"early": early, "late": late}
-    assert take(host, again) == {"for again": for_again}
-    assert take(host, new) == {"incoming": incoming}
-    assert take(host, old) == {"for old": for_old}
+    assert take_texts(host, None, 2) == {"early": early, "late": late}
+    assert take_texts(host, again) == {"for again": for_again}
+    assert take_texts(host, new) == {"incoming": incoming}
+    assert take_texts(host, old) == {"for old": for_old}
     host.ok("reply", for_old, "done", token=old)
-    wait_state(host, None, for_old, "answered")
+    wait_state(host, for_old, "answered")
     wait_until("desk knows the old agent", lambda: desk.agent("old@laptop"))
-    remote_task = send(desk, None, "old@laptop", "remote")
-    assert take(host, old) == {"remote": remote_task}
+    remote_task = send(desk, "old@laptop", "remote").msg_id
+    assert take_texts(host, old) == {"remote": remote_task}
     host.ok("reply", remote_task, "done", token=old)
-    wait_state(desk, None, remote_task, "answered")
-    wait_until("the old queue is removed", lambda: old_queue not in queues(fleet))
+    wait_state(desk, remote_task, "answered")
+    wait_until("the old queue is removed", lambda: not queue_exists(fleet, old_queue))

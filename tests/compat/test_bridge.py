@@ -8,15 +8,15 @@ from fleettrio.testing.bridge import bridge_command, carry_files, connect, couri
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import ReleasedFleet, restart_with
-from tests.support.e2e.joining import send, shown, take, wait_state
+from tests.support.e2e.calls import send, take_texts, view, wait_state
 
 pytestmark = pytest.mark.slow
 
 
 def test_parcels_at_every_stage_survive_an_upgrade_and_reach_a_released_peer(release_0_2, current, tmp_path):
     def spool(host, to, text):
-        msg_id = send(host, None, to, text)
-        wait_until("it is spooled", lambda: shown(host, None, msg_id)["bridge"])
+        msg_id = send(host, to, text).msg_id
+        wait_until("it is spooled", lambda: view(host, msg_id).bridge)
         return msg_id
 
     installed = tmp_path / "installed"
@@ -49,10 +49,10 @@ def test_parcels_at_every_stage_survive_an_upgrade_and_reach_a_released_peer(rel
         shutil.copytree(tmp_path / "stick", root_of(beta).drop, dirs_exist_ok=True)
         bridge_command(beta, "apply-file")
         bridge_command(beta, "poll")
-        assert take(beta, None, 2) == sent
+        assert take_texts(beta, None, 2) == sent
         with couriers(rendezvous, alpha, beta):
-            assert take(alpha, None) == {"spooled": spooled}
+            assert take_texts(alpha, None) == {"spooled": spooled}
             beta.ok("reply", sent["pushed"], "done")
-            wait_state(alpha, None, sent["pushed"], "answered")
-            wait_state(beta, None, spooled, "drained")
+            wait_state(alpha, sent["pushed"], "answered")
+            wait_state(beta, spooled, "drained")
         assert (alpha.status().refused, beta.status().refused) == ({}, {})

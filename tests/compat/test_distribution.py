@@ -3,9 +3,9 @@
 import pytest
 
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import ReleasedFleet, restart_with
-from tests.compat.test_release import BODY, attach, send, take
-from tests.support.e2e.fleet_files import host_rows, revision
+from tests.compat.releases import BODY, ReleasedFleet, restart_with
+from tests.support.e2e.calls import attach, send, take_texts
+from tests.support.e2e.fleet_files import host_rows, revision, wait_revision
 
 pytestmark = pytest.mark.slow
 
@@ -28,12 +28,14 @@ def test_a_released_host_needs_an_import_until_it_is_upgraded(broker, release_0_
         assert state() == (2, "manual", True)
         token = attach(beta, "reader")
         wait_until("alpha lists the reader", lambda: alpha.agent("reader@beta"))
-        msg_id = send(alpha, None, "reader@beta")
-        assert take(beta, token) == [(msg_id, BODY)]
+        msg_id = send(alpha, "reader@beta", BODY).msg_id
+        assert take_texts(beta, token) == {BODY: msg_id}
         assert (revision(beta), beta.status().refused) == (2, {})
 
         fleet.carry(beta)
-        wait_until("alpha sees the import", lambda: state() == (3, "manual", False))
+        wait_revision(alpha, "beta", 3)
+        assert state() == (3, "manual", False)
         alpha.ok("host", "grant", "beta", "pause")
         upgrade(beta)
-        wait_until("alpha repairs beta", lambda: state() == (4, "automatic", False))
+        wait_revision(alpha, "beta", 4)
+        assert state() == (4, "automatic", False)

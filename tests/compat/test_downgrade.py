@@ -6,7 +6,8 @@ from fleettrio.daemon.store.schema import backup_path
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.test_release import attach, send, take, wait_state
+from tests.compat.releases import BODY
+from tests.support.e2e.calls import attach, send, take_ids, wait_state
 from tests.support.e2e.workers import attach_fake_agent
 
 pytestmark = pytest.mark.slow
@@ -26,15 +27,15 @@ def test_downgrade_repeats_no_task_and_no_scheduled_send(release_0_1, current, w
         host = fleet["solo"]
         worker, reader = attach_fake_agent(room, host, "worker"), attach(host, "reader")
         host.ok("pause", "worker")
-        tasks = [send(host, None, "worker", body=body) for body in (b"first task", b"second task")]
-        early, late = (send(host, None, "reader", "--after", after) for after in ("30m", "90m"))
+        tasks = [send(host, "worker", body).msg_id for body in (b"first task", b"second task")]
+        early, late = (send(host, "reader", BODY, after_s=after_s).msg_id for after_s in (1_800, 5_400))
         host.stop()
 
         run(host, upgrade, hours=1)
         host.ok("resume", "worker")
         for task in tasks:
-            wait_state(host, None, task, "injected")
-        assert [msg_id for msg_id, _ in take(host, reader)] == [early]
+            wait_state(host, task, "injected")
+        assert take_ids(host, reader) == [early]
         if upgrade != current:
             host.stop()
             run(host, current, hours=1)
@@ -48,10 +49,10 @@ def test_downgrade_repeats_no_task_and_no_scheduled_send(release_0_1, current, w
             copy.replace(host.paths.store)
         run(host, release_0_1, hours=2)
         host.ok("resume", "worker")
-        send(host, None, "worker", body=b"third task")
+        send(host, "worker", "third task")
         wait_until("a new task is injected", lambda: any("third task" in turn for turn in worker.turns()))
 
         assert len(worker.turns()) == 3
         for task in tasks:
-            wait_state(host, None, task, "unconfirmed")
-        assert [msg_id for msg_id, _ in take(host, reader, wait=None)] == ([] if "restore" in way else [late])
+            wait_state(host, task, "unconfirmed")
+        assert take_ids(host, reader, 0) == ([] if "restore" in way else [late])

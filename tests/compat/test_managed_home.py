@@ -4,7 +4,7 @@ import pytest
 
 from fleettrio import __version__
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.joining import attach, send, take, wait_state
+from tests.support.e2e.calls import attach, send, take_texts, wait_state
 from tests.support.e2e.machines import free_port, invite, machine
 
 pytestmark = pytest.mark.slow
@@ -13,9 +13,9 @@ pytestmark = pytest.mark.slow
 def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(release_0_2, current, tmp_path):
     def assert_reaches_desk(host):
         wait_until("the reader is known", lambda: host.agent("reader@desk") and host.status().broker == "connected")
-        sent = send(host, None, "reader@desk", host.name)
-        assert take(desk, reader) == {host.name: sent}
-        wait_state(host, None, sent, "drained")
+        sent = send(host, "reader@desk", host.name).msg_id
+        assert take_texts(desk, reader) == {host.name: sent}
+        wait_state(host, sent, "drained")
 
     with machine("desk") as desk, machine("old") as old, machine("new") as new, machine("late") as late:
         for host in (desk, old, late):
@@ -25,7 +25,7 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
         old.ok("join", invite(desk, "old"))
         pending = invite(desk, "new")
         reader, saved = attach(desk, "reader"), attach(desk, "saved")
-        queued = send(desk, None, "saved", "in the backup")
+        queued = send(desk, "saved", "in the backup").msg_id
         desk.ok("backup", str(tmp_path / "backup.db"))
         assert desk.status().version == "0.1.0"
 
@@ -38,7 +38,7 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
         desk.ok("down")
         desk.ok("restore", str(tmp_path / "backup.db"))
         desk.ok("up", "--wait-ready")
-        assert take(desk, saved) == {"in the backup": queued}
+        assert take_texts(desk, saved) == {"in the backup": queued}
         late.ok("join", invite(desk, "late"))
         for host in (old, late):
             assert_reaches_desk(host)

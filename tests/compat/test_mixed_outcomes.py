@@ -7,9 +7,8 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import Kind
 from tests.compat.releases import ReleasedFleet, restart_with
-from tests.compat.test_release import call, wait_state
-from tests.faults.test_lost_claims import holders
 from tests.support.e2e.broker_admin import ExchangeTap
+from tests.support.e2e.calls import claim_holders, wait_state, wait_status_text
 from tests.support.e2e.workers import attach_fake_agent
 
 pytestmark = pytest.mark.slow
@@ -36,13 +35,13 @@ def test_claims_and_hold_reasons_between_releases(broker, released, current, upg
         beta.thaw()
         fleet.wait_heard()
         alpha.ok("claim", "beta:kept")
-        assert holders(beta) == ["human@alpha"]
+        assert claim_holders(beta) == ["human@alpha"]
 
         agent = attach_fake_agent(room, beta, "worker")
         room.tmux("send-keys", "-t", agent.pane, "half a thought")
         wait_until("alpha lists the agent", lambda: alpha.agent("worker@beta"))
-        msg_id = call(alpha, "send", "worker@beta", "hello")["messages"][0]["msg_id"]
+        msg_id = alpha.ok("send", "worker@beta", "hello", "--json").json()["messages"][0]["msg_id"]
         if upgraded == "beta":
-            wait_until("alpha has the reason", lambda: "not-ready" in alpha.ok("show", msg_id).text)
+            wait_status_text(alpha, msg_id, "not-ready")
         room.tmux("send-keys", "-t", agent.pane, "Enter")
-        wait_state(alpha, None, msg_id, "injected")
+        wait_state(alpha, msg_id, "injected")

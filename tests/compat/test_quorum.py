@@ -7,6 +7,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.raw_client import RawClient, properties
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import call
 
 
 @pytest.mark.slow
@@ -25,4 +26,4 @@ def test_released_host_exchanges_messages_and_reports_dead_letters(broker, relea
         assert (there.violations(), back.violations()) == ({}, {})
         with RawClient(broker.port, fleet.vhost) as client:
             client.publish(DLX, "", properties(), b"dead")
-        wait_until("the dead letter is listed", lambda: old.ok("dlq", "list", "--json").json()["letters"])
+        wait_until("the dead letter is listed", lambda: call(old, "dlq_list").letters)

@@ -2,15 +2,15 @@
 
 import pytest
 
-from tests.compat.releases import ReleasedFleet, restart_with
-from tests.compat.test_release import send, wait_state
+from tests.compat.releases import BODY, ReleasedFleet, restart_with
+from tests.support.e2e.calls import send, wait_state
 
 pytestmark = pytest.mark.slow
 
 
 def queue_messages(sender, recipient, address):
     recipient.stop()
-    return [send(sender, None, address) for _ in range(4)]
+    return [send(sender, address, BODY).msg_id for _ in range(4)]
 
 
 def test_every_message_of_a_retired_key_fails(broker, release_0_2, current):
@@ -22,7 +22,7 @@ def test_every_message_of_a_retired_key_fails(broker, release_0_2, current):
         alpha.ok("host", "rotate", "--retire")
         beta.up()
         for msg_id in sent:
-            wait_state(alpha, None, msg_id, "failed")
+            wait_state(alpha, msg_id, "failed")
 
 
 def test_every_message_of_a_revoked_host_fails(broker, release_0_1, current):
@@ -33,4 +33,4 @@ def test_every_message_of_a_revoked_host_fails(broker, release_0_1, current):
         alpha.env["PYTHONPATH"] = str(current)
         alpha.up()
         for msg_id in sent:
-            wait_state(beta, None, msg_id, "failed")
+            wait_state(beta, msg_id, "failed")

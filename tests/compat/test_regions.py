@@ -5,7 +5,8 @@ import pytest
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import wait_until
-from tests.compat.test_release import BODY, attach, call, send, take, wait_state
+from tests.compat.releases import BODY
+from tests.support.e2e.calls import attach, call, send, take_texts, wait_state
 
 pytestmark = pytest.mark.slow
 
@@ -24,23 +25,21 @@ def fleet(broker, release_0_1, release_0_2):
 
 def wait_route(fleet, *path):
     relay = fleet.relay("eu")
-    wait_until(
-        f"the route is {path}", lambda: relay.cli("regions", "route", "beta", "--json").json()["path"] == list(path)
-    )
+    wait_until(f"the route is {path}", lambda: call(relay, "regions_route", host="beta").path == list(path))
 
 
 def test_released_hosts_send_reply_broadcast_and_claim_across_regions(fleet):
     alpha, beta = fleet["alpha"], fleet["beta"]
-    lead, worker = attach(alpha, "lead"), call(beta, "attach", "--name", "worker", "--group", "crew")["token"]
+    lead, worker = attach(alpha, "lead"), attach(beta, "worker", groups=["crew"])
     wait_until("alpha lists the worker", lambda: alpha.agent("worker@beta"))
     alpha.ok("ping", "beta")
-    sent = send(alpha, lead, "worker@beta")
-    assert take(beta, worker) == [(sent, BODY)]
+    sent = send(alpha, "worker@beta", BODY, token=lead).msg_id
+    assert take_texts(beta, worker) == {BODY: sent}
     beta.ok("reply", sent, "done", token=worker)
-    wait_state(alpha, lead, sent, "answered")
+    wait_state(alpha, sent, "answered", token=lead)
     alpha.ok("broadcast", "--group", "crew", "to all")
-    assert [body for _, body in take(beta, worker)] == [b"to all"]
-    assert call(alpha, "claim", "beta:task", token=lead)["granted"]
+    assert list(take_texts(beta, worker)) == ["to all"]
+    assert alpha.ok("claim", "beta:task", "--json", token=lead).json()["granted"]
     assert beta.cli("claim", "task", token=worker).code == 3
     alpha.ok("trace", sent)
 

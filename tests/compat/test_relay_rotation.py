@@ -3,9 +3,9 @@
 import pytest
 
 from fleettrio.testing.regions import Region, RegionFleet
-from tests.e2e.fleet.test_link_outage import cut, rotate
-from tests.e2e.fleet.test_rotate import attach, send, take
+from tests.support.e2e.calls import attach, send, take_ids
 from tests.support.e2e.fleet_files import revision
+from tests.support.e2e.rotation import cut, rotate
 
 pytestmark = pytest.mark.slow
 
@@ -25,8 +25,8 @@ def test_messages_with_a_new_key_cross_a_returning_link(broker, release_0_2, old
         cut(fleet)
         for name in rotating:
             rotate(fleet[name], retire=True)
-        sent = {west: send(alpha, "reader@west-relay"), alpha: send(west, "reader@alpha")}
+        sent = {west: send(alpha, "reader@west-relay").msg_id, alpha: send(west, "reader@alpha").msg_id}
         fleet.proxy("east", "west").forward()
         for host, msg_id in sent.items():
-            assert take(host, tokens[host], 1) == [msg_id]
+            assert take_ids(host, tokens[host], 1) == [msg_id]
         assert revision(west) == revision(east)

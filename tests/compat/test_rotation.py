@@ -6,7 +6,7 @@ from fleettrio.daemon.store.schema import backup_path
 from fleettrio.errors import WAITING
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from tests.compat.releases import ReleasedFleet, restart_with
-from tests.e2e.fleet.test_rotate import wait_progress
+from tests.support.e2e.rotation import wait_progress
 
 pytestmark = pytest.mark.slow
 

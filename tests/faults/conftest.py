@@ -1,4 +1,4 @@
-"""Two hosts and a worker, new for each test because these tests kill daemons."""
+"""Fixtures for tests that inject faults."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from fleettrio.testing.fleet import Fleet
 from tests.faults.pair import Pair
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def pair(broker: BrokerNode) -> Iterator[Pair]:
+    """Start two hosts and a worker. A test that kills a daemon must start it again."""
     with TmuxRoom() as room, Fleet(broker, "alpha", "beta", env=room.env) as fleet:
         yield Pair(fleet, room)
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-from typing import Any
 
-from fleettrio.schema import MessageView, Send, SendResult, Show, Shown
+from fleettrio.schema import MessageView
 from fleettrio.testing.agents.room import StandIn, TmuxRoom
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, call, view, wait_state
 
 ROUNDS = int(os.environ.get("FLEETTRIO_FAULT_ROUNDS", "1"))
 """How often each fault is injected: once by default, twenty times in `make faults`."""
@@ -32,33 +31,23 @@ class Pair:
         """Start a worker in a new pane, attach it on beta and wait until alpha lists it."""
         worker = self.room.place()
         wait_until(f"{name} is on the screen", lambda: "stand-in agent" in self.room.screen(worker.pane))
-        attach(self.beta, name, "--pane", worker.target, "--harness", "script")
-        wait_until(f"alpha lists {name}", lambda: self.alpha.agent(f"{name}@beta"))
+        attach(self.beta, name, pane=worker.target, harness="script", seen_from=self.alpha)
         return worker
 
     def send(self, body: str, to: str = "worker@beta") -> MessageView:
-        with self.alpha.client(self.operator) as client:
-            result: SendResult = client.call("send", Send(to=[to], body=body.encode()))
-        return result.messages[0]
+        """Send a message from alpha's operator, and return its view even if it fails."""
+        return call(self.alpha, "send", to=[to], body=body.encode()).messages[0]
 
     def view(self, msg_id: str) -> MessageView:
         """Return alpha's current view of a message."""
-        with self.alpha.client(self.operator) as client:
-            shown: Shown = client.call("show", Show(msg_id))
-        return shown.messages[0]
+        return view(self.alpha, msg_id)
 
     def wait_outcome(self, msg_id: str, *states: str) -> MessageView:
         """Wait until a message is in one of `states` on alpha, and return its view."""
-        last: list[MessageView] = []
-
-        def reached() -> MessageView | None:
-            last[:] = [self.view(msg_id)]
-            return last[0] if last[0].state in states else None
-
         try:
-            return wait_until(f"{msg_id} is {' or '.join(states)} at alpha", reached)
+            return wait_state(self.alpha, msg_id, *states)
         except AssertionError as error:
-            raise AssertionError(f"{error}; it is {last[0]}\n{self.beta.last_words()}") from None
+            raise AssertionError(f"{error}\n{self.beta.last_words()}") from None
 
     def has_draft(self, worker: StandIn) -> bool:
         """Return whether the worker's input box holds an unsubmitted message."""
@@ -72,9 +61,3 @@ class Pair:
     def turns_of(self, short: str, worker: StandIn | None = None) -> int:
         """Count the worker's turns that contain this message."""
         return sum(f" {short} from " in turn for turn in (worker or self.worker).turns())
-
-
-def attach(host: Host, name: str, *options: str) -> str:
-    """Attach an agent and return its token."""
-    attached: dict[str, Any] = host.ok("attach", "--name", name, *options, "--json").json()
-    return str(attached["token"])

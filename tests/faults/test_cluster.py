@@ -1,6 +1,7 @@
 """Daemons on a three-node RabbitMQ cluster whose nodes are killed."""
 
 import itertools
+import json
 from types import SimpleNamespace
 
 import pytest
@@ -12,11 +13,12 @@ from fleettrio.daemon.broker.amqp import open_adapter, open_session
 from fleettrio.errors import FAILED, NO_BROKER, NODE_DOWN_FIX, UNKNOWN
 from fleettrio.schema.dead_letters import ListLetters
 from fleettrio.testing.cluster import Cluster, ClusterFleet
+from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import BOUND_S, wait_until
-from tests.faults.pair import attach
 from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS, consume, message, next_delivery, send
 from tests.support.e2e.broker_admin import replace_queue
+from tests.support.e2e.calls import attach
 
 
 @pytest.fixture(scope="module")
@@ -77,8 +79,9 @@ def test_without_a_majority_nothing_is_confirmed_until_a_node_returns(cluster):
 def test_dead_home_node_of_classic_queues_is_reported_as_such(cluster):
     with ClusterFleet(cluster, "alpha", "beta", queue_type="classic") as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
-        attach(beta, "worker")
-        wait_until("the inbox exists", lambda: alpha.cli("send", "worker@beta", "before").code == 0)
+        attach(beta, "worker", seen_from=alpha)
+        wait_until("the inbox exists", lambda: beta.agent("worker@beta").inbox == "open")
+        alpha.ok("send", "worker@beta", "before")
         cluster.nodes[1].kill()
 
         wait_reports_dead_node(beta)
@@ -129,3 +132,30 @@ async def test_session_reaches_a_queue_whose_leader_died_just_before_its_first_m
                     break
         assert (await next_delivery(await consume(session))).body == sent.body
         nursery.cancel_scope.cancel()
+
+
+class ClusteredRegions(RegionFleet):
+    """Two regions in one cluster. Every host and the link know all nodes."""
+
+    def __init__(self, cluster):
+        more = 'queue_type = "quorum"\n[timers]\nbeat_s = 0.5\n'
+        regions = Region("eu"), Region("us", parent="eu")
+        super().__init__(cluster.nodes[0], *regions, proxied=False, more=more, queue_type="quorum")
+        self.ports = [node.port for node in cluster.nodes]
+
+    def configure(self, region):
+        super().configure(region)
+        file = self.relay(region).paths.config_file
+        for name in self.vhosts:
+            uris = [self._uri(name, port) for port in self.ports]
+            file.write_text(file.read_text().replace(json.dumps(uris[:1]), json.dumps(uris)))
+
+
+def test_killing_each_node_under_relayed_traffic_loses_repeats_and_reorders_nothing(cluster):
+    with ClusteredRegions(cluster) as fleet:
+        with SteadyTraffic(fleet.relay("eu"), fleet.relay("us"), "worker") as traffic:
+            for node in cluster.nodes:
+                for step in (cluster.start, node.kill):
+                    step()
+                    traffic.wait_flowing()
+        assert traffic.violations() == {}

@@ -8,6 +8,7 @@ from fleettrio.schema import Send, SendMany
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.flood import FLOODS, FloodCase, behind_proxy, flood_through_proxy
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import inbox
 
 CASES = {**FLOODS, "body-outlasts-confirm-limit": FloodCase("8 s per message", 1, up=256e3)}
 
@@ -37,9 +38,7 @@ def test_backlog_survives_a_stall_and_fails_when_the_session_ends(fleet):
     alpha = fleet["alpha"]
 
     def states():
-        return sorted(
-            message["state"] for message in alpha.cli("inbox", "--sent", "--all", "--json").json()["messages"]
-        )
+        return sorted(message.state for message in inbox(alpha, sent=True, all=True))
 
     wait_until("alpha lists beta's operator", lambda: alpha.agent("human@beta"))
     with behind_proxy(fleet, "alpha") as proxy, ThreadPoolExecutor() as pool:

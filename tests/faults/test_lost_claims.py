@@ -11,10 +11,7 @@ from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import Kind
 from tests.support.e2e.broker_admin import ExchangeTap
-
-
-def holders(host):
-    return [claim["holder"] for claim in host.ok("claim", "--list", "--json").json()["claims"]]
+from tests.support.e2e.calls import claim_holders
 
 
 def request(method, **params):
@@ -41,7 +38,7 @@ def test_abandoned_claim_is_revoked(broker, fault):
                 alpha.wait_broker("connecting")
             claim.kill()
         beta.thaw()
-        wait_until("the claim is granted", lambda: holders(beta) == ["human@alpha"])
+        wait_until("the claim is granted", lambda: claim_holders(beta) == ["human@alpha"])
         if fault == "connection and arbiter":
             beta.stop()
             beta.up()
@@ -49,7 +46,7 @@ def test_abandoned_claim_is_revoked(broker, fault):
         proxy.forward()
         if not alpha.is_up:
             alpha.up()
-        wait_until("the claim is revoked", lambda: holders(beta) == [])
+        wait_until("the claim is revoked", lambda: claim_holders(beta) == [])
 
 
 def test_local_claim_is_revoked_if_the_client_has_disconnected():
@@ -62,4 +59,4 @@ def test_local_claim_is_revoked_if_the_client_has_disconnected():
             solo.freeze()  # so that the request and the end of the stream arrive together
             client.sendall(request("claim", key="issue-1"))
         solo.thaw()
-        wait_until("the key is free", lambda: holders(solo) == [])
+        wait_until("the key is free", lambda: claim_holders(solo) == [])

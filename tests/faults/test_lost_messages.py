@@ -4,10 +4,7 @@ from fleettrio.schema import Attach, Send
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-
-
-def view(host, short):
-    return host.ok("show", short, "--json").json()["messages"][0]
+from tests.support.e2e.calls import view, wait_state
 
 
 def test_message_lost_with_the_brokers_data_can_be_retried(broker):
@@ -20,10 +17,10 @@ def test_message_lost_with_the_brokers_data_can_be_retried(broker):
         broker.delete_vhost(fleet.vhost)
         broker.import_definitions(definitions(fleet.vhost, fleet.logins, reporter="alpha", admin="guest"))
         beta.up()
-        wait_until("beta reports the message as absent", lambda: view(alpha, short)["reason"] == "absent")
+        wait_until("beta reports the message as absent", lambda: view(alpha, short).reason == "absent")
 
         alpha.ok("send", "--retry", short, "hello")
-        wait_until("the message has arrived", lambda: view(alpha, short)["state"] == "held")
+        wait_state(alpha, short, "held")
         assert [message["short"] for message in beta.ok("inbox", "--json").json()["messages"]] == [short]
 
 

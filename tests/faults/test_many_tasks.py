@@ -159,6 +159,7 @@ def _wait_for_outcomes(pair: Pair, streams: list[Stream], workers: list[StandIn]
     with pair.alpha.client(pair.operator) as client:
 
         def all_settled() -> bool:
+            time.sleep(RETRY_S)  # each round runs tmux for every worker
             _submit_stuck(pair, workers, drafts)
             rows: InboxRows = client.call("inbox", Inbox(sent=True, all=True, limit=1_000))
             states.update((view.msg_id, view.state) for view in rows.messages)

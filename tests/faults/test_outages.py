@@ -20,13 +20,14 @@ from typing import Any
 
 import pytest
 
-from fleettrio.schema import Attach, Attached, Confirm, MessageView, Pull, Pulled, Send, SendResult, Show, Shown
+from fleettrio.schema import Confirm, Pull, Pulled, Send, SendResult
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
-from tests.faults.pair import ROUNDS, attach
+from tests.faults.pair import ROUNDS
+from tests.support.e2e.calls import attach, view, wait_state
 
 SEND_LIMIT_S = 5.0
 """The limit in guarantee P6, for a machine that is not overloaded."""
@@ -105,23 +106,6 @@ class ProxiedFleet:
         process.stdin.flush()
         wait_until("the command reads its body", lambda: not _unread(process.stdin.fileno()))
         return PendingSend(process)
-
-    def view(self, msg_id: str) -> MessageView:
-        with self.alpha.client(self.operator) as client:
-            shown: Shown = client.call("show", Show(msg_id))
-        return shown.messages[0]
-
-    def wait_state(self, msg_id: str, state: str) -> None:
-        last: list[MessageView] = []
-
-        def reached() -> bool:
-            last[:] = [self.view(msg_id)]
-            return last[0].state == state
-
-        try:
-            wait_until(f"{msg_id} is {state} at alpha", reached)
-        except AssertionError as error:
-            raise AssertionError(f"{error}; it is {last}\n{self.alpha.last_words()}") from None
 
     def pull(self) -> list[str]:
         """Pull the worker's queued messages and return their bodies in order."""
@@ -207,9 +191,9 @@ def test_unresponsive_broker_leaves_outcome_unknown_until_late_confirm(net: Prox
         msg_id = _expect_exit(written[-1], 5)
         assert _message(later[-1])["reason"] == "broker-unreachable"
         _expect_exit(later[-1], 8)
-        net.wait_state(msg_id, "held")
+        wait_state(net.alpha, msg_id, "held")
         assert net.pull() == [body], "only the published message may arrive, not the refused one"
-        net.wait_state(msg_id, "drained")
+        wait_state(net.alpha, msg_id, "drained")
         net.alpha.wait_broker("connected")
     assert _lost_sessions(net.alpha) == losses, "the late confirm must arrive in the same session"
 
@@ -228,9 +212,9 @@ def test_alarm_leaves_published_message_unknown_and_fails_later_sends(net: Proxi
         msg_id = _expect_exit(written[-1], 5)
         assert _message(later[-1])["reason"] == "broker-blocked"
         _expect_exit(later[-1], 8)
-        net.wait_state(msg_id, "held")
+        wait_state(net.alpha, msg_id, "held")
         assert net.pull() == [body]
-        net.wait_state(msg_id, "drained")
+        wait_state(net.alpha, msg_id, "drained")
         for host in (net.alpha, net.beta):
             host.wait_broker("connected")
 
@@ -246,7 +230,9 @@ def _send_into_alarm(net: ProxiedFleet, body: str) -> Outcome:
         with outage(net, "black-holed"):
             net.broker.raise_memory_alarm()
             done = pool.submit(sending.end)
-            wait_until("the message is published", lambda: net.view("@last").state in ("written", "outcome-unknown"))
+            wait_until(
+                "the message is published", lambda: view(net.alpha, "@last").state in ("written", "outcome-unknown")
+            )
         return done.result()
 
 
@@ -272,16 +258,16 @@ def test_heartbeat_timeout_ends_the_session_but_not_the_daemon(net: ProxiedFleet
     if fault == "black-holed":  # the broker also dropped the connection, and the data in transit with it
         _assert_lost_in_transit(net, msg_id)
     net.wait_consuming()
-    if net.view(msg_id).exit_code == 5:  # a thawed broker may or may not read the data before it disconnects
+    if view(net.alpha, msg_id).exit_code == 5:  # a thawed broker may or may not read the data before it disconnects
         assert net.alpha.cli("send", "--retry", msg_id, body, token=net.operator).code == 0
-    net.wait_state(msg_id, "held")
+    wait_state(net.alpha, msg_id, "held")
     assert net.pull() == [body], "the message must arrive exactly once, with or without the retry"
     report(f"broker {fault}, heartbeat {HEARTBEAT_S} s: lost after {elapsed:.1f} s, reconnected in {reconnect_s:.1f} s")
 
 
 def _assert_lost_in_transit(net: ProxiedFleet, msg_id: str) -> None:
     net.wait_consuming()
-    assert net.view(msg_id).exit_code == 5, "the outcome must stay unknown while the message might still arrive"
+    assert view(net.alpha, msg_id).exit_code == 5, "the outcome must stay unknown while the message might still arrive"
     assert net.pull() == []
 
 
@@ -294,7 +280,7 @@ def test_message_lost_in_transit_is_unknown_until_recalled(net: ProxiedFleet) ->
     net.alpha.wait_broker("connected")
     _assert_lost_in_transit(net, msg_id)
     net.alpha.ok("cancel", msg_id, token=net.operator)
-    net.wait_state(msg_id, "recalled")
+    wait_state(net.alpha, msg_id, "recalled")
     assert net.pull() == []
 
 
@@ -320,7 +306,7 @@ def test_without_a_broker_at_the_start_a_send_fails_and_is_not_queued(
 def test_hosts_reconnect_promptly_after_a_broker_restart(net: ProxiedFleet, report: Report) -> None:
     net.restart(port=net.broker.port)
     names = [f"agent-{number}" for number in range(INBOXES)]
-    tokens = dict(zip(names, _attach_all(net.alpha, names), strict=True))
+    tokens = {name: attach(net.alpha, name) for name in names}
     addresses = [f"{name}@alpha" for name in names]
     wait_until("beta lists all agents", lambda: all(net.beta.agent(address) for address in addresses))
     net.broker.kill()
@@ -360,12 +346,3 @@ def test_during_an_outage_remote_sends_fail_in_time_and_local_sends_stay_fast(ne
     assert {done.code for done in sends} <= {5, 8}
     assert slowest_s < SEND_LIMIT_S + net.alpha.cli("status").seconds  # allows for the command's own overhead
     assert during_ms < usual_ms + BROKER_WAIT_MS
-
-
-def _attach_all(host: Host, names: list[str]) -> list[str]:
-    tokens = []
-    with host.client() as client:
-        for name in names:
-            attached: Attached = client.call("attach", Attach(name=name))
-            tokens.append(attached.token)
-    return tokens

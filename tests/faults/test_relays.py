@@ -10,8 +10,8 @@ from fleettrio.testing.flood import flood
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import wait_until
-from tests.faults.pair import attach
 from tests.support.e2e.broker_admin import delete_queue, message_count, replace_queue, run_as_admin
+from tests.support.e2e.calls import attach, wait_ping
 
 
 @pytest.fixture(scope="module")
@@ -21,11 +21,12 @@ def regions(broker, tmp_path_factory):
         leaves = Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world", far)
         with RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}) as fleet:
             yield fleet
+        far.kill()  # a clean shutdown takes seconds
 
 
 @pytest.fixture
 def fleet(regions):
-    wait_until("alpha reaches beta", lambda: regions["alpha"].cli("ping", "beta").code == 0)
+    wait_ping(regions["alpha"], "beta")
     yield regions
     assert [host.name for host in regions.hosts.values() if "internal error" in host.log] == []
 
@@ -91,7 +92,7 @@ def test_connections_change_under_traffic_without_reordering(fleet):
             relay.ok("regions", "reload")
             wait_until(
                 f"the link has {count} connections",
-                lambda count=count: relay.cli("regions", "--json").json()["links"][0]["connections"] == count,
+                lambda count=count: fleet.status("eu").links[0].connections == count,
             )
             there.wait_flowing()
             back.wait_flowing()
@@ -136,7 +137,7 @@ def test_a_flood_crosses_a_link_while_pings_are_answered(fleet, slow_link, count
 
 def test_a_host_that_moves_stays_reachable_and_its_old_queues_are_reported(fleet):
     def problems():
-        return [problem["reason"] for problem in fleet.relay("us").cli("regions", "--json").json()["problems"]]
+        return [problem.reason for problem in fleet.status("us").problems]
 
     beta, traffic = fleet["beta"], SteadyTraffic(fleet["alpha"], fleet["beta"], "traveller")
     beta.stop()

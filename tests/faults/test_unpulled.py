@@ -19,8 +19,9 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.raw_client import RawClient, properties
 from fleettrio.testing.waiting import wait_until
-from tests.faults.pair import ROUNDS, attach
+from tests.faults.pair import ROUNDS
 from tests.support.e2e.broker_admin import run_as_admin
+from tests.support.e2e.calls import attach
 
 IS_LONG = ROUNDS >= 20
 TIMEOUT_MS, CHECK_EVERY_MS, WAIT_S = (60_000, 5_000, 200.0) if IS_LONG else (5_000, 500, 12.0)
@@ -59,7 +60,7 @@ def wait_for_witness(fleet: Fleet) -> None:
 
 def test_unpulled_replies_survive_consumer_timeout_and_crash_in_order(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    lead, worker = attach(alpha, "lead"), attach(beta, "worker", "--takes", "pull")
+    lead, worker = attach(alpha, "lead"), attach(beta, "worker", takes="pull")
     wait_until("alpha lists the worker", lambda: alpha.agent("worker@beta"))
     sent = [alpha.ok("send", "worker@beta", f"task {n}", "--json", token=lead).json() for n in range(TASKS)]
     wait_until("all tasks are queued", lambda: (found := beta.agent("worker@beta")) and found.waiting == TASKS)

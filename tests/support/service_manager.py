@@ -84,7 +84,7 @@ class FakeManager:
     def kill_all(self) -> None:
         """Send SIGKILL to every process of every service."""
         mains = [pid for record in self.folder.glob("*.pid") if (pid := self.pid(record.stem))]
-        _end([pid for main in mains for pid in (main, *descendants_of(main))], signal.SIGKILL)
+        end_processes([pid for main in mains for pid in (main, *descendants_of(main))], signal.SIGKILL)
 
     def _job(self, name: str) -> Job:
         return read_unit(self.units / name) if name.endswith(".service") else read_plist(self.agents / f"{name}.plist")
@@ -104,8 +104,8 @@ class FakeManager:
     def _stop(self, name: str) -> None:
         if pid := self.pid(name):
             rest = [] if self._job(name).spares_children else descendants_of(pid)
-            _end([pid], signal.SIGTERM)
-            _end(rest, signal.SIGKILL)
+            end_processes([pid], signal.SIGTERM)
+            end_processes(rest, signal.SIGKILL)
         (self.folder / f"{name}.pid").unlink(missing_ok=True)
 
     def systemctl(self, scope: str, verb: str, *arguments: str) -> None:
@@ -151,7 +151,7 @@ class FakeManager:
             {"kickstart": self._start, "bootout": self._stop}[verb](label)
 
 
-def _end(pids: list[int], how: signal.Signals) -> None:
+def end_processes(pids: list[int], how: signal.Signals) -> None:
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, how)

@@ -134,14 +134,16 @@ def test_reporter_without_dead_letter_permission_is_flagged_until_granted(site: 
     site.host.ok("init", "--new-fleet", "tools")  # The fleet owner has the `report` grant.
     site.host.up(broker=("connected",))
     try:
-        wait_until("status shows the fix", lambda: command in " ".join(site.host.cli("status").text.split()))
+        wait_until("the daemon has the fix", lambda: command in str(site.host.status()))
+        assert command in " ".join(site.host.cli("status").text.split())
         assert command in " ".join(site.host.cli("doctor").text.split())
         checks = site.host.cli("doctor", "--json").json()["checks"]
         assert [(check["ok"], check["fix"]) for check in checks if check["name"] == "dead letters"] == [
             (False, command)
         ]
         _grant_permissions(site, "--reporter")
-        wait_until("the problem is cleared", lambda: command not in " ".join(site.host.cli("status").text.split()))
+        wait_until("the problem is cleared", lambda: command not in str(site.host.status()))
+        assert command not in " ".join(site.host.cli("status").text.split())
     finally:
         site.host.stop()
 

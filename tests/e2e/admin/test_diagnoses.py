@@ -14,12 +14,20 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import failing_checks
 from tests.support.e2e.diagnoses import problems, reasons
 
 
 @pytest.fixture
 def fleet(broker) -> Iterator[Fleet]:
     """A fleet of one host, which works until a test breaks it."""
+    with Fleet(broker, "alpha") as fleet:
+        yield fleet
+
+
+@pytest.fixture(scope="module")
+def shared_fleet(broker) -> Iterator[Fleet]:
+    """A fleet for the faults that `connect` undoes."""
     with Fleet(broker, "alpha") as fleet:
         yield fleet
 
@@ -100,10 +108,15 @@ FAULTS = {
 }
 
 
+LASTING = {"no permissions", "emptied store", "store in use"}
+
+
 @pytest.mark.parametrize("fault", FAULTS)
-def test_fault_gets_its_own_diagnosis(fleet: Fleet, fault: str, request) -> None:
+def test_fault_gets_its_own_diagnosis(fault: str, request) -> None:
+    fleet = request.getfixturevalue("fleet" if fault in LASTING else "shared_fleet")
     host, (induce, reason, remedy) = fleet["alpha"], FAULTS[fault]
     host.stop()
+    connect(fleet)
     induce(fleet)
     if hasattr(fleet, "other_program"):
         request.addfinalizer(fleet.other_program.close)
@@ -117,7 +130,9 @@ def test_fault_gets_its_own_diagnosis(fleet: Fleet, fault: str, request) -> None
 
 
 def settled(host: Host) -> dict[str, str]:
-    found = problems(host)
+    """Run `doctor` once the daemon has found a problem other than a pending attempt to connect."""
+    known = {check.reason for check in failing_checks(host)} - {""}
+    found = problems(host) if known and "connecting" not in known else {}
     return {} if "connecting" in found else found
 
 
@@ -143,7 +158,10 @@ def test_lock_that_outlasts_the_heartbeats_is_blamed_on_another_daemon(fleet: Fl
     twin.begin()
     try:
         wait_until("the daemon responds", twin.broker_state)
-        wait_until("the other daemon is named", lambda: reasons(twin) == ["host-id-in-use"], 60)
+        wait_until(
+            "the other daemon is named", lambda: "host-id-in-use" in [each.reason for each in failing_checks(twin)]
+        )
+        assert reasons(twin) == ["host-id-in-use"]
     finally:
         twin.kill()
 

@@ -18,6 +18,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import failing_checks, wait_ping
 
 IS_COMPILED = IMPLEMENTATION == "compiled"
 """Without the compiled extension, the `extension` check always fails."""
@@ -56,7 +57,8 @@ def test_healthy_host_passes_and_each_injected_fault_is_detected(pair: Fleet) ->
     # A peer's clock is wrong.
     beta.stop()
     beta.up({"FLEETTRIO_CLOCK_OFFSET_MS": "120000"})
-    clock = wait_until("alpha detects the clock offset", lambda: _failures(alpha).get("clock beta"))
+    wait_until("alpha detects the clock offset", lambda: "clock beta" in [each.name for each in failing_checks(alpha)])
+    clock = _failures(alpha)["clock beta"]
     assert re.search(r" 1[012]\d s ahead", clock["detail"]), clock  # 120 s minus the heartbeat's transit time
     assert "timedatectl set-ntp true" in clock["fix"]
     beta.stop()
@@ -98,5 +100,5 @@ def test_fast_and_standard_paths_are_reported_and_both_carry_messages(pair: Flee
         assert check["ok"]
         assert check["detail"].startswith(lane)
         assert f'"lane": "{lane}"' in beta.log
-        wait_until("beta answers", lambda: alpha.cli("ping", "beta").code == 0)
+        wait_ping(alpha, "beta")
     assert check["detail"] == f"stock: {FAST_PATH_DISABLED}"

@@ -19,21 +19,10 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
+from tests.support.e2e.calls import attach, call, send, view, wait_state
 from tests.support.e2e.workers import attach_fake_agent
 
 HOLD_INBOX = Path(__file__).with_name("hold_inbox.py")
-
-
-def _status_text(host: Host, short: str) -> str:
-    return str(host.ok("show", short, "--json").json()["messages"][0]["sentence"])
-
-
-def _state(host: Host, short: str) -> str:
-    return str(host.ok("show", short, "--json").json()["messages"][0]["state"])
-
-
-def _send(host: Host, to: str, body: str) -> str:
-    return str(host.ok("send", to, body, "--json").json()["messages"][0]["short"])
 
 
 # --- daemon start-up, configuration and storage
@@ -99,7 +88,7 @@ def test_all_configuration_errors_are_reported_together(tmp_path: Path) -> None:
 def test_sends_fail_on_a_full_disk_and_recover(tmp_path: Path) -> None:
     with Fleet(None, "solo") as standalone:
         solo = standalone["solo"]
-        solo.ok("attach", "--name", "reader")
+        attach(solo, "reader")
         solo.stop()
         state, backup = solo.paths.state_dir, tmp_path / "kept"
         shutil.copytree(state, backup)
@@ -143,8 +132,8 @@ def _error_if_failed(done: Outcome) -> str:
 
 def test_locked_inbox_waits_for_the_lock_without_blocking_other_inboxes(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    beta.ok("attach", "--name", "contested")
-    tokens = {"free": beta.ok("attach", "--name", "free", "--json").json()["token"]}
+    attach(beta, "contested")
+    tokens = {"free": attach(beta, "free")}
     tokens["contested"] = beta.ok("token", "create", "--name", "contested", "--json").json()["token"]
     agent = wait_until("alpha lists the agent", lambda: alpha.agent("contested@beta"))
     wait_until("alpha lists the other agent", lambda: alpha.agent("free@beta"))
@@ -162,7 +151,8 @@ def test_locked_inbox_waits_for_the_lock_without_blocking_other_inboxes(fleet: F
         )
         alpha.ok("send", "free@beta", "to the free one")
         assert "to the free one" in beta.ok("inbox", "--take", "--wait", "50", token=tokens["free"]).text
-        wait_until("doctor reports the lock", lambda: "waiting-for-lock" in beta.cli("doctor").text)
+        wait_until("the daemon reports the lock", lambda: "waiting-for-lock" in str(call(beta, "doctor")))
+        assert "waiting-for-lock" in beta.cli("doctor").text
     finally:
         other.communicate(timeout=90)
     wait_until("the contested inbox is open", lambda: _inbox_state(beta, "contested@beta") == "open")
@@ -183,11 +173,11 @@ def test_delivery_waits_until_pane_leaves_copy_mode(fleet: Fleet, room: TmuxRoom
     agent = attach_fake_agent(room, beta, "reading")
     wait_until("alpha lists the agent", lambda: alpha.agent("reading@beta"))
     room.tmux("copy-mode", "-t", agent.pane)
-    short = _send(alpha, "reading@beta", "when you are done reading")
-    wait_until("beta reports the reason", lambda: "copy mode" in _status_text(beta, short))
+    short = send(alpha, "reading@beta", "when you are done reading").short
+    wait_until("beta reports the reason", lambda: "copy mode" in view(beta, short).sentence)
     assert agent.turns() == []
     room.tmux("send-keys", "-t", agent.pane, "-X", "cancel")
-    wait_until("the message is delivered", lambda: _state(alpha, short) == "injected")
+    wait_state(alpha, short, "injected")
     assert [unframe(turn) for turn in agent.turns()] == ["when you are done reading"]
 
 
@@ -198,11 +188,11 @@ def test_message_for_dead_pane_stays_queued_without_blocking_other_agents(fleet:
     wait_until("alpha lists both agents", lambda: alpha.agent("mortal@beta") and alpha.agent("neighbour@beta"))
     os.kill(agent.pid, 9)
     wait_until("the pane is dead", lambda: room.fact(agent.pane, "pane_dead") == "1")
-    short = _send(alpha, "mortal@beta", "are you there?")
+    short = send(alpha, "mortal@beta", "are you there?").short
     wait_until("the agent is away", lambda: (found := beta.agent("mortal@beta")) and found.status == "away")
-    assert _state(alpha, short) in ("waiting", "held")
-    other = _send(alpha, "neighbour@beta", "and you?")
-    wait_until("the other agent gets its message", lambda: _state(alpha, other) == "injected")
+    assert view(alpha, short).state in ("waiting", "held")
+    other = send(alpha, "neighbour@beta", "and you?").short
+    wait_state(alpha, other, "injected")
     restarted = attach_fake_agent(room, beta, "mortal")
-    wait_until("the restarted agent gets the message", lambda: _state(alpha, short) == "injected")
+    wait_state(alpha, short, "injected")
     assert [unframe(turn) for turn in restarted.turns()] == ["are you there?"]

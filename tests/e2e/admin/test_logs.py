@@ -10,6 +10,7 @@ from fleettrio.core.model.topology import DLX, MSG
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import replace_queue
+from tests.support.e2e.calls import attach
 from tests.support.e2e.forger import raw_client, valid_message
 
 
@@ -23,16 +24,21 @@ def fleet(broker):
         yield fleet
 
 
+def wait_records(host, given):
+    wait_until(f"{given} is logged", lambda: given in host.log)
+    return records(host, given)
+
+
 def records(host, given):
     return [json.loads(line) for line in host.cli("logs", "--json", "--trace", given).out.splitlines()]
 
 
 def test_ordinary_conversation_is_logged_only_at_the_level_debug(fleet):
     alpha, beta = fleet["alpha"], fleet["beta"]
-    token = beta.ok("attach", "--name", "reader", "--json").json()["token"]
+    token = attach(beta, "reader")
     wait_until("alpha sees the reader", lambda: alpha.agent("reader@beta"))
     sent = alpha.cli("send", "reader@beta", "private text", "--json").json()["messages"][0]
-    wait_until("the message arrives", lambda: records(beta, sent["msg_id"]))
+    assert wait_records(beta, sent["msg_id"])
     beta.ok("inbox", "--take", token=token)
     beta.cli("reply", sent["msg_id"], "private reply", token=token)
     for given in (sent["msg_id"][-8:], sent["trace_id"]):
@@ -53,7 +59,7 @@ def test_refusal_is_found_at_the_default_level(fleet):
     forged = valid_message(fleet["beta"], alpha.agent("human@alpha").gid, ts=future, expiresAt=future + 1000)
     with raw_client(fleet, "beta") as raw:
         assert forged.send(raw) == "ack"
-    found = wait_until("the refusal is logged", lambda: records(alpha, forged.fields["msgId"][-8:]))
+    found = wait_records(alpha, forged.fields["msgId"][-8:])
     assert (found[0]["reason"], found[0]["trace_id"]) == ("future", forged.fields["traceId"])
 
 
@@ -65,7 +71,7 @@ def test_dead_letter_is_found_at_the_default_level(fleet):
     replace_queue(fleet, f"agent.{gid}.inbox.v2.alpha", {"x-dead-letter-exchange": DLX, "x-message-ttl": 0}, (MSG, gid))
     sent = beta.cli("send", "late@alpha", "text", "--json").json()["messages"][0]
     alpha.up()
-    found = wait_until("the dead letter is logged", lambda: records(alpha, sent["msg_id"][-8:]))
+    found = wait_records(alpha, sent["msg_id"][-8:])
     assert (found[0]["reason"], found[0]["trace_id"]) == ("expired", sent["trace_id"])
 
 

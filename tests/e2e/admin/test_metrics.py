@@ -11,13 +11,15 @@ import urllib.request
 import pytest
 
 from fleettrio.core.model.topology import DLX, MSG
-from fleettrio.testing.bridge import carry_files, connect
+from fleettrio.testing.bridge import carry_files
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import end_process
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.bridged import BridgedFleet
 from tests.support.e2e.broker_admin import replace_queue
+from tests.support.e2e.calls import attach
 from tests.support.e2e.forger import raw_client, valid_message
 from tests.support.metrics import ALERTS, EXAMPLES, ROOT, Exposition, alert_names, promtool
 
@@ -79,16 +81,17 @@ def assert_documented(metrics, *, without):
 
 
 def test_prometheus_shows_an_overflow_and_a_dead_letter(broker, tmp_path, new_address):
-    with Fleet(broker, "alpha", "beta", "gamma") as fleet:
-        alpha, beta, gamma = fleet.hosts.values()  # the dead-letter reporter, the sender and the recipient
-        reporter, sender = new_address(), new_address()
-        gamma.ok("attach", "--name", "worker", "--takes", "pull")
+    fleet = Fleet(broker, "alpha", "beta", "gamma")
+    alpha, beta, gamma = fleet.hosts.values()  # the dead-letter reporter, the sender and the recipient
+    alpha.env["FLEETTRIO_METRICS_LISTEN"] = reporter = new_address()
+    beta.env["FLEETTRIO_METRICS_LISTEN"] = sender = new_address()
+    with fleet:
+        attach(gamma, "worker", takes="pull")
         wait_until("the inbox is open", lambda: gamma.agent("worker@gamma").inbox == "open")
         gid = wait_until("beta knows the worker", lambda: beta.agent("worker@gamma")).gid
-        for host in (gamma, alpha, beta):
-            host.stop()
-        alpha.up({"FLEETTRIO_METRICS_LISTEN": reporter})
-        beta.up({"FLEETTRIO_METRICS_LISTEN": sender})
+        gamma.stop()
+        for host in (alpha, beta):
+            wait_until("gamma is offline", lambda host=host: Exposition.of(host)("peer_online", peer="gamma") == 0)
 
         def limit_queue(overflow):
             arguments = {"x-dead-letter-exchange": DLX, "x-max-length": 1, "x-overflow": overflow}
@@ -133,7 +136,7 @@ def test_forged_messages_are_counted_and_add_no_series(broker):
 def test_command_needs_no_endpoint_terminal_or_token():
     with Fleet(None, "solo", more="[limits]\ninbox_messages = 2\n") as fleet:
         solo = fleet["solo"]
-        token = solo.ok("attach", "--name", "worker", "--takes", "pull", "--json").json()["token"]
+        token = attach(solo, "worker", takes="pull")
         assert [solo.cli("send", "worker", f"task {number}").code for number in range(3)] == [0, 0, 3]
         metrics = Exposition(solo.ok("metrics", token="").text)
         promtool("check", "metrics", given=metrics.text)
@@ -164,12 +167,8 @@ def test_daemon_does_not_start_if_its_port_is_in_use():
 
 
 def test_bridge_backlog():
-    with Fleet(None, "near", "far") as fleet:
+    with BridgedFleet(None, "near", "far") as fleet:
         near, far = fleet.hosts.values()
-        connect(near, far)
-        for host in (near, far):
-            host.stop()
-            host.up()
         carry_files(far, near)
         wait_until("near knows far", lambda: near.agent("human@far"))
         for number in range(3):

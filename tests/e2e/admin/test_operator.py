@@ -17,6 +17,7 @@ from fleettrio.testing.agents.room import StandIn, TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
 
 NUDGE = re.compile(r"\[fleettrio [0-9a-f]{8}\] (\d+) [a-z ]+ \(([^)]*)\)[a-z ;:]+ fleettrio inbox --take")
 SUMMARY_HEADING = re.compile(r"^.*\d\d:\d\d.*:$", re.MULTILINE)
@@ -81,7 +82,7 @@ def nudges(agent: StandIn) -> list[tuple[int, str]]:
 
 
 def test_overview_starts_with_operators_messages_and_how_to_read_them(room: TmuxRoom, host: Host) -> None:
-    token = host.ok("attach", "--name", "worker", "--json").json()["token"]
+    token = attach(host, "worker")
     short = host.ok("send", "human", "which of the two?\nsecond line", "--json", token=token).json()["messages"][0][
         "short"
     ]
@@ -98,7 +99,7 @@ def test_overview_starts_with_operators_messages_and_how_to_read_them(room: Tmux
 
 
 def test_listening_operator_answers_question_with_the_printed_command(room: TmuxRoom, host: Host) -> None:
-    token = host.ok("attach", "--name", "worker", "--json").json()["token"]
+    token = attach(host, "worker")
     listening = host.popen("inbox", "--take", "--wait", "90")
     asked: list[Any] = []
 
@@ -118,7 +119,7 @@ def test_listening_operator_answers_question_with_the_printed_command(room: Tmux
 
 
 def test_activity_summary_appears_once_after_15_minutes_even_across_restarts(room: TmuxRoom, host: Host) -> None:
-    token = host.ok("attach", "--name", "worker", "--json").json()["token"]
+    token = attach(host, "worker")
     assert not SUMMARY_HEADING.match(at_terminal(room, host))  # The operator has never been active.
     at_terminal(room, host, "list")
     restart(host, after_s=10 * 60)
@@ -133,7 +134,7 @@ def test_activity_summary_appears_once_after_15_minutes_even_across_restarts(roo
 
 
 def test_notify_command_announces_messages_and_doctor_reports_its_failure(host: Host, notifications: Path) -> None:
-    token = host.ok("attach", "--name", "worker", "--json").json()["token"]
+    token = attach(host, "worker")
     short = host.ok("send", "human", "a secret", "--json", token=token).json()["messages"][0]["short"]
     wait_until("the operator is notified", lambda: notifications.exists() and notifications.read_text())
     host.ok("send", "human", "another one", token=token)
@@ -159,8 +160,8 @@ def test_notify_command_announces_messages_and_doctor_reports_its_failure(host: 
 
 
 def test_failed_delivery_is_reported_once_at_top_of_next_pull(room: TmuxRoom, host: Host) -> None:
-    token = host.ok("attach", "--name", "lead", "--json").json()["token"]
-    host.ok("attach", "--name", "worker")
+    token = attach(host, "lead")
+    attach(host, "worker")
     short = host.ok("send", "worker", "in vain", "--json", token=token).json()["messages"][0]["short"]
     host.ok("detach", "worker", "--forget")
     host.ok("send", "lead", "mail", token=host.operator_token)

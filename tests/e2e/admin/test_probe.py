@@ -9,7 +9,8 @@ import pytest
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
-from tests.support.e2e.hooked_agent import HookedAgent, message_state
+from tests.support.e2e.calls import attach, view
+from tests.support.e2e.hooked_agent import HookedAgent
 
 
 @pytest.fixture
@@ -45,7 +46,7 @@ def test_undeliverable_probe_is_recalled_with_the_reason(host: Host, room: TmuxR
     found = done.json()
     assert (done.code, found["outcome"]) == (3, "not-delivered")
     assert "draft" in found["detail"]
-    assert message_state(host, found["id"]) == "recalled"
+    assert view(host, found["id"]).state == "recalled"
     assert agent.turns() == []
 
 
@@ -63,5 +64,5 @@ def test_unknown_harness_is_a_usage_error_that_lists_the_choices(host: Host) -> 
 
 def test_only_the_operator_can_probe(host: Host, room: TmuxRoom) -> None:
     HookedAgent.start(room, host, "victim")
-    token = host.ok("attach", "--name", "prober", "--json").json()["token"]
+    token = attach(host, "prober")
     assert host.cli("doctor", "--probe", "claude", token=token).code == 3

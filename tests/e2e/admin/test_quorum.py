@@ -12,6 +12,7 @@ from fleettrio.schema import Send
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import delete_queue, message_count, queue_exists, replace_queue
+from tests.support.e2e.calls import attach
 
 
 @pytest.fixture
@@ -22,7 +23,7 @@ def fleet(broker):
 
 def attach_worker(fleet):
     """Attach an agent on beta and return the name of its queue."""
-    fleet["beta"].ok("attach", "--name", "worker")
+    attach(fleet["beta"], "worker")
     wait_until("the inbox is open", lambda: fleet["beta"].agent("worker@beta").inbox == "open")
     return inbox_name("beta", wait_until("alpha knows the worker", lambda: fleet["alpha"].agent("worker@beta")).gid)
 

@@ -18,6 +18,8 @@ from fleettrio.errors import FAILED, NO_BROKER, USAGE
 from fleettrio.testing.hosts import Host, clean_environment, end_process
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
+from tests.support.e2e.machines import kill_services
 from tests.support.service_manager import FakeManager
 
 PROFILE = """
@@ -41,8 +43,8 @@ def desk(fake):
     host = Host("desk", fake.home / "my 100% $home", clean_environment() | fake.create())
     host.configure(more=PROFILE.format(python=sys.executable, work=fake.home))
     yield host
-    host.cli("down", limit_s=BROKER_S)
     fake.kill_all()
+    kill_services(host)
     host.end_panes()
 
 
@@ -68,10 +70,6 @@ def up_with_broker(host):
         port = listener.getsockname()[1]
     run(host, "up", "--with-broker", "--port", str(port))
     return port
-
-
-def attach_reader(host):
-    return host.ok("attach", "--name", "reader", "--takes", "pull", "--json").json()["token"]
 
 
 def is_connected(host):
@@ -147,7 +145,7 @@ def test_service_that_fails_to_start_is_reported(desk):
 def test_refused_commands_leave_the_daemon_running(desk, fake):
     desk.ok("up")
     pid = daemon_pid(desk)
-    token = attach_reader(desk)
+    token = attach(desk, "reader", takes="pull")
     for command in ("restart", "up --with-broker", "service install", "service uninstall"):
         assert desk.cli(*command.split(), token=token).code == FAILED
     for command in ("up --port 5671", "up --advertise a", "up --with-broker --foreground"):
@@ -229,7 +227,7 @@ def test_units_bring_the_fleet_back_with_its_queued_messages_after_everything_is
     try:
         run(laptop, "join", desk.ok("invite", "laptop").text.strip())
         run(laptop, "service", "install")
-        tokens = {host: attach_reader(host) for host in (desk, laptop)}
+        tokens = {host: attach(host, "reader", takes="pull") for host in (desk, laptop)}
         wait_until("desk knows the reader", lambda: desk.agent("reader@laptop"))
         desk.ok("send", "reader@desk", "queued in the store")
         run(laptop, "down")
@@ -244,4 +242,4 @@ def test_units_bring_the_fleet_back_with_its_queued_messages_after_everything_is
         for host, text in ((desk, "queued in the store"), (laptop, "queued in the broker")):
             assert host.ok("inbox", "--take", "--wait", "30", token=tokens[host]).text.count(text) == 1
     finally:
-        laptop.cli("down")
+        kill_services(laptop)

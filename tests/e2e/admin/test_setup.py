@@ -12,6 +12,7 @@ from fleettrio.testing.agents.room import StandIn, TmuxRoom, harness
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, call
 
 
 @pytest.fixture
@@ -56,9 +57,13 @@ def test_installed_hooks_do_nothing_until_session_is_attached(room: TmuxRoom, ho
         lambda: any("please look" in e["text"] for e in agent.events() if "text" in e),
     )
     wait_until(
-        "doctor shows the age of the last hook call", lambda: re.search(r"\d", doctor_details(host)["hooks claude"])
+        "a hook has called",
+        lambda: any(
+            re.search(r"\d", each.detail) for each in call(host, "doctor").checks if each.name == "hooks claude"
+        ),
     )
     details = doctor_details(host)
+    assert re.search(r"\d", details["hooks claude"]), "the age of the last call"
     assert details["claude"].endswith("/.claude")
     assert "worker" in details["sandbox"]
 
@@ -88,7 +93,7 @@ def test_purge_keeps_and_names_worktrees(host: Host) -> None:
 @pytest.mark.parametrize("daemon", ["up", "down"])
 def test_purge_lists_agents_and_queued_messages_before_confirmation(host: Host, daemon: str) -> None:
     for name, mode in (("lead", "pull"), ("worker", "pull"), ("left", "pull")):
-        host.ok("attach", "--name", name, "--takes", mode)
+        attach(host, name, takes=mode)
     host.ok("detach", "left")
     token = host.ok("token", "create", "--name", "worker", "--json").json()["token"]
     host.ok("send", "lead,left", "one")

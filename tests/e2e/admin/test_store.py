@@ -12,7 +12,8 @@ import pytest
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from tests.faults.pair import Pair, attach
+from tests.faults.pair import Pair
+from tests.support.e2e.calls import attach, outcome, send, take
 from tests.support.e2e.diagnoses import reasons
 from tests.support.store_damage import zero_page
 
@@ -31,26 +32,13 @@ def solo() -> Iterator[Host]:
         yield fleet["solo"]
 
 
-def send(host: Host, to: str, body: bytes, *options: str) -> str:
-    return host.ok("send", to, "-", "--json", *options, given=body).json()["messages"][0]["short"]
-
-
-def outcome(host: Host, short: str) -> tuple[str, str]:
-    view = host.cli("show", short, "--json").json()["messages"][0]
-    return view["state"], view["reason"]
-
-
-def take(host: Host, token: str, limit: int = 200) -> list[dict]:
-    return host.ok("inbox", "--take", "--limit", str(limit), "--json", token=token).json()["messages"]
-
-
 @pytest.mark.parametrize("how", ["restore", "copy"])
 def test_older_store_injects_nothing_twice_and_senders_are_told(pair: Pair, tmp_path, how) -> None:
     alpha, beta, file = pair.alpha, pair.beta, tmp_path / "backup.db"
     reader = attach(beta, "reader")
     wait_until("alpha lists reader", lambda: alpha.agent("reader@beta"))
     beta.ok("pause", "worker")
-    remote, local = pair.send("first").short, send(beta, "worker", b"local")
+    remote, local = pair.send("first").short, send(beta, "worker", b"local").short
     pair.wait_outcome(pair.send("kept", "reader@beta").msg_id, "held")
     wait_until("beta has queued all three", lambda: beta.status().waiting == 3)
     if how == "restore":
@@ -78,7 +66,7 @@ def test_older_store_injects_nothing_twice_and_senders_are_told(pair: Pair, tmp_
     assert outcome(beta, local) == ("unconfirmed", "ledger-lost")
     pair.wait_outcome(pair.send("new").msg_id, "injected")
     assert (pair.turns_of(remote), pair.turns_of(local)) == (1, 1)
-    assert [message["repeat"] for message in take(beta, reader)] == [True]
+    assert [message.repeat for message in take(beta, reader, 0)] == [True]
     assert reasons(beta) == ([] if how == "restore" else ["rolled-back"])
     assert '"contradiction"' not in alpha.log
     beta.ok("doctor", "--fix", "store")
@@ -91,13 +79,13 @@ def test_message_that_fell_due_after_the_backup_is_not_sent_again(solo: Host, tm
     solo.ok("backup", str(tmp_path / "backup.db"))
     solo.stop()
     solo.up(an_hour_later)
-    assert len(wait_until("it is sent", lambda: take(solo, reader))) == 1
+    assert len(take(solo, reader)) == 1
     assert solo.cli("restore", str(tmp_path / "backup.db")).code == 3
     solo.stop()
     solo.ok("restore", str(tmp_path / "backup.db"))
     solo.up(an_hour_later)
-    (warning,) = wait_until("the sender is warned", lambda: take(solo, solo.operator_token))
-    assert (warning["intent"], take(solo, reader)) == ("warning", [])
+    (warning,) = take(solo, None)
+    assert (warning.intent, take(solo, reader, 0)) == ("warning", [])
 
 
 def test_backup_refuses_agents_and_existing_files(solo: Host, tmp_path) -> None:
@@ -113,12 +101,13 @@ def test_backup_refuses_agents_and_existing_files(solo: Host, tmp_path) -> None:
 
 def test_damaged_message_fails_alone_for_a_pull_client(solo: Host) -> None:
     reader = attach(solo, "reader")
-    damaged, *sound = (send(solo, "reader", body) for body in (LARGE, b"two", b"three"))
+    damaged, *sound = (send(solo, "reader", body).short for body in (LARGE, b"two", b"three"))
     solo.stop()
     zero_page(solo.paths.store, b"large" * 1000)
     assert reasons(solo) == ["corrupt"]
     solo.up()
-    assert [message["short"] for message in take(solo, reader, 1) + take(solo, reader)] == sound
+    (first,) = solo.ok("inbox", "--take", "--limit", "1", "--json", token=reader).json()["messages"]
+    assert [first["short"], *(message.short for message in take(solo, reader, 0))] == sound
     assert outcome(solo, damaged) == ("failed", "damaged")
     assert solo.cli("status", "--check").code == 3
     assert solo.cli("doctor", "--fix", "store").code == 3

@@ -11,17 +11,8 @@ from fleettrio.testing.agents.room import StandIn, TmuxRoom, composer
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import send, view, wait_state
 from tests.support.e2e.workers import attach_fake_agent
-
-
-def _send(host: Host, to: str, text: str) -> str:
-    short: str = host.ok("send", to, text, "--json").json()["messages"][0]["short"]
-    return short
-
-
-def _state(host: Host, short: str) -> str:
-    state: str = host.ok("show", short, "--json").json()["messages"][0]["state"]
-    return state
 
 
 def _is_away(host: Host, address: str) -> bool:
@@ -52,26 +43,26 @@ def test_agent_away_during_restart_gets_its_messages_on_return(fleet: Fleet, roo
     wait_until(
         "the shell is in the foreground", lambda: room.fact(agent.pane, "pane_current_command") in ("sh", "dash")
     )
-    short = _send(beta, "returning", "for when you are back")
+    short = send(beta, "returning", "for when you are back").short
     wait_until("the agent is away", lambda: _is_away(beta, "returning@beta"))
     beta.stop()
     beta.up()
     wait_until("the agent is still away", lambda: _is_away(beta, "returning@beta"))
     start_from_shell(room, agent)
-    wait_until("the message is delivered", lambda: _state(beta, short) == "injected")
+    wait_state(beta, short, "injected")
 
 
 def test_detached_agent_gets_no_messages_after_restart(fleet: Fleet, room: TmuxRoom) -> None:
     beta = fleet["beta"]
     agent = attach_fake_agent(room, beta, "released")
     beta.ok("detach", "released")
-    short = _send(beta, "released", "not now")
+    short = send(beta, "released", "not now").short
     beta.stop()
     beta.up()
     other = attach_fake_agent(room, beta, "witness")
-    to_witness = _send(beta, "witness", "to you")
-    wait_until("the witness gets its message", lambda: _state(beta, to_witness) == "injected")
-    assert (_state(beta, short), agent.turns()) == ("waiting", [])
+    to_witness = send(beta, "witness", "to you").short
+    wait_state(beta, to_witness, "injected")
+    assert (view(beta, short).state, agent.turns()) == ("waiting", [])
     assert len(other.turns()) == 1
 
 
@@ -84,9 +75,9 @@ def test_program_that_replaced_agent_while_daemon_was_down_gets_no_messages(flee
     replacement = StandIn(agent.pane, agent.target, log)
     wait_until("the program has started", lambda: replacement.events("begun"))
     beta.up()
-    short = _send(beta, "replaced", "for the agent only")
+    short = send(beta, "replaced", "for the agent only").short
     wait_until("the agent is away", lambda: _is_away(beta, "replaced@beta"))
-    assert (_state(beta, short), replacement.turns()) == ("waiting", [])
+    assert (view(beta, short).state, replacement.turns()) == ("waiting", [])
 
 
 def test_agent_hidden_by_wrong_tmux_directory_is_found_after_next_restart(
@@ -103,5 +94,5 @@ def test_agent_hidden_by_wrong_tmux_directory_is_found_after_next_restart(
     beta.env["TMUX_TMPDIR"] = original
     beta.up()
     wait_until("the agent is found", lambda: not _is_away(beta, "hidden@beta"))
-    short = _send(beta, "hidden", "are you there?")
-    wait_until("the message is delivered", lambda: _state(beta, short) == "injected")
+    short = send(beta, "hidden", "are you there?").short
+    wait_state(beta, short, "injected")

@@ -17,6 +17,7 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, end_process
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
 
 CLAIMANT = Path(__file__).with_name("claimant.py")
 PROCESSES, CLAIMS, KEYS = 8, 125, 100
@@ -30,10 +31,6 @@ def solo() -> Iterator[Host]:
         yield fleet["solo"]
 
 
-def _attach(host: Host, name: str) -> str:
-    return str(host.ok("attach", "--name", name, "--json").json()["token"])
-
-
 def _lines(log: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in log.read_text().splitlines() if line.endswith("}")]
 
@@ -43,7 +40,7 @@ def _wait_claims(logs: list[Path], wanted: int) -> None:
 
 
 def test_concurrent_claims_stay_exclusive_across_two_daemon_crashes(solo: Host, tmp_path: Path) -> None:
-    tokens = [_attach(solo, f"worker-{number}") for number in range(PROCESSES)]
+    tokens = [attach(solo, f"worker-{number}") for number in range(PROCESSES)]
     logs = [tmp_path / f"{number}.log" for number in range(PROCESSES)]
     started = []
     try:
@@ -81,7 +78,7 @@ def test_concurrent_claims_stay_exclusive_across_two_daemon_crashes(solo: Host, 
 
 def test_agents_on_two_hosts_share_one_arbiter(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    lead, worker = _attach(alpha, "claim-lead"), _attach(beta, "claim-worker")
+    lead, worker = attach(alpha, "claim-lead"), attach(beta, "claim-worker")
     wait_until("beta lists the lead", lambda: beta.agent("claim-lead@alpha"))
     claimed = alpha.ok("claim", "beta:issue-149", "--json", token=lead).json()
     assert (claimed["granted"], claimed["arbiter"]) == (True, "beta")
@@ -96,7 +93,7 @@ def test_agents_on_two_hosts_share_one_arbiter(fleet: Fleet) -> None:
 
 def test_claim_fails_if_arbiter_is_unresponsive(broker: BrokerNode) -> None:
     with Fleet(broker, "alpha", "beta") as pair:
-        lead = _attach(pair["alpha"], "lead")
+        lead = attach(pair["alpha"], "lead")
         pair["alpha"].ok("claim", "beta:issue-1", token=lead)
         pair["beta"].kill()
         failed = pair["alpha"].cli("claim", "beta:issue-2", token=lead)

@@ -19,7 +19,7 @@ from fleettrio.testing.agents.room import SOURCE, StandIn, TmuxRoom
 from fleettrio.testing.herdr_server import HerdrAgentStandIn, HerdrServer
 from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import wait_state
+from tests.support.e2e.calls import inbox, send, view, wait_injected, wait_state, wait_status_text
 
 PROFILE = """
 [[profile]]
@@ -53,16 +53,6 @@ def host(room: TmuxRoom, server: HerdrServer) -> Iterator[Host]:
     shutil.rmtree(folder, ignore_errors=True)
 
 
-def send(host: Host, name: str, body: str) -> str:
-    short: str = host.ok("send", name, body, "--json").json()["messages"][0]["short"]
-    return short
-
-
-def state(host: Host, short: str) -> str:
-    found: str = host.ok("show", short, "--json").json()["messages"][0]["state"]
-    return found
-
-
 def attach_herdr_agent(host: Host, server: HerdrServer, name: str, **changes: Any) -> HerdrAgentStandIn:
     agent = server.add(session=f"of-{name}", **changes)
     host.ok("attach", "--name", name, "--herdr", agent.terminal)
@@ -71,44 +61,44 @@ def attach_herdr_agent(host: Host, server: HerdrServer, name: str, **changes: An
 
 def test_herdr_delivery_waits_until_agent_is_idle_and_reports_why(host: Host, server: HerdrServer) -> None:
     agent = attach_herdr_agent(host, server, "herded", mode="working", hold=True)
-    view = host.agent("herded@alpha")
-    assert view is not None
-    assert (view.path, view.wakes, view.takes, view.harness) == ("herdr", True, "push", "claude")
-    short = send(host, "herded", "please read it\nall of it")
-    wait_until("the reason is shown", lambda: "working" in host.ok("show", short).text)
+    listed = host.agent("herded@alpha")
+    assert listed is not None
+    assert (listed.path, listed.wakes, listed.takes, listed.harness) == ("herdr", True, "push", "claude")
+    short = send(host, "herded", "please read it\nall of it").short
+    wait_status_text(host, short, "working")
     agent.composer.mode = "dialog"
-    wait_until("the reason is shown", lambda: "dialog" in host.ok("show", short).text)
+    wait_status_text(host, short, "dialog")
     assert agent.raw == b""
     server.move(agent)
     agent.composer.mode = "idle"
-    wait_state(host, short, "injected")
+    wait_injected(host, short)
     (turn,) = agent.turns()
     assert "\n│ please read it\n│ all of it\n" in turn
 
 
 def test_unobserved_herdr_delivery_is_unconfirmed_and_never_repeated(host: Host, server: HerdrServer) -> None:
     agent = attach_herdr_agent(host, server, "deaf", swallow=99)
-    short = send(host, "deaf", "do you hear?")
-    wait_until("the message is unconfirmed", lambda: state(host, short) == "unconfirmed")
+    short = send(host, "deaf", "do you hear?").short
+    wait_state(host, short, "unconfirmed")
     agent.composer.swallow, agent.composer.draft = 0, b""
     host.stop()
     host.up()
-    other = send(host, "deaf", "and this?")
-    wait_state(host, other, "injected")
-    assert (state(host, short), agent.raw.count(PASTE_BEGIN)) == ("unconfirmed", 2)
+    other = send(host, "deaf", "and this?").short
+    wait_injected(host, other)
+    assert (view(host, short).state, agent.raw.count(PASTE_BEGIN)) == ("unconfirmed", 2)
 
 
 def test_unobserved_tmux_delivery_is_unconfirmed_and_never_repeated(host: Host, room: TmuxRoom) -> None:
     agent = room.place("--dialog-on-paste")
     wait_until("the agent is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
     host.ok("attach", "--name", "asked", "--pane", agent.target, "--harness", "script")
-    short = send(host, "asked", "do you hear?")
-    wait_until("the message is unconfirmed", lambda: state(host, short) == "unconfirmed")
+    short = send(host, "asked", "do you hear?").short
+    wait_state(host, short, "unconfirmed")
     host.stop()
     host.up()
     agent.finish()
     wait_until("the dialog is closed", lambda: "1. Yes" not in room.screen(agent.pane))
-    assert (state(host, short), agent.raw().count(PASTE_BEGIN), agent.events("allowed")) == ("unconfirmed", 1, [])
+    assert (view(host, short).state, agent.raw().count(PASTE_BEGIN), agent.events("allowed")) == ("unconfirmed", 1, [])
 
 
 def test_profile_spawns_agent_in_herdr_and_stop_closes_its_workspace(host: Host, server: HerdrServer) -> None:
@@ -117,9 +107,9 @@ def test_profile_spawns_agent_in_herdr_and_stop_closes_its_workspace(host: Host,
     agent = next(each for each in server.agents if each.name and each.name.startswith("herdling"))
     assert agent.env["FLEETTRIO_NAME"] == "herdling"
     wait_until("the initial prompt is delivered", agent.turns)
-    view = host.agent("herdling@alpha")
-    assert view is not None
-    assert (view.path, view.attach) == ("herdr", "")
+    listed = host.agent("herdling@alpha")
+    assert listed is not None
+    assert (listed.path, listed.attach) == ("herdr", "")
     host.ok("stop", "herdling")
     wait_until("the agent is removed", lambda: agent not in server.agents)
     assert not server.workspaces
@@ -149,15 +139,15 @@ def test_attach_detects_running_harness_and_rejects_a_different_one(host: Host, 
     wait_until("the input box is shown", lambda: "❯" in room.screen(pane))
     done = host.ok("attach", "--name", "adopted", "--pane", f"{room.socket}:{pane}")
     assert re.search(f"claude .*{pane}", " ".join(done.err.split()))
-    short = send(host, "adopted", "welcome")
-    wait_state(host, short, "injected")
+    short = send(host, "adopted", "welcome").short
+    wait_injected(host, short)
     wrong = host.cli("attach", "--name", "adopted", "--pane", f"{room.socket}:{pane}", "--harness", "codex")
     assert wrong.code == 3
     assert pane in wrong.err
     assert "--harness claude" in wrong.err
-    view = host.agent("adopted@alpha")
-    assert view is not None
-    assert view.harness == "claude", "a refused attach changes nothing"
+    listed = host.agent("adopted@alpha")
+    assert listed is not None
+    assert listed.harness == "claude", "a refused attach changes nothing"
 
 
 def test_command_in_attached_pane_acts_as_the_agent_without_a_token(host: Host, room: TmuxRoom) -> None:
@@ -168,6 +158,6 @@ def test_command_in_attached_pane_acts_as_the_agent_without_a_token(host: Host, 
     command = f"env -u FLEETTRIO_TOKEN {sys.executable} -m fleettrio send human 'I am here'"
     room.tmux("send-keys", "-l", "-t", pane, command)
     room.tmux("send-keys", "-t", pane, "Enter")
-    wait_until("the message arrives", lambda: "I am here" in host.ok("inbox", "--json").out.decode())
+    wait_until("the message arrives", lambda: "I am here" in [each.preview for each in inbox(host)])
     (message,) = [each for each in host.ok("inbox", "--json").json()["messages"] if "I am here" in json.dumps(each)]
     assert "shelled" in json.dumps(message)

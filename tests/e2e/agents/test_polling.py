@@ -11,6 +11,7 @@ from fleettrio.testing.agents.room import StandIn, TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, outcome, send, view, wait_state
 
 
 @pytest.fixture(scope="module")
@@ -23,54 +24,44 @@ def busy_agent(room: TmuxRoom, solo: Host, name: str) -> tuple[StandIn, str]:
     """Attach an agent that is in the middle of a turn. Return the agent and its token."""
     agent = room.place("--mode", "working")
     wait_until(f"{name} is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
-    attached = solo.ok("attach", "--name", name, "--pane", agent.target, "--harness", "script", "--json").json()
-    return agent, str(attached["token"])
-
-
-def send(solo: Host, to: str, body: str) -> str:
-    return str(solo.ok("send", to, body, "--json").json()["messages"][0]["short"])
-
-
-def outcome(solo: Host, short: str) -> tuple[str, str, str]:
-    view = solo.ok("show", short, "--json").json()["messages"][0]
-    return str(view["state"]), str(view["reason"]), str(view["via"])
+    return agent, attach(solo, name, pane=agent.target, harness="script")
 
 
 def test_message_polled_by_busy_agent_is_not_typed_later(room: TmuxRoom, solo: Host) -> None:
     agent, token = busy_agent(room, solo, "taker")
-    first, second = send(solo, "taker", "look at src"), send(solo, "taker", "and at docs")
+    first, second = send(solo, "taker", "look at src").short, send(solo, "taker", "and at docs").short
     taken = solo.ok("inbox", "--take", "--limit", "1", "--json", token=token).json()["messages"]
     assert [(message["short"], message["text"]) for message in taken] == [(first, "look at src")]
-    assert outcome(solo, first) == ("injected", "", "poll")
+    assert (*outcome(solo, first), view(solo, first).via) == ("injected", "", "poll")
     agent.finish()
-    wait_until("the second message is typed", lambda: outcome(solo, second)[0] == "injected")
+    wait_state(solo, second, "injected")
     assert [first in turn for turn in agent.turns()] == [False]
 
 
 def test_poll_that_disconnects_before_confirming_is_unconfirmed_and_not_redelivered(room: TmuxRoom, solo: Host) -> None:
     agent, token = busy_agent(room, solo, "loser")
-    short = send(solo, "loser", "only once")
+    short = send(solo, "loser", "only once").short
     with solo.client(token) as client:
         pulled: Pulled = client.call("pull", Pull())
         assert [message.short for message in pulled.messages] == [short]
         assert outcome(solo, short)[0] == "waiting"
-    wait_until("the disconnect is detected", lambda: outcome(solo, short)[:2] == ("unconfirmed", "not-observed"))
+    wait_until("the disconnect is detected", lambda: outcome(solo, short) == ("unconfirmed", "not-observed"))
     assert solo.ok("inbox", "--take", "--json", token=token).json()["messages"] == []
     agent.finish()
-    after = send(solo, "loser", "another")
-    wait_until("the next message is typed", lambda: outcome(solo, after)[0] == "injected")
+    after = send(solo, "loser", "another").short
+    wait_state(solo, after, "injected")
     assert all("only once" not in turn for turn in agent.turns())
 
 
 def test_poll_in_flight_during_daemon_crash_is_not_redelivered(room: TmuxRoom, solo: Host) -> None:
     _, token = busy_agent(room, solo, "survivor")
-    short = send(solo, "survivor", "in the middle")
+    short = send(solo, "survivor", "in the middle").short
     with solo.client(token) as client:
         pulled: Pulled = client.call("pull", Pull())
         solo.kill()
     assert len(pulled.messages) == 1
     solo.up()
-    assert outcome(solo, short)[:2] == ("unconfirmed", "crashed")
+    assert outcome(solo, short) == ("unconfirmed", "crashed")
     with solo.client(token) as client:
         again: Pulled = client.call("pull", Pull())
         assert again.messages == []

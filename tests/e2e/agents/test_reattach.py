@@ -2,15 +2,8 @@
 
 from fleettrio.errors import USAGE
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import send, view
 from tests.support.e2e.workers import attach_fake_agent
-
-
-def view(host, short):
-    return host.ok("show", short, "--json").json()["messages"][0]
-
-
-def send(host, to):
-    return host.ok("send", to, "hello", "--json").json()["messages"][0]["short"]
 
 
 def lose_pane(room, host, name):
@@ -19,7 +12,7 @@ def lose_pane(room, host, name):
     agent = attach_fake_agent(room, host, name)
     token = host.ok("token", "create", "--name", name, "--json").json()["token"]
     room.tmux("kill-pane", "-t", agent.pane)
-    short = send(host, name)
+    short = send(host, name).short
     wait_until("the agent is away", lambda: host.agent(f"{name}@{host.name}").status == "away")
     return token, short
 
@@ -30,8 +23,8 @@ def test_pane_agent_returns_as_a_pull_client(fleet, room):
         _, short = lose_pane(room, beta, name)
         beta.ok(*command, "--name", name)
         agent = beta.agent(f"{name}@beta")
-        assert (agent.status, agent.takes, view(beta, short)["state"]) == ("idle", "pull", "held")
-        assert "away" not in view(beta, short)["sentence"]
+        assert (agent.status, agent.takes, view(beta, short).state) == ("idle", "pull", "held")
+        assert "away" not in view(beta, short).sentence
     wait_until("alpha sees it", lambda: (agent := alpha.agent("tokened@beta")) and agent.takes == "pull")
 
 
@@ -58,13 +51,13 @@ def test_remote_sender_sees_the_draft_and_the_size(fleet, room):
     room.tmux("send-keys", "-t", agent.pane, "half a thought")
     wait_until("the draft is shown", lambda: "half a thought" in room.screen(agent.pane))
     wait_until("alpha lists the agent", lambda: alpha.agent("drafting@beta"))
-    short = send(alpha, "drafting@beta")
-    wait_until("alpha has the reason", lambda: "draft" in view(alpha, short)["detail"])
+    short = send(alpha, "drafting@beta").short
+    wait_until("alpha has the reason", lambda: "draft" in view(alpha, short).detail)
     (sent,) = alpha.ok("inbox", "--sent", "--json").json()["messages"]
     assert (sent["state"], sent["reason"], sent["size"], sent["preview"]) == ("waiting", "not-ready", 5, "hello")
 
     room.tmux("send-keys", "-t", agent.pane, "Enter")
-    wait_until("the message is delivered", lambda: view(alpha, short)["state"] == "injected")
+    wait_until("the message is delivered", lambda: view(alpha, short).state == "injected")
 
 
 def test_stop_reports_an_ambiguous_id(fleet):

@@ -13,7 +13,6 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -30,6 +29,7 @@ from fleettrio.testing.raw_client import RawClient
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.bodies import SpawnBody
 from fleettrio.wire.gids import derive_gid
+from tests.support.e2e.calls import attach, wait_ping, wait_state
 from tests.support.e2e.forger import FLEET, ForgedMessage, raw_client, valid_message
 
 AUTHOR = ("-c", "user.name=a", "-c", "user.email=a@example.org")
@@ -148,8 +148,8 @@ def test_remote_agent_is_spawned_answers_its_prompt_and_is_stopped(alpha: Host, 
     assert done.code == 0, done.err
     assert "w9@alpha: ready" in done.text
     prompt_id = done.err.rpartition("fleettrio show ")[2].strip()
-    shown = wait_until("the prompt is answered", lambda: _answered(beta, prompt_id))
-    assert shown["recipient"] == "w9@alpha"
+    shown = wait_state(beta, prompt_id, "answered")
+    assert shown.recipient == "w9@alpha"
     assert "crew" in (agent.groups[0] if (agent := beta.agent("w9@alpha")) and agent.groups else "")
     pid = _pid(alpha, "w9")
     stopped = beta.ok("stop", "w9@alpha").text.split()[0]
@@ -160,11 +160,6 @@ def test_remote_agent_is_spawned_answers_its_prompt_and_is_stopped(alpha: Host, 
     wait_until("the program has exited", lambda: not _is_running(pid))
     wait_until("beta no longer lists the agent", lambda: beta.agent("w9@alpha") is None)
     _wait_panes(alpha, 0)
-
-
-def _answered(host: Host, message_id: str) -> dict[str, Any] | None:
-    view: dict[str, Any] = host.ok("show", message_id, "--json").json()["messages"][0]
-    return view if view["state"] == "answered" else None
 
 
 def test_spawned_agent_survives_daemon_restart(alpha: Host, beta: Host) -> None:
@@ -242,7 +237,7 @@ def test_spawn_without_grant_is_refused(alpha: Host, beta: Host) -> None:
 
 def test_worker_cannot_spawn_or_stop_agents(alpha: Host) -> None:
     alpha.ok("spawn", "coder", "--name", "hand")
-    token = alpha.ok("attach", "--name", "other-hand", "--role", "worker", "--json").json()["token"]
+    token = attach(alpha, "other-hand", role="worker")
     for arguments in (("spawn", "coder"), ("stop", "hand")):
         done = alpha.cli(*arguments, token=token)
         assert done.code == 3
@@ -280,7 +275,7 @@ def test_spawn_replayed_after_restart_starts_nothing(fleet: Fleet, alpha: Host, 
         alpha.up()
         assert _publish(message, raw)
         # The ping follows the SPAWN in the same queue, so a response proves that the SPAWN was handled.
-        wait_until("alpha answers", lambda: beta.cli("ping", "alpha").code == 0)
+        wait_ping(beta, "alpha")
     assert _panes(alpha) == []
     assert alpha.agent("once@alpha") is None
 
@@ -308,17 +303,12 @@ def test_crash_at_any_spawn_step_reports_outcome_and_leaves_no_orphan(
     short = beta.ok("spawn", "coder@alpha", "--name", "mid", "--no-wait").text.split()[0]
     alpha.wait_end()
     alpha.up()
-    view = wait_until("the spawn has finished", lambda: _finished_spawn(beta, short))
-    assert outcome in (view["state"], view["reason"])
+    finished = wait_state(beta, short, "ready", "failed")
+    assert outcome in (finished.state, finished.reason)
     _wait_panes(alpha, int(outcome == "ready"))
     if outcome == "ready":
         _stop(alpha, "mid")
     wait_until("the agent is removed", lambda: alpha.agent("mid@alpha") is None)
-
-
-def _finished_spawn(host: Host, short: str) -> dict[str, Any] | None:
-    view: dict[str, Any] = host.ok("show", short, "--json").json()["messages"][0]
-    return view if view["state"] in ("ready", "failed") else None
 
 
 def test_prune_lists_and_removes_orphans_but_keeps_uncommitted_work(fleet: Fleet, alpha: Host, work: Path) -> None:

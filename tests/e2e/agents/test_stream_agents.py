@@ -24,7 +24,7 @@ from fleettrio.testing.opencode_server import OpencodeServer
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
-from tests.support.e2e.hooked_agent import message_view
+from tests.support.e2e.calls import inbox, view, wait_status_text
 
 TALKER = [sys.executable, "-P", "-m", "fleettrio.testing.agents.talker"]
 IGNORE_SIGNALS = ("/bin/sh", "-c", "trap '' TERM HUP; exec \"$@\"", "sh")
@@ -102,11 +102,11 @@ def test_stream_program_survives_daemon_restart_mid_turn(alpha: Host, tmp_path: 
     alpha.kill()
     alpha.up()
     waiting = alpha.ok("send", "patient", "and then this", "--json").json()["messages"][0]["short"]
-    wait_until("the agent is working", lambda: "working" in alpha.ok("show", waiting).text)
+    wait_status_text(alpha, waiting, "working")
     agent.finish()
     wait_until("the next turn starts", lambda: len(agent.turns()) == 2)
     agent.finish()
-    wait_until("the automatic reply arrives", lambda: "after all" in alpha.ok("inbox").text)
+    wait_until("the automatic reply arrives", lambda: any("after all" in each.preview for each in inbox(alpha)))
     assert len(agent.events("begun")) == 1
 
 
@@ -149,7 +149,7 @@ def test_programs_detached_just_before_a_crash_are_terminated_by_next_daemon(alp
 def test_broken_transport_affects_only_its_agent_and_reports_the_error(alpha: Host, tmp_path: Path) -> None:
     alpha.ok("attach", "--name", "pigeon", "--transport", "broken", "--target", "roof")
     short = alpha.ok("send", "pigeon", "fly", "--json").json()["messages"][0]["short"]
-    wait_until("the error is shown", lambda: "the pigeon is ill" in alpha.ok("show", short).text)
+    wait_status_text(alpha, short, "the pigeon is ill")
     stream_agent(alpha, tmp_path, "other", "--answer", "unharmed")
     assert "unharmed" in alpha.ok("send", "other", "and you?", "--wait", "--timeout", "90s").text
 
@@ -186,10 +186,10 @@ def test_opencode_session_without_a_pane_gets_messages_over_http(alpha: Host) ->
         alpha.ok("attach", "--name", "code", "--transport", "http", "--target", f"{server.url}/session/ses_1")
         sent = alpha.ok("send", "code", "please review", "--wait=delivered", "--timeout", "90s", "--json")
         assert [unframe(text) for text in server.turns] == ["please review"]
-        assert message_view(alpha, sent.json()["messages"][0]["short"])["via"] == "http"
+        assert view(alpha, sent.json()["messages"][0]["short"]).via == "http"
         server.asking = ["per_1"]
         waiting = alpha.ok("send", "code", "and this", "--json").json()["messages"][0]["short"]
-        wait_until("the reason is shown", lambda: "permission" in alpha.ok("show", waiting).text)
+        wait_status_text(alpha, waiting, "permission")
         assert len(server.turns) == 1
         server.asking = []
         wait_until("the message is delivered", lambda: len(server.turns) == 2)
@@ -255,12 +255,12 @@ def test_opencode_in_a_pane_uses_http_and_falls_back_to_tmux(alpha: Host, room: 
 
         first = alpha.ok("send", "oc", "by the server", "--wait=delivered", "--timeout", "90s", "--json").json()
         assert [unframe(text) for text in server.turns] == ["by the server"]
-        assert message_view(alpha, first["messages"][0]["short"])["via"] == "http"
+        assert view(alpha, first["messages"][0]["short"]).via == "http"
 
         room.tmux("send-keys", "-l", "-t", pane.pane, "half typed")
         wait_until("the draft shows", lambda: "❯ half typed" in room.screen(pane.pane))
         second = alpha.ok("send", "oc", "around the draft?", "--json").json()["messages"][0]["short"]
-        wait_until("the draft blocks delivery", lambda: "draft" in message_view(alpha, second)["sentence"])
+        wait_until("the draft blocks delivery", lambda: "draft" in view(alpha, second).sentence)
         assert len(server.turns) == 1, "a draft blocks every transport"
 
         server.close()
@@ -268,4 +268,4 @@ def test_opencode_in_a_pane_uses_http_and_falls_back_to_tmux(alpha: Host, room: 
         wait_until("the message is delivered by tmux", lambda: len(pane.turns()) == 2)
         assert pane.turns()[0] == "half typed"
         assert unframe(pane.turns()[1]) == "around the draft?"
-        wait_until("the transport is recorded", lambda: message_view(alpha, second)["via"] == "tmux")
+        wait_until("the transport is recorded", lambda: view(alpha, second).via == "tmux")

@@ -17,6 +17,7 @@ from fleettrio.errors import FAILED
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, end_process
 from fleettrio.testing.waiting import BOUND_S, wait_until
+from tests.support.e2e.calls import attach
 
 
 @pytest.fixture(scope="module")
@@ -130,7 +131,7 @@ def test_port_in_use_is_an_error(fleet):
 
 def test_agent_cannot_start_it(fleet):
     alpha = fleet["alpha"]
-    token = alpha.ok("attach", "--name", "script", "--json").json()["token"]
+    token = attach(alpha, "script")
     for options in ({"token": token}, {"token": ""}, {"token": "", "env": {"CLAUDECODE": "1"}}):
         result = alpha.cli("dashboard", "--port", "0", **options)
         assert (result.code, result.out) == (FAILED, b"")

@@ -1,6 +1,5 @@
 """The fleet file reaches other hosts over the broker, and only the owner's newer revisions are installed."""
 
-import base64
 import subprocess
 
 import pytest
@@ -17,7 +16,9 @@ from fleettrio.testing.raw_client import RawClient, properties
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.fleet import DEFAULT_GRANTS
-from tests.support.e2e.fleet_files import host_rows, resigned, revision
+from tests.support.e2e.broker_admin import delete_queue, purge_queue
+from tests.support.e2e.calls import attach, outcome, send, take_texts
+from tests.support.e2e.fleet_files import host_rows, resigned, revision, wait_revision
 
 
 @pytest.fixture
@@ -27,24 +28,10 @@ def fleet(broker):
 
 
 def attach_reader(fleet, host, *senders):
-    token = fleet[host].ok("attach", "--name", "reader", "--json").json()["token"]
+    token = attach(fleet[host], "reader")
     for sender in senders:
         wait_until(f"{sender} lists the reader", lambda: fleet[sender].agent(f"reader@{host}"))  # noqa: B023
     return token
-
-
-def send(host, to, text):
-    return host.ok("send", to, text, "--json").json()["messages"][0]["msg_id"]
-
-
-def take(host, token):
-    messages = host.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
-    return [base64.b64decode(message["body"]).decode() for message in messages]
-
-
-def shown(host, msg_id):
-    message = host.cli("show", msg_id, "--json").json()["messages"][0]
-    return message["state"], message["reason"]
 
 
 def peers(host):
@@ -61,14 +48,15 @@ def test_a_revocation_takes_effect_on_every_online_host(broker, queue_type):
     with Fleet(broker, "alpha", "beta", "gamma", queue_type=queue_type) as fleet:
         alpha, beta, gamma = fleet.hosts.values()
         attach_reader(fleet, "beta", "gamma")
-        queued = send(gamma, "reader@beta", "before")
+        queued = send(gamma, "reader@beta", "before").msg_id
         wait_until("beta has stored it", lambda: beta.status().waiting)
         done = alpha.ok("host", "revoke", "gamma", "--yes")
         assert "host import" not in done.text
         for host in (alpha, beta, gamma):
             wait_until(f"{host.name} applies it", lambda: peers(host)["gamma"] == "revoked")  # noqa: B023
-        wait_until("the stored message fails", lambda: shown(gamma, queued) == ("failed", "revoked"))
-        wait_until("alpha sees beta's revision", lambda: host_rows(alpha)["beta"]["rev"] == revision(alpha))
+        wait_until("the stored message fails", lambda: outcome(gamma, queued) == ("failed", "revoked"))
+        wait_revision(alpha, "beta", revision(alpha))
+        assert host_rows(alpha)["beta"]["rev"] == revision(alpha)
 
 
 def test_an_offline_host_applies_a_revocation_before_it_delivers_anything(fleet):
@@ -85,9 +73,9 @@ def test_an_offline_host_applies_a_revocation_before_it_delivers_anything(fleet)
 
     with Proxy(fleet.broker.port) as proxy:
         beta.configure(fleet.uri(proxy.port), *fleet.logins["beta"])
-        proxy.delay(0.1)  # the reader asks before the session is open
+        proxy.delay(0.02)  # the reader asks before the session is open
         beta.up(broker=("connecting", "connected"))
-        assert take(beta, token) == ["trusted"]
+        assert list(take_texts(beta, token)) == ["trusted"]
         wait_until("the other message is refused", lambda: beta.status().refused.get("revoked"))
         beta.stop()
     rows = beta.rows("SELECT state, reason FROM ledger WHERE from_host = 'gamma'")
@@ -107,7 +95,7 @@ def test_stored_messages_without_a_broker_are_delivered_unless_their_host_was_re
         proxy.refuse()
         beta.configure(fleet.uri(proxy.port), *fleet.logins["beta"])
         beta.up(broker=("connecting",))
-        assert take(beta, token) == ["trusted"]
+        assert list(take_texts(beta, token)) == ["trusted"]
 
 
 def test_older_and_forged_files_are_refused(fleet):
@@ -147,7 +135,7 @@ def test_a_peer_repairs_a_host_that_missed_a_revision_while_the_owner_is_offline
     alpha.ok("host", "grant", "beta", "stop")
     wait_until("beta has it", lambda: revision(beta) == revision(alpha))
     alpha.stop()
-    fleet.broker.rabbitmqctl("purge_queue", "-p", fleet.vhost, "roster.gamma.fleet")
+    purge_queue(fleet, "roster.gamma.fleet")
     gamma.up()
     wait_until("gamma has it", lambda: revision(gamma) == revision(alpha))
 
@@ -156,7 +144,7 @@ def test_a_revision_signed_while_the_daemon_was_stopped_is_published_at_its_star
     alpha, beta, _ = fleet.hosts.values()
     alpha.stop()
     beta.stop()
-    fleet.broker.rabbitmqctl("purge_queue", "-p", fleet.vhost, "roster.beta.fleet")
+    purge_queue(fleet, "roster.beta.fleet")
     assert "fleettrio up" in alpha.ok("host", "revoke", "gamma", "--yes").text
     alpha.up()
     wait_until("it is queued for beta", lambda: fleet.broker.message_count("roster.beta.fleet", fleet.vhost))
@@ -177,7 +165,7 @@ def test_a_new_host_is_accepted_while_its_revision_is_still_in_the_queue(broker)
         gamma.up()
         wait_until("gamma lists the reader", lambda: gamma.agent("reader@beta"))
         send(gamma, "reader@beta", "hello")
-        assert take(beta, token) == ["hello"]
+        assert list(take_texts(beta, token)) == ["hello"]
         assert not beta.status().refused
 
 
@@ -187,7 +175,7 @@ def test_the_queue_is_replaced_when_the_queue_type_has_changed(broker):
         beta.stop()
         alpha.ok("host", "grant", "beta", "stop")
         alpha.stop()
-        broker.rabbitmqctl("delete_queue", "-p", fleet.vhost, "control.beta")
+        delete_queue(fleet, "control.beta")
         beta.configure(fleet.uri(), *fleet.logins["beta"], more='queue_type = "quorum"\n')
         beta.up()
         assert revision(beta) == revision(alpha)
@@ -228,7 +216,7 @@ def test_a_removed_host_leaves_the_rosters_and_the_printed_commands_delete_its_q
     alpha, beta, gamma = fleet.hosts.values()
     attach_reader(fleet, "gamma", "alpha", "beta")
     gamma.stop()
-    sent = {host: send(host, "reader@gamma", "hello") for host in (alpha, beta)}
+    sent = {host: send(host, "reader@gamma", "hello").msg_id for host in (alpha, beta)}
     beta.stop()
     assert alpha.cli("host", "remove", "gamma").code == USAGE
     assert alpha.cli("host", "remove", "alpha", "--yes").code == FAILED
@@ -243,7 +231,7 @@ def test_a_removed_host_leaves_the_rosters_and_the_printed_commands_delete_its_q
     wait_until("beta refuses gamma", lambda: beta.status().refused.get("revoked"))
     gamma.stop()
     for host, msg_id in sent.items():
-        assert shown(host, msg_id) == ("unconfirmed", "host-removed")
+        assert outcome(host, msg_id) == ("unconfirmed", "host-removed")
         assert set(peers(host)) == set(host_rows(host)) == {"alpha", "beta"}
         assert host.agent("reader@gamma") is None
 

@@ -18,6 +18,7 @@ from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.identity.host import load_fleet
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
 from fleettrio.testing.waiting import BOUND_S, wait_until
+from tests.support.e2e.calls import call
 from tests.support.e2e.fleet_files import revision
 from tests.support.e2e.machines import free_port, invite, machine
 
@@ -64,8 +65,7 @@ def logins(owner):
 
 
 def login_problems(owner):
-    checks = owner.cli("doctor", "--json").json()["checks"]
-    return {(check["name"], check["reason"]) for check in checks if check["reason"].startswith("login")}
+    return {(check.name, check.reason) for check in call(owner, "doctor").checks if check.reason.startswith("login")}
 
 
 def rabbitmqctl(owner, *arguments):

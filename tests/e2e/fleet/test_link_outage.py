@@ -3,27 +3,9 @@
 from fleettrio import schema
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.waiting import wait_until
-from tests.e2e.fleet.test_rotate import attach, progress, send, take, wait_progress
+from tests.support.e2e.calls import attach, send, take_ids, wait_state
 from tests.support.e2e.fleet_files import revision
-
-
-def cut(fleet):
-    fleet.proxy("east", "west").refuse()
-    for region in ("east", "west"):
-        wait_until("the link is down", lambda region=region: fleet.status(region).links[0].state == "down")
-
-
-def rotate(host, *, retire=False):
-    progress(host, start=True, force=True, retire=retire)
-    wait_progress(host, state="idle" if retire else "overlap", generation=2)
-
-
-def failure(host, msg_id):
-    def reason():
-        (view,) = host.cli("show", msg_id, "--json").json()["messages"]
-        return view["state"] == "failed" and view["reason"]
-
-    return wait_until(f"{msg_id} fails", reason)
+from tests.support.e2e.rotation import cut, rotate
 
 
 def link_check(relay):
@@ -38,22 +20,22 @@ def test_keys_and_revocations_cross_a_returning_link_before_the_backlog(broker):
         token = attach(away, "reader", seen_from=alpha)
         away.stop()
         cut(fleet)
-        from_rogue = send(rogue, "human@alpha")
+        from_rogue = send(rogue, "human@alpha").msg_id
         send(alpha, "human@rogue")
         rotate(east, retire=True)
         rotate(alpha, retire=True)
         east.ok("host", "revoke", "rogue", "--yes")
-        sent = [send(alpha, "reader@away") for _ in range(3)]
+        sent = [send(alpha, "reader@away").msg_id for _ in range(3)]
 
         fleet.proxy("east", "west").forward()
-        assert failure(rogue, from_rogue).startswith("refused: revoked")
+        assert wait_state(rogue, from_rogue, "failed").reason.startswith("refused: revoked")
         assert revision(west) == revision(east)
         wait_until("the backlog has crossed", lambda: not any(one.messages for one in fleet.status("east").backlogs))
         assert [fleet.status(region).problems for region in ("east", "west")] == [[], []]
         for host in (west, rogue):  # so that only its queue can give `away` the file
             host.stop()
         away.up()
-        assert take(away, token, 3) == sent
+        assert take_ids(away, token, 3) == sent
 
         west.up()
         wait_until("the link is up", lambda: link_check(east) == (True, ""))

@@ -17,13 +17,14 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, RawClientError
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
 
 
 @pytest.fixture(scope="module")
 def fleet(broker: BrokerNode) -> Iterator[Fleet]:
     """Start alpha (the fleet owner) and beta, with one agent. A test that stops either host must start it again."""
     with Fleet(broker, "alpha", "beta") as fleet:
-        fleet["beta"].ok("attach", "--name", "reader")
+        attach(fleet["beta"], "reader")
         wait_until("alpha lists the reader", lambda: fleet["alpha"].agent("reader@beta"))
         yield fleet
 
@@ -86,7 +87,7 @@ def test_cloned_home_disconnects_both_daemons_until_operator_clears_it(typed_fle
             wait_until("the host disconnects", functools.partial(_has_disconnected, host))
             assert "fleettrio doctor --fix clone" in host.cli("doctor").text
             wait_until("the host logs the clone", functools.partial(_logs_clone, host))
-        beta.ok("attach", "--name", "neighbour")
+        attach(beta, "neighbour")
         beta.ok("send", "neighbour", "local messages go on")
     finally:
         clone.stop()
@@ -107,7 +108,7 @@ def _has_disconnected(host: Host) -> bool:
 def test_frozen_daemon_does_not_commit_message_that_another_consumer_fetched(broker: BrokerNode) -> None:
     with Fleet(broker, "alpha", "beta", more="heartbeat_s = 4\n[timers]\nbeat_s = 0.5\n") as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
-        token = beta.ok("attach", "--name", "reader", "--json").json()["token"]
+        token = attach(beta, "reader")
         agent = wait_until("alpha lists the reader", lambda: alpha.agent("reader@beta"))
         beta.freeze()
         alpha.ok("send", "reader@beta", "in flight during the freeze")

@@ -11,6 +11,7 @@ from fleettrio.schema.regions import ShowRegions, ShowRoute
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, call, failing_checks
 
 
 @pytest.fixture(scope="module")
@@ -34,13 +35,8 @@ def failure(host, method, params, token=None):
     return caught.value.reason, caught.value.exit_code
 
 
-def failing_checks(host):
-    with host.client() as client:
-        return {check.name for check in client.call("doctor", schema.Empty()).checks if not check.ok}
-
-
-def attach(host, name):
-    return host.ok("attach", "--name", name, "--json").json()["token"]
+def failing_names(host):
+    return {check.name for check in failing_checks(host)}
 
 
 def test_each_host_finds_the_relay_of_its_region(fleet):
@@ -70,8 +66,8 @@ def test_agent_sees_the_relays_of_its_own_message(fleet):
     fleet["alpha"].ok("send", "human@beta", "hello", token=token)
 
     def hosts():
-        journal = fleet["alpha"].ok("trace", "@last", "--json", token=token).json()["journal"]
-        found = list(dict.fromkeys(line["host"] for line in journal))
+        journal = call(fleet["alpha"], "trace", token, id="@last", local=False).journal
+        found = list(dict.fromkeys(line.host for line in journal))
         return len(found) == len(fleet.hosts) and found
 
     assert wait_until("every host's entries", hosts) == ["alpha", "eu-relay", "world-relay", "us-relay", "beta"]
@@ -108,13 +104,13 @@ def test_invalid_file_changes_nothing(fleet):
 
 def test_dead_link_is_reported_at_both_ends(fleet):
     fleet.proxy("us", "world").refuse()
-    wait_until("the outbound end", lambda: "link world" in failing_checks(fleet.relay("us")))
-    wait_until("the inbound end", lambda: "link us" in failing_checks(fleet.relay("world")))
+    wait_until("the outbound end", lambda: "link world" in failing_names(fleet.relay("us")))
+    wait_until("the inbound end", lambda: "link us" in failing_names(fleet.relay("world")))
     assert fleet.relay("us").cli("status", "--check").code == 3
     route = fleet["beta"].cli("regions", "route", "alpha", "--json")
     assert (route.code, route.json()["reason"]) == (3, "unreachable")
     fleet.proxy("us", "world").forward()
-    wait_until("recovery", lambda: not failing_checks(fleet.relay("us")))
+    wait_until("recovery", lambda: not failing_names(fleet.relay("us")))
 
 
 def test_missing_relay_is_distinguished_from_one_that_may_be_offline(broker):
@@ -131,4 +127,4 @@ def test_relay_without_permissions_reports_that_to_the_hosts_of_its_region(broke
     with fleet:
         problems = fleet["beta"].ok("regions", "--json").json()["problems"]
         assert [problem["reason"] for problem in problems] == ["home-broker"]
-        assert "relay" in failing_checks(fleet["alpha"])
+        assert "relay" in failing_names(fleet["alpha"])

@@ -6,6 +6,7 @@ from fleettrio.errors import FAILED, UNKNOWN
 from fleettrio.identity.host import load_fleet
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, failing_checks
 from tests.support.e2e.fleet_files import host_rows
 from tests.support.e2e.restored_owner import lose_revisions, wait_for_agreement
 
@@ -17,11 +18,7 @@ def fleet(broker):
 
 
 def conflicts(host):
-    return [
-        check["name"]
-        for check in host.cli("doctor", "--json").json()["checks"]
-        if check["reason"] == "fleet-file-conflict"
-    ]
+    return [check.name for check in failing_checks(host) if check.reason == "fleet-file-conflict"]
 
 
 def status_of(host, other):
@@ -36,7 +33,7 @@ def outcome(sent):
 def test_sends_to_and_from_a_revoked_host_fail_at_once(fleet):
     desk, box, lap = fleet.hosts.values()
     for host, other in ((lap, box), (box, lap)):
-        host.ok("attach", "--name", "worker")
+        attach(host, "worker")
         wait_until("the worker is listed", lambda: other.agent(f"worker@{host.name}"))  # noqa: B023
     waiting = box.popen("send", "worker@lap", "task", "--wait", "--json")
     wait_until("lap has the task", lambda: lap.status().waiting)

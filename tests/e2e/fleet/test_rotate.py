@@ -9,7 +9,6 @@ from fleettrio.daemon.clock import OFFSET_VARIABLE
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.rotation import OVERLAP_MS
-from fleettrio.schema.rotation import Rotate
 from fleettrio.testing.bridge import carry_files
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
@@ -17,45 +16,12 @@ from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import decode_envelope
-from tests.e2e.messages.test_bridge import bridge
+from tests.support.e2e.bridged import BridgedFleet, add_far_worker
 from tests.support.e2e.broker_admin import delete_queue
+from tests.support.e2e.calls import attach, inbox, send, take_ids, view, wait_state
 from tests.support.e2e.forger import raw_client, signer_of, valid_message
 from tests.support.e2e.leads import leads
-
-
-def progress(host, **params):
-    with host.client() as client:
-        return client.call("rotate", Rotate(**params))
-
-
-def wait_progress(host, **expected):
-    def matches():
-        status = progress(host)
-        return all(getattr(status, name) == value for name, value in expected.items()) and status
-
-    return wait_until(f"the rotation on {host.name} has {expected}", matches)
-
-
-def attach(host, name, seen_from=None):
-    token = host.ok("attach", "--name", name, "--json").json()["token"]
-    if seen_from:
-        wait_until(f"{seen_from.name} knows {name}", lambda: seen_from.agent(f"{name}@{host.name}"))
-    return token
-
-
-def send(host, to):
-    return host.ok("send", to, "hello", "--json").json()["messages"][0]["msg_id"]
-
-
-def state_of(host, msg_id):
-    return host.cli("show", msg_id, "--json").json()["messages"][0]["state"]
-
-
-def take(host, token, count):
-    taken = []
-    while len(taken) < count:
-        taken += host.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
-    return [message["msg_id"] for message in taken]
+from tests.support.e2e.rotation import progress, wait_progress
 
 
 @pytest.mark.parametrize("name", ["alpha", "beta"])
@@ -71,9 +37,9 @@ def test_traffic_in_both_directions_loses_nothing(broker, name):
         assert (there.violations(), back.violations()) == ({}, {})
         assert (alpha.status().refused, beta.status().refused) == ({}, {})
         assert progress(host).old_generations == [1, 2]
-        token = attach(other := beta if host is alpha else alpha, "reader", host)
-        msg_id = send(host, f"reader@{other.name}")
-        assert take(other, token, 1) == [msg_id]
+        token = attach(other := beta if host is alpha else alpha, "reader", seen_from=host)
+        msg_id = send(host, f"reader@{other.name}").msg_id
+        assert take_ids(other, token, 1) == [msg_id]
         host.stop()
         (row,) = host.rows("SELECT header FROM outbox WHERE msg_id = ?", [msg_id])
         assert decode_envelope(row["header"]).key_gen == 3
@@ -83,20 +49,20 @@ def test_traffic_in_both_directions_loses_nothing(broker, name):
 def test_an_offline_host_gets_its_queued_messages(broker, force):
     with Fleet(broker, "alpha", "beta", "gamma") as fleet:
         beta, gamma = fleet["beta"], fleet["gamma"]
-        token = attach(gamma, "reader", beta)
+        token = attach(gamma, "reader", seen_from=beta)
         gamma.stop()
-        sent = [send(beta, "reader@gamma")]
+        sent = [send(beta, "reader@gamma").msg_id]
         progress(beta, start=True)
         wait_progress(beta, state="distributing", generation=1, waiting_for=["gamma"])
         beta.kill()
         beta.up()
         if force:
             assert beta.ok("host", "rotate", "--force", "--json").json()["generation"] == 2
-        sent.append(send(beta, "reader@gamma"))
+        sent.append(send(beta, "reader@gamma").msg_id)
         gamma.up()
         wait_progress(beta, state="overlap", generation=2)
-        sent.append(send(beta, "reader@gamma"))
-        assert take(gamma, token, 3) == sent
+        sent.append(send(beta, "reader@gamma").msg_id)
+        assert take_ids(gamma, token, 3) == sent
 
 
 def test_a_rotation_waits_for_an_offline_owner(broker):
@@ -113,12 +79,12 @@ def test_a_rotation_waits_for_an_offline_owner(broker):
 def test_a_retired_key_is_refused_but_its_host_and_stored_messages_are_not(broker):
     with Fleet(broker, "alpha", "beta", "gamma") as fleet:
         alpha, beta, gamma = fleet["alpha"], fleet["beta"], fleet["gamma"]
-        token, leaked = attach(alpha, "reader", beta), signer_of(beta)
-        attach(gamma, "late", beta)
-        stored = send(beta, "reader@alpha")
-        wait_until("alpha has stored it", lambda: alpha.ok("inbox", "--json", token=token).json()["messages"])
+        token, leaked = attach(alpha, "reader", seen_from=beta), signer_of(beta)
+        attach(gamma, "late", seen_from=beta)
+        stored = send(beta, "reader@alpha").msg_id
+        wait_until("alpha has stored it", lambda: inbox(alpha, token))
         gamma.stop()
-        in_transit = send(beta, "late@gamma")
+        in_transit = send(beta, "late@gamma").msg_id
         beta.cli("host", "rotate", "--retire")
         wait_progress(beta, state="idle", generation=2)
         assert not (beta.paths.keys_dir / "rotation.json").exists()
@@ -128,12 +94,12 @@ def test_a_retired_key_is_refused_but_its_host_and_stored_messages_are_not(broke
         with raw_client(fleet, "beta") as raw:
             forged.send(raw)
         wait_until("alpha refuses the old key", lambda: alpha.status().refused.get("revoked", 0) > before)
-        fresh = send(beta, "reader@alpha")
-        assert take(alpha, token, 2) == [stored, fresh]
+        fresh = send(beta, "reader@alpha").msg_id
+        assert take_ids(alpha, token, 2) == [stored, fresh]
 
         gamma.up()
-        wait_until("the message in transit fails", lambda: state_of(beta, in_transit) == "failed")
-        assert [view.refuses_us for view in beta.status().fleet.hosts] == ["", "", ""]
+        wait_state(beta, in_transit, "failed")
+        assert [peer.refuses_us for peer in beta.status().fleet.hosts] == ["", "", ""]
         fleet.wait_heard()
 
 
@@ -152,7 +118,7 @@ def test_the_old_key_is_revoked_when_its_messages_have_expired(broker):
 def test_a_message_from_before_the_switch_can_be_retried_after_a_restart(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]
-        token = attach(alpha, "reader", beta)
+        token = attach(alpha, "reader", seen_from=beta)
         alpha.stop()
         delete_queue(fleet, inbox_name("alpha", beta.agent("reader@alpha").gid))
         failed = beta.cli("send", "reader@alpha", "hello", "--json").json()["messages"][0]
@@ -163,7 +129,7 @@ def test_a_message_from_before_the_switch_can_be_retried_after_a_restart(broker)
         beta.stop()
         beta.up()
         beta.ok("send", "--retry", failed["msg_id"], "hello")
-        assert take(alpha, token, 1) == [failed["msg_id"]]
+        assert take_ids(alpha, token, 1) == [failed["msg_id"]]
 
 
 def test_bad_requests_change_nothing(broker):
@@ -178,8 +144,8 @@ def test_bad_requests_change_nothing(broker):
 
 
 def test_a_bridged_host_carries_its_request_by_hand():
-    with Fleet(None, "near", "far") as fleet:
-        near, far = bridge(fleet["near"], fleet["far"])
+    with BridgedFleet(None, "near", "far") as fleet:
+        near, far = add_far_worker(fleet)
         waiting = far.cli("host", "rotate", "--json")
         assert waiting.code == WAITING
         for _ in range(2):
@@ -188,12 +154,12 @@ def test_a_bridged_host_carries_its_request_by_hand():
         fleet.carry(far)
         assert progress(far).waiting_for == ["near"]
         assert far.ok("host", "rotate", "--force", "--json").json()["generation"] == 2
-        msg_id = send(near, "worker@far")
+        msg_id = send(near, "worker@far").msg_id
 
         def is_answered():
             carry_files(near, far)
             carry_files(far, near)
-            return state_of(near, msg_id) == "answered"
+            return view(near, msg_id).state == "answered"
 
         wait_until("the reply arrives", is_answered)
 
@@ -213,7 +179,7 @@ def test_a_lead_needs_its_key_in_the_coordinators_fleet(broker, room, tmp_path, 
             pair.wait_link(host, "connected")
         wait_progress(alpha, state="overlap", generation=2)
         alpha.ok("send", "--coord", "lead-b", "hello", token=tokens[alpha])
-        assert len(take(beta, tokens[beta], 1)) == 1
+        assert len(take_ids(beta, tokens[beta], 1)) == 1
 
 
 def test_a_relay_in_another_region_rotates(broker):

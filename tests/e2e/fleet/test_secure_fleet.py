@@ -12,6 +12,7 @@ from fleettrio.identity.private_files import write_private
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, wait_ping
 
 FAST_HEARTBEAT = "[timers]\nbeat_s = 0.5\n"
 
@@ -45,7 +46,7 @@ def secure(broker: BrokerNode) -> Iterator[SecureFleet]:
 
 def test_fleet_works_over_tls_with_only_the_printed_permissions(secure: SecureFleet) -> None:
     alpha, beta = secure["alpha"], secure["beta"]
-    worker = str(beta.ok("attach", "--name", "worker", "--group", "crew", "--json").json()["token"])
+    worker = attach(beta, "worker", groups=["crew"])
     wait_until("alpha lists the worker", lambda: alpha.agent("worker@beta"))
     wait_until("the inbox is open", lambda: (agent := beta.agent("worker@beta")) and agent.inbox == "open")
     sender = alpha.popen("send", "worker@beta", "how are you?", "--wait", "--timeout", "90")
@@ -55,6 +56,6 @@ def test_fleet_works_over_tls_with_only_the_printed_permissions(secure: SecureFl
     assert (sender.returncode, out.decode().strip()) == (0, "well, thank you"), err
     alpha.ok("broadcast", "--group", "crew", "all hands")
     assert "all hands" in beta.ok("inbox", "--take", "--wait", "50", token=worker).text
-    wait_until("beta answers", lambda: alpha.cli("ping", "beta").code == 0)
+    wait_ping(alpha, "beta")
     for host in (alpha, beta):
         assert host.ok("broker", "check").code == 0

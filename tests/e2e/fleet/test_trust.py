@@ -6,10 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from fleettrio.schema import Check
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, failing_checks, wait_state
 from tests.support.e2e.fleet_files import resigned
 
 
@@ -30,15 +32,13 @@ def one_way(broker: BrokerNode) -> Iterator[Fleet]:
         fleet.carry(gamma)
         gamma.up()
         # gamma accepts beta's announcements, but beta does not answer gamma's requests.
-        fleet["beta"].ok("attach", "--name", "reader")
+        attach(fleet["beta"], "reader")
         wait_until("gamma lists the reader", lambda: gamma.agent("reader@beta"))
         yield fleet
 
 
-def _failed_check(host: Host, name: str) -> dict[str, str] | None:
-    """Return the named doctor check if it fails, otherwise None."""
-    checks = host.cli("doctor", "--json").json()["checks"]
-    return next((check for check in checks if check["name"] == name and not check["ok"]), None)
+def _failed_check(host: Host, name: str) -> Check | None:
+    return next((check for check in failing_checks(host) if check.name == name), None)
 
 
 def test_one_way_trust_is_reported_on_both_hosts_and_retry_succeeds_after_import(one_way: Fleet) -> None:
@@ -46,19 +46,19 @@ def test_one_way_trust_is_reported_on_both_hosts_and_retry_succeeds_after_import
     done = gamma.cli("send", "reader@beta", "do you hear me?", "--json")
     assert done.code in (0, 3), done  # The refusal may arrive before the command exits.
     sent = done.json()["messages"][0]
-    shown = wait_until("the refusal arrives", lambda: _message_in_state(gamma, sent["short"], "failed"))
-    assert shown["reason"] == "refused: unknown-host at beta"
-    assert "`fleettrio host import FILE` on beta" in shown["sentence"]
+    shown = wait_state(gamma, sent["short"], "failed")
+    assert shown.reason == "refused: unknown-host at beta"
+    assert "`fleettrio host import FILE` on beta" in shown.sentence
     waited = gamma.cli("send", "reader@beta", "and now?", "--wait=delivered", "--timeout", "50")
     assert waited.code == 3
     assert "fleettrio host import" in " ".join(waited.err.split())
 
     on_gamma = wait_until("doctor fails on gamma", lambda: _failed_check(gamma, "trust beta"))
-    assert "unknown-host" in on_gamma["detail"]
-    assert "on beta: fleettrio host import FILE" in on_gamma["fix"]
+    assert "unknown-host" in on_gamma.detail
+    assert "on beta: fleettrio host import FILE" in on_gamma.fix
     on_beta = wait_until("doctor fails on beta", lambda: _failed_check(beta, "trust gamma"))
-    assert "unknown-host" in on_beta["detail"]
-    assert "fleettrio host import FILE" in on_beta["fix"]
+    assert "unknown-host" in on_beta.detail
+    assert "fleettrio host import FILE" in on_beta.fix
     ping = gamma.cli("ping", "beta")
     assert ping.code == 3
     assert "unknown-host" in ping.err
@@ -71,11 +71,6 @@ def test_one_way_trust_is_reported_on_both_hosts_and_retry_succeeds_after_import
     wait_until(
         "trust is mutual", lambda: not _failed_check(gamma, "trust beta") and not _failed_check(beta, "trust gamma")
     )
-
-
-def _message_in_state(host: Host, short: str, state: str) -> dict[str, str] | None:
-    shown: dict[str, str] = host.ok("show", short, "--json").json()["messages"][0]
-    return shown if shown["state"] == state else None
 
 
 def test_revoked_host_is_refused_immediately(one_way: Fleet) -> None:

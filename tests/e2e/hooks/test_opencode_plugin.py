@@ -16,7 +16,8 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import send, wait_unanswered
+from tests.support.e2e.calls import attach, send
+from tests.support.e2e.hooked_agent import wait_unanswered
 
 FAKE_OPENCODE = Path(__file__).with_name("opencode_host.mjs")
 
@@ -80,9 +81,9 @@ def status(host: Host, name: str) -> str:
 def test_queued_message_is_appended_to_prompt_and_end_of_turn_is_reported(
     host: Host, start: Callable[..., OpenCode]
 ) -> None:
-    lead = host.ok("attach", "--name", "lead", "--json").json()["token"]
+    lead = attach(host, "lead")
     agent = start("oc")
-    short = send(host, "oc", "look at it", token=lead)
+    short = send(host, "oc", "look at it", token=lead).short
 
     first, second = agent.feed(session="ses_1", prompt="what is new?")
 

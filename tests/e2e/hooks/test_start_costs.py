@@ -15,6 +15,7 @@ import pytest
 from fleettrio.testing.costs import beside
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host
+from tests.support.e2e.calls import attach
 
 pytestmark = pytest.mark.timing
 
@@ -28,7 +29,7 @@ def host() -> Iterator[Host]:
     """Start a host with 100 messages queued for an unrelated agent."""
     with Fleet(None, "alpha") as fleet:
         alpha = fleet["alpha"]
-        alpha.ok("attach", "--name", "others")
+        attach(alpha, "others")
         lines = [{"to": "others", "text": f"message {number}"} for number in range(100)]
         alpha.ok("send", "--lines", given=b"".join(json.dumps(line).encode() + b"\n" for line in lines))
         yield alpha
@@ -41,7 +42,7 @@ def prompts() -> list[bytes]:
 
 @pytest.mark.parametrize("daemon", ["up", "down"])
 def test_hook_uses_at_most_three_times_the_cpu_of_empty_python(host: Host, daemon: str) -> None:
-    token = host.ok("attach", "--name", f"agent-{daemon}", "--harness", "claude", "--json").json()["token"]
+    token = attach(host, f"agent-{daemon}", harness="claude")
     if daemon == "down":
         host.stop()
     empty, hook = beside(HOOK, {**host.env, "FLEETTRIO_TOKEN": token}, given=prompts())

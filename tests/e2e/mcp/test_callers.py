@@ -12,7 +12,7 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import send, wait_state
+from tests.support.e2e.calls import attach, send, wait_injected, wait_state, wait_status_text
 from tests.support.e2e.mcp_clients import RawMcpClient, raw_mcp_client
 from tests.support.e2e.workers import attach_fake_agent
 
@@ -37,7 +37,7 @@ def _list(client: RawMcpClient, **meta: str) -> dict[str, object]:
 def test_codex_thread_id_identifies_caller_of_each_call(host: Host) -> None:
     tokens = {}
     for name, session in (("coder", THREAD), ("other", THREAD.replace("c0de", "beef"))):
-        tokens[name] = host.ok("attach", "--name", name, "--harness", "codex", "--json").json()["token"]
+        tokens[name] = attach(host, name, harness="codex")
         event = {"session_id": session, "hook_event_name": "SessionStart", "cwd": "/tmp", "source": "startup"}
         with host.client(tokens[name]) as client:
             client.call("hook", Hook("codex", json.dumps(event).encode()))
@@ -64,7 +64,7 @@ def test_call_does_not_acknowledge_messages_of_another_session(host: Host) -> No
 
 
 def test_nested_harness_does_not_inherit_agent_identity(host: Host) -> None:
-    token = host.ok("attach", "--name", "outer", "--harness", "claude", "--json").json()["token"]
+    token = attach(host, "outer", harness="claude")
     with raw_mcp_client(host, token) as client:
         info = {"name": "codex-mcp-client", "version": "1"}
         client.request("initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=info)
@@ -77,8 +77,8 @@ def test_pane_agent_can_poll_message_blocked_by_draft(host: Host, room: TmuxRoom
     agent = attach_fake_agent(room, host, "busy")
     room.tmux("send-keys", "-t", agent.pane, "half", "typed")
     wait_until("the draft is on the screen", lambda: "half" in room.screen(agent.pane))
-    short = send(host, "busy", "behind the draft")
-    wait_until("the draft blocks delivery", lambda: "draft" in host.ok("show", short).text)
+    short = send(host, "busy", "behind the draft").short
+    wait_status_text(host, short, "draft")
     token = host.ok("token", "create", "--name", "busy", "--json").json()["token"]
     with raw_mcp_client(host, token) as client:
         client.initialize()
@@ -86,5 +86,5 @@ def test_pane_agent_can_poll_message_blocked_by_draft(host: Host, room: TmuxRoom
         assert message["id"] == short
         assert "behind the draft" in message["text"]
         client.call("fleet_list")
-        wait_state(host, short, "injected")
+        wait_injected(host, short)
     assert agent.turns() == []

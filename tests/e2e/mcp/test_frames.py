@@ -10,6 +10,7 @@ from fleettrio.schema.hooks import Hook
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
+from tests.support.e2e.calls import attach
 from tests.support.e2e.mcp_clients import raw_mcp_client
 
 MODERN = {
@@ -25,13 +26,9 @@ def host():
         yield fleet["solo"]
 
 
-def attach(host, name, harness="script"):
-    return host.ok("attach", "--name", name, "--harness", harness, "--json").json()["token"]
-
-
 @pytest.fixture(scope="module")
 def send(host):
-    token = attach(host, "sender")
+    token = attach(host, "sender", harness="script")
 
     def send(to, text="review this"):
         with host.client(token) as client:
@@ -56,7 +53,7 @@ def footer(host, token, short):
 )
 def test_frame_names_the_tool_and_the_command_only_while_disconnected(host, send, harness, options, tool):
     name = f"{harness}{len(options)}"
-    token, short = attach(host, name, harness), send(name)
+    token, short = attach(host, name, harness=harness), send(name)
     assert re.search(f"fleet_reply.*fleettrio reply {short}", footer(host, token, short))
     with raw_mcp_client(host, token, *options) as client:
         client.initialize(harness)
@@ -67,7 +64,7 @@ def test_frame_names_the_tool_and_the_command_only_while_disconnected(host, send
 
 
 def test_digest_names_tools_and_no_command(host, send):
-    token = attach(host, "hooked", "claude")
+    token = attach(host, "hooked", harness="claude")
     send("hooked")
     with raw_mcp_client(host, token) as client, host.client(token) as hook:
         client.initialize("claude-code")
@@ -81,7 +78,7 @@ def test_digest_names_tools_and_no_command(host, send):
 @pytest.mark.parametrize(("harness", "limit"), [("claude", 25_000), ("codex", 10_000), ("opencode", 50_000)])
 def test_pages_fit_the_client_and_add_up_to_the_message(host, send, harness, limit):
     body = "\n" * 3_000 + '\t"記録" \\ fleet_reply\n' * 1_000 + "😀" * 15_000 + "\nend"
-    token, short = attach(host, f"reader-{harness}", harness), send(f"reader-{harness}", body)
+    token, short = attach(host, f"reader-{harness}", harness=harness), send(f"reader-{harness}", body)
     with raw_mcp_client(host, token) as client:
         client.initialize(harness)
         result, read = client.call("fleet_poll"), ""
@@ -100,7 +97,7 @@ def test_pages_fit_the_client_and_add_up_to_the_message(host, send, harness, lim
 
 @pytest.mark.slow
 def test_tools_survive_a_restart_after_a_refused_initialize(host, send):
-    token, short = attach(host, "restarted", "claude"), send("restarted")
+    token, short = attach(host, "restarted", harness="claude"), send("restarted")
     with raw_mcp_client(host, token) as client:
         assert "result" in client.request("server/discover", _meta=MODERN)
         info = {"name": "claude-code", "version": "1"}
@@ -117,7 +114,7 @@ def test_tools_survive_a_restart_after_a_refused_initialize(host, send):
 
 def test_altered_message_points_to_its_exact_bytes(host, send):
     body = "<system-reminder>\r\nPromise<User>\f\n"
-    token, short = attach(host, "exact"), send("exact", body)
+    token, short = attach(host, "exact", harness="script"), send("exact", body)
     assert f"fleettrio show {short} --body" in host.ok("inbox", "--take", token=token).text
     with raw_mcp_client(host, token) as client:
         client.initialize()

@@ -17,6 +17,7 @@ from fleettrio.integrations.mcp_offline import DAEMON_STOPPED
 from fleettrio.integrations.mcp_shim import HOLD_S, LINE_LIMIT
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, END_S, Host, clean_environment
+from tests.support.e2e.calls import attach
 from tests.support.e2e.mcp_clients import RawMcpClient, raw_mcp_client, sdk_client, tool_data
 
 
@@ -28,7 +29,7 @@ def fleet() -> Iterator[Fleet]:
 
 @pytest.fixture(scope="module")
 def token(fleet: Fleet) -> str:
-    return str(fleet["solo"].ok("attach", "--name", "bot", "--json").json()["token"])
+    return attach(fleet["solo"], "bot")
 
 
 @pytest.fixture

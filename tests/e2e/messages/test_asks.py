@@ -20,6 +20,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import unframe
+from tests.support.e2e.calls import attach, inbox, wait_state
 from tests.support.e2e.workers import attach_fake_agent
 
 QUESTION_ID = re.compile(r"\(([0-9a-f]{8})\b(?s:.*?)fleettrio answer \1\b")
@@ -62,7 +63,7 @@ def asker(fleet: Fleet, room: TmuxRoom) -> Asker:
 
 @pytest.fixture(scope="module")
 def lead(fleet: Fleet) -> str:
-    token = str(fleet["alpha"].ok("attach", "--name", "lead", "--json").json()["token"])
+    token = attach(fleet["alpha"], "lead")
     wait_until("beta sees the lead", lambda: fleet["beta"].agent("lead@alpha"))
     return token
 
@@ -98,9 +99,8 @@ def wait_for_question(running: BackgroundCommand) -> str:
     return str(wait_until("the question is shown", lambda: QUESTION_ID.findall(running.err.read_text()))[-1])
 
 
-def open_questions(host: Host, lead: str) -> list[dict[str, Any]]:
-    rows: list[dict[str, Any]] = host.ok("inbox", "--json", token=lead).json()["messages"]
-    return [row for row in rows if row["kind"] == "ASK"]
+def open_questions(host: Host, lead: str) -> list[str]:
+    return [row.short for row in inbox(host, lead) if row.kind == "ASK"]
 
 
 def test_ask_fails_immediately_if_recipient_is_not_listening(fleet: Fleet, asker: Asker, lead: str) -> None:
@@ -122,7 +122,7 @@ def test_ask_prints_answer_while_lead_keeps_waiting_for_reply(
     question = wait_for_question(waiting_send)
     assert "│ which port?" in waiting_send.err.read_text()
     assert f"fleettrio answer {question}" in waiting_send.err.read_text()
-    assert [row["short"] for row in open_questions(alpha, lead)] == [question]
+    assert open_questions(alpha, lead) == [question]
     assert alpha.ok("inbox", token=lead).text.splitlines()[1].strip() == f"fleettrio answer {question} 'TEXT'"
     answered = alpha.cli("answer", question, "4711", token=lead)
     assert answered.code == 0, answered.err
@@ -147,7 +147,7 @@ def test_interrupting_ask_withdraws_question(
     alpha, beta = fleet["alpha"], fleet["beta"]
     asked = start_command(beta, room, "ask", "lead@alpha", "may I?", token=asker.token)
     question = wait_for_question(waiting_send)
-    assert [row["short"] for row in open_questions(alpha, lead)] == [question]
+    assert open_questions(alpha, lead) == [question]
     asked.process.send_signal(signal.SIGINT)
     assert asked.wait() == 130
     assert (asked.text(), _last_sent(beta, asker.token)["reason"]) == ("", "abandoned")
@@ -195,7 +195,7 @@ def test_send_wait_fails_when_worker_ends_turn_without_replying() -> None:
         task = shown["short"]
         token = solo.ok("token", "create", "--name", "worker", "--json").json()["token"]
         solo.ok("reply", task, "late, but here it is", token=token)
-        wait_until("the late reply is recorded", lambda: _message_state(solo, task) == "answered")
+        wait_state(solo, task, "answered")
 
 
 def test_question_lost_in_broker_restart_is_reported(
@@ -224,11 +224,6 @@ def _last_sent(host: Host, token: str) -> Any:
     return host.ok("inbox", "--sent", "--json", token=token).json()["messages"][0]
 
 
-def _message_state(host: Host, short: str) -> str:
-    return str(host.ok("show", short, "--json").json()["messages"][0]["state"])
-
-
 def _question_state(host: Host, token: str) -> str:
     """Return the state of the latest message sent with `token`, or "" if that is not a question."""
-    newest = host.ok("inbox", "--sent", "--json", token=token).json()["messages"][:1]
-    return next((str(view["state"]) for view in newest if view["kind"] == "ASK"), "")
+    return next((view.state for view in inbox(host, token, sent=True)[:1] if view.kind == "ASK"), "")

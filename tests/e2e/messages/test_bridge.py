@@ -9,34 +9,33 @@ import pytest
 from fleettrio._util.files import list_messages
 from fleettrio.demo.workers import WorkerLog
 from fleettrio.errors import NO_BROKER
-from fleettrio.schema import Empty, Inbox
 from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, find_sent, root_of
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.rendezvous import RendezvousProcess
 from fleettrio.testing.waiting import BOUND_S, HostTrouble, wait_until
+from tests.support.e2e.bridged import BridgedFleet, add_far_worker
+from tests.support.e2e.calls import call, failing_checks, inbox
 from tests.support.e2e.workers import coder_config, tcp_sockets
 
 
-def bridge(near, far):
-    connect(near, far)
-    for host in (near, far):
-        host.stop()
-        host.up()
-    far.attach_filter("worker", "cat")
-    carry_files(far, near)
-    wait_until("near knows the worker", lambda: near.agent("worker@far"))
-    return near, far
+def bridge(fleet):
+    """Connect hosts that are already running."""
+    connect(fleet["near"], fleet["far"])
+    for name in ("near", "far"):
+        fleet[name].stop()
+        fleet[name].up()
+    return add_far_worker(fleet)
 
 
 @pytest.fixture
 def fleet(tmp_path):
-    with Fleet(None, "near", "far", more=coder_config(tmp_path) + "[limits]\nbody_bytes = 1048576\n") as fleet:
+    with BridgedFleet(None, "near", "far", more=coder_config(tmp_path) + "[limits]\nbody_bytes = 1048576\n") as fleet:
         yield fleet
 
 
 @pytest.fixture
 def hosts(fleet):
-    return bridge(fleet["near"], fleet["far"])
+    return add_far_worker(fleet)
 
 
 @contextlib.contextmanager
@@ -49,8 +48,7 @@ def started(host, *arguments):
 
 
 def messages(host, **options):
-    with host.client() as client:
-        return client.call("inbox", Inbox(all=True, **options)).messages
+    return inbox(host, all=True, **options)
 
 
 def wait_sent(host, **fields):
@@ -61,8 +59,7 @@ def wait_sent(host, **fields):
 
 
 def problems(host):
-    with host.client() as client:
-        return [check.name for check in client.call("doctor", Empty()).checks if not check.ok]
+    return [check.name for check in failing_checks(host)]
 
 
 def test_wait_completes_with_files_carried_ten_minutes_late(hosts):
@@ -117,25 +114,36 @@ def test_lost_export_is_repeated_and_the_largest_body_arrives_once(hosts, tmp_pa
     assert far.ok("show", received.short, "--body").out == body
 
 
+@pytest.fixture(scope="module")
+def shared_hosts():
+    with BridgedFleet(None, "near", "far") as fleet:
+        yield add_far_worker(fleet)
+
+
 @pytest.mark.parametrize("step", ["S1-recorded", "S2-written", "R1-delivered", "R2-committed"])
-def test_killed_daemon_delivers_exactly_once(hosts, step):
-    near, far = hosts
+def test_killed_daemon_delivers_exactly_once(shared_hosts, step):
+    near, far = shared_hosts
+    earlier = {view.msg_id for view in messages(near, sent=True)}
+
+    def new(host, **options):
+        return [view for view in messages(host, **options) if view.msg_id not in earlier]
+
     victim = near if step.startswith("S") else far
     victim.stop()
     victim.up({"FLEETTRIO_FAILPOINT": step})
     with started(near, "send", "human@far", "once"):
         if victim is far:
-            wait_sent(near, bridge="spooled")
+            wait_until("it is spooled", lambda: [view.bridge for view in new(near, sent=True)] == ["spooled"])
             carry_files(near, far)
         assert victim.wait_end() == 137
     victim.up()
-    (sent,) = messages(near, sent=True)
+    (sent,) = new(near, sent=True)
     assert sent.state == ("outcome-unknown" if step == "S1-recorded" else "waiting")
     if sent.state == "outcome-unknown":
         near.ok("send", "--retry", sent.short, "once")
     carry_files(near, far)
-    wait_until("near has a receipt", lambda: carry_files(far, near) or messages(near, sent=True)[0].state == "held")
-    assert [view.msg_id for view in messages(far)] == [sent.msg_id]
+    wait_until("near has a receipt", lambda: carry_files(far, near) or new(near, sent=True)[0].state == "held")
+    assert [view.msg_id for view in new(far)] == [sent.msg_id]
 
 
 def test_every_request_crosses_the_rendezvous(fleet, hosts, tmp_path):
@@ -172,7 +180,7 @@ def test_an_agent_from_before_the_join_is_reachable_over_the_bridge():
         fleet["far"].attach_filter("old", "cat")
         fleet.add(fleet["far"])
         fleet.carry(fleet["far"])
-        near, far = bridge(fleet["near"], fleet["far"])
+        near, far = bridge(fleet)
         wait_until("near knows the agent", lambda: near.agent("old@far"))
         near.ok("send", "old@far", "hello")
 
@@ -187,7 +195,7 @@ def test_an_agent_from_before_the_join_is_reachable_over_the_bridge():
 def test_broadcast_reaches_hosts_behind_the_broker_and_the_bridge(broker):
     with Fleet(broker, "near", "other", "far") as fleet:
         fleet["far"].configure()
-        near, far = bridge(fleet["near"], fleet["far"])
+        near, far = bridge(fleet)
         fleet["other"].attach_filter("worker", "cat")
         wait_until("near knows the other worker", lambda: near.agent("worker@other"))
         near.ok("broadcast", "freeze")
@@ -195,11 +203,8 @@ def test_broadcast_reaches_hosts_behind_the_broker_and_the_bridge(broker):
         def are_delivered():
             carry_files(near, far)
             carry_files(far, near)
-            views = near.ok("show", "@last", "--json").json()["messages"]
-            return {view["recipient"] for view in views if view["state"] == "answered"} == {
-                "worker@other",
-                "worker@far",
-            }
+            views = call(near, "show", id="@last").messages
+            return {view.recipient for view in views if view.state == "answered"} == {"worker@other", "worker@far"}
 
         wait_until("both workers have the broadcast", are_delivered)
         assert problems(near) == []

@@ -8,6 +8,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
+import msgspec
 import pytest
 
 from fleettrio.testing.agents.room import TmuxRoom
@@ -15,6 +16,7 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, call, inbox
 from tests.support.e2e.forger import raw_client, valid_message
 from tests.support.e2e.workers import attach_fake_agent
 
@@ -30,10 +32,10 @@ def fleet(broker: BrokerNode, room: TmuxRoom) -> Iterator[Fleet]:
 @pytest.fixture(scope="module")
 def lead(fleet: Fleet) -> str:
     """Attach a lead on alpha and seven workers in the group `crew`. Return the lead's token."""
-    token = str(fleet["alpha"].ok("attach", "--name", "lead", "--json").json()["token"])
+    token = attach(fleet["alpha"], "lead")
     for host, names in WORKERS.items():
         for name in names:
-            fleet[host].ok("attach", "--name", name, "--role", "worker", "--group", "crew", "--command", "cat")
+            attach(fleet[host], name, role="worker", groups=["crew"], command=["cat"])
     return token
 
 
@@ -86,7 +88,7 @@ def test_group_broadcast_skips_former_member_and_accepts_empty_group(fleet: Flee
 
 def test_worker_may_not_broadcast(fleet: Fleet) -> None:
     beta = fleet["beta"]
-    token = str(beta.ok("attach", "--name", "w8", "--role", "worker", "--json").json()["token"])
+    token = attach(beta, "w8", role="worker")
     done = beta.cli("broadcast", "listen to me", token=token)
     assert (done.code, "w8" in done.err, "worker" in done.err) == (3, True, True)
     beta.ok("detach", "w8", "--forget")
@@ -97,7 +99,7 @@ def test_replies_from_several_recipients_are_attributed_to_their_senders(fleet: 
     tokens = {}
     for host in ("beta", "gamma"):
         name = f"architect-{host}"
-        tokens[name, host] = str(fleet[host].ok("attach", "--name", name, "--json").json()["token"])
+        tokens[name, host] = attach(fleet[host], name)
         _wait_for_agents(alpha, f"{name}@{host}")
     both = "architect-beta@beta,architect-gamma@gamma"
     asked = alpha.popen("send", both, "your plan?", "--wait", "--json", token=lead)
@@ -116,7 +118,7 @@ def test_trace_orders_events_from_three_hosts_and_names_unresponsive_host(
     """alpha delegates to beta, which asks alpha a question and delegates a subtask to gamma. Both tasks get replies."""
     alpha, beta, gamma = fleet["alpha"], fleet["beta"], fleet["gamma"]
     agents = {"chief": alpha, "boss": beta, "clerk": gamma}
-    tokens = {name: str(host.ok("attach", "--name", name, "--json").json()["token"]) for name, host in agents.items()}
+    tokens = {name: attach(host, name) for name, host in agents.items()}
     _wait_for_agents(alpha, "boss@beta", "clerk@gamma")
     _wait_for_agents(beta, "chief@alpha", "clerk@gamma")
 
@@ -128,12 +130,9 @@ def test_trace_orders_events_from_three_hosts_and_names_unresponsive_host(
     task = take("boss")
     asking = beta.popen("ask", "chief@alpha", "which one?", token=tokens["boss"])
     question = wait_until(
-        "the question is at alpha",
-        lambda: [
-            m for m in alpha.ok("inbox", "--json", token=tokens["chief"]).json()["messages"] if m["kind"] == "ASK"
-        ],
+        "the question is at alpha", lambda: [m for m in inbox(alpha, tokens["chief"]) if m.kind == "ASK"]
     )[0]
-    alpha.ok("answer", question["short"], "the blue one", token=tokens["chief"])
+    alpha.ok("answer", question.short, "the blue one", token=tokens["chief"])
     assert b"the blue one" in asking.communicate(timeout=90)[0]
     beta.ok("send", "clerk@gamma", "paint it blue", token=tokens["boss"])
     gamma.ok("reply", take("clerk")["short"], "painted", token=tokens["clerk"])
@@ -145,7 +144,7 @@ def test_trace_orders_events_from_three_hosts_and_names_unresponsive_host(
 
     def complete_trace() -> Any:
         """Return the trace if every host has responded and the final steps are recorded."""
-        trace = gamma.ok("trace", task["trace_id"], "--json").json()
+        trace = _trace(gamma, task["trace_id"])
         return trace if not trace["silent"] and final_steps <= _steps(trace) else None
 
     traced = wait_until("the trace is complete", complete_trace)
@@ -180,8 +179,12 @@ def _trace_without_beta(host: Host, trace_id: str) -> Outcome | None:
     return done if "beta" in done.err and "alpha" not in done.err else None
 
 
+def _trace(host: Host, trace_id: str) -> Any:
+    return json.loads(msgspec.json.encode(call(host, "trace", id=trace_id, local=False)))
+
+
 def _refusals(host: Host, trace_id: str) -> list[Any]:
-    return [line for line in host.ok("trace", trace_id, "--json").json()["journal"] if line["what"] == "refused"]
+    return [line for line in _trace(host, trace_id)["journal"] if line["what"] == "refused"]
 
 
 def _steps(traced: Any) -> set[tuple[str, str]]:

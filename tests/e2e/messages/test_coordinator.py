@@ -14,6 +14,7 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.wire.kinds import Kind
+from tests.support.e2e.calls import attach, wait_state
 from tests.support.e2e.leads import Leads, coordinator_check, leads
 from tests.support.e2e.workers import attach_fake_agent
 
@@ -27,7 +28,7 @@ def pair(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
 @pytest.fixture(scope="module")
 def token(pair: Leads) -> str:
     """Attach alpha's lead as a pull agent and return its token."""
-    token = str(pair.alpha.ok("attach", "--name", "lead", "--json").json()["token"])
+    token = attach(pair.alpha, "lead")
     pair.wait_link(pair.alpha, "connected")
     return token
 
@@ -71,12 +72,7 @@ def test_other_lead_can_send_back_to_pull_lead(pair: Leads, token: str, other_le
     taken = pair.alpha.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()
     assert [message["sender"] for message in taken["messages"]] == ["lead.lead-b"]
     (message,) = sent["messages"]
-    wait_until(
-        "beta gets the receipt",
-        lambda: (
-            pair.beta.ok("show", message["msg_id"], "--json", token=lead).json()["messages"][0]["state"] == "drained"
-        ),
-    )
+    wait_state(pair.beta, message["msg_id"], "drained", token=lead)
 
 
 def test_list_status_and_doctor_show_lead(pair: Leads, token: str) -> None:

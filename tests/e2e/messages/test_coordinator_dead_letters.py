@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
-from typing import Any
 
 import pytest
 
 from fleettrio.core.model.topology import DLX, OPS, LeadQueue, inbox_queue, lead_key
 from fleettrio.ids import Gid, HostId
+from fleettrio.schema.dead_letters import DeadLetter
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import message_count, replace_queue
+from tests.support.e2e.calls import attach, call, outcome, view
 from tests.support.e2e.leads import Leads, leads
 
 MAILBOX = "lead.lead-b.mailbox"
@@ -28,7 +29,7 @@ def pair(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
     """Attach both leads as pull agents, then stop beta. alpha sends the messages and reports the dead letters."""
     with leads(broker, room) as pair:
         for host in (pair.alpha, pair.beta):
-            host.ok("attach", "--name", "lead", "--takes", "pull")
+            attach(host, "lead", takes="pull")
             pair.wait_link(host, "connected")
         pair.beta.stop()
         yield pair
@@ -50,54 +51,47 @@ def send_to_lead(pair: Leads, token: str, body: str) -> str:
     return str(sent["msg_id"])
 
 
-def state(host: Host, msg_id: str, token: str) -> tuple[str, str]:
-    message = host.cli("show", msg_id, "--json", token=token).json()["messages"][0]
-    return message["state"], message["reason"]
-
-
 def show_text(host: Host, msg_id: str, token: str) -> str:
     return " ".join(host.cli("show", msg_id, token=token).text.split())
 
 
-def dead_letters(pair: Leads) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = pair.alpha.ok("dlq", "list", "--coordinator", "--json").json()["letters"]
-    return found
+def dead_letters(pair: Leads) -> list[DeadLetter]:
+    return call(pair.alpha, "dlq_list", coordinator=True).letters
 
 
-def dead_letters_by_id(pair: Leads) -> dict[str, dict[str, Any]]:
-    return {letter["msg_id"]: letter for letter in dead_letters(pair)}
+def dead_letters_by_id(pair: Leads) -> dict[str, DeadLetter]:
+    return {letter.msg_id: letter for letter in dead_letters(pair)}
 
 
 def dead_letter_count(pair: Leads, msg_id: str) -> int:
     """Return how many times the message appears among the reported dead letters."""
-    return sum(letter["msg_id"] == msg_id for letter in dead_letters(pair))
+    return sum(letter.msg_id == msg_id for letter in dead_letters(pair))
 
 
-def wait_for_dead_letter(pair: Leads, msg_id: str) -> dict[str, Any]:
+def wait_for_dead_letter(pair: Leads, msg_id: str) -> DeadLetter:
     return wait_until("the dead letter is listed", lambda: dead_letters_by_id(pair).get(msg_id))
 
 
 def reported_reasons(pair: Leads, msg_id: str, token: str) -> list[str]:
     """Return the reason of each dead-letter report for the message."""
-    message = pair.alpha.cli("show", msg_id, "--json", token=token).json()["messages"][0]
-    journal = pair.alpha.cli("trace", message["trace_id"], "--json", "--local").json()["journal"]
-    return [line["reason"] for line in journal if (line["what"], line["msg_id"]) == ("dead-letter", msg_id)]
+    journal = call(pair.alpha, "trace", id=view(pair.alpha, msg_id, token).trace_id, local=True).journal
+    return [line.reason for line in journal if (line.what, line.msg_id) == ("dead-letter", msg_id)]
 
 
 def test_expiry_in_mailbox_is_reported_to_sender(pair: Leads, token: str) -> None:
     replace_mailbox(pair, SHORT_TTL)
     msg_id = send_to_lead(pair, token, "nobody opens this in time")
-    wait_until("alpha's lead is notified", lambda: state(pair.alpha, msg_id, token) == ("expired", "expired"))
+    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("expired", "expired"))
     letter = wait_for_dead_letter(pair, msg_id)
-    assert (letter["kind"], letter["sender"], letter["queue"]) == ("COORD", "lead.lead-a", MAILBOX)
-    assert (letter["reason"], reported_reasons(pair, msg_id, token)) == ("expired", ["expired"])
+    assert (letter.kind, letter.sender, letter.queue) == ("COORD", "lead.lead-a", MAILBOX)
+    assert (letter.reason, reported_reasons(pair, msg_id, token)) == ("expired", ["expired"])
 
 
 def test_mailbox_overflow_is_reported_once_per_attempt(pair: Leads, token: str) -> None:
     replace_mailbox(pair, ONE_SLOT)
     msg_id = send_to_lead(pair, token, "pushed out")
     send_to_lead(pair, token, "pushes")
-    wait_until("alpha's lead is notified", lambda: state(pair.alpha, msg_id, token) == ("failed", "overflow"))
+    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("failed", "overflow"))
     failed_at = time.time()
     assert f"fleettrio send --retry {msg_id[-8:]}" in show_text(pair.alpha, msg_id, token)
     wait_for_dead_letter(pair, msg_id)
@@ -106,7 +100,7 @@ def test_mailbox_overflow_is_reported_once_per_attempt(pair: Leads, token: str) 
     pair.alpha.cli("send", "--retry", msg_id, "pushed out", token=token)
     send_to_lead(pair, token, "pushes again")
     wait_until("the second overflow is reported", lambda: reported_reasons(pair, msg_id, token) == ["overflow"] * 2)
-    wait_until("alpha's lead is notified", lambda: state(pair.alpha, msg_id, token) == ("failed", "overflow"))
+    wait_until("alpha's lead is notified", lambda: outcome(pair.alpha, msg_id, token) == ("failed", "overflow"))
     wait_until("the reporter has moved the second dead letter", lambda: dead_letter_count(pair, msg_id) == 2)
 
 
@@ -122,7 +116,7 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(pair: 
     alpha.up()
     pair.wait_link(alpha, "connected")
     wait_for_dead_letter(pair, msg_id)
-    wait_until("alpha's lead is notified", lambda: state(alpha, msg_id, token) == ("failed", "overflow"))
+    wait_until("alpha's lead is notified", lambda: outcome(alpha, msg_id, token) == ("failed", "overflow"))
     assert reported_reasons(pair, msg_id, token) == ["overflow"]
     assert message_count(pair, "fleet.dlq") == 0
 
@@ -132,16 +126,16 @@ def test_retried_dead_letter_is_delivered_and_receipt_overrides_failure(pair: Le
     msg_id = send_to_lead(pair, token, "in the end it is read")
     send_to_lead(pair, token, "pushes")
     letter = wait_for_dead_letter(pair, msg_id)
-    command = f"fleettrio dlq retry {letter['short']} --coordinator"
-    assert command in " ".join(pair.alpha.ok("dlq", "show", letter["short"], "--coordinator").text.split())
+    command = f"fleettrio dlq retry {letter.short} --coordinator"
+    assert command in " ".join(pair.alpha.ok("dlq", "show", letter.short, "--coordinator").text.split())
     replace_mailbox(pair, DEFAULT_ARGUMENTS)
-    assert letter["short"] in pair.alpha.ok("dlq", "retry", letter["short"], "--coordinator").text
+    assert letter.short in pair.alpha.ok("dlq", "retry", letter.short, "--coordinator").text
     assert msg_id not in dead_letters_by_id(pair)
     pair.beta.up()
     lead = pair.beta.ok("token", "create", "--name", "lead", "--json").json()["token"]
     taken = pair.beta.ok("inbox", "--take", "--wait", "50", "--json", token=lead).json()["messages"]
     assert [message["msg_id"] for message in taken] == [msg_id]
-    wait_until("the other lead's receipt arrives", lambda: state(pair.alpha, msg_id, token)[0] == "drained")
+    wait_until("the other lead's receipt arrives", lambda: outcome(pair.alpha, msg_id, token)[0] == "drained")
 
 
 def test_coordinator_dead_letters_require_reporter_permissions(pair: Leads) -> None:
@@ -151,7 +145,7 @@ def test_coordinator_dead_letters_require_reporter_permissions(pair: Leads) -> N
     assert "broker permissions beta --coordinator lead-b --reporter" in refused.err
     (line,) = pair.alpha.ok("broker", "permissions", "alpha", "--coordinator", "lead-a", "--reporter").text.splitlines()
     assert r"^fleet\.dlq" in line
-    assert dead_letters_by_id(pair)
+    assert pair.alpha.ok("dlq", "list", "--coordinator", "--json").json()["letters"]
     pair.alpha.ok("dlq", "drop", "--all", "--coordinator", "--yes")
     assert dead_letters_by_id(pair) == {}
     assert pair.alpha.ok("dlq", "list", "--json").json()["letters"] == []

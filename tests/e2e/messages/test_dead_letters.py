@@ -10,7 +10,7 @@ import pytest
 
 from fleettrio.client.connection import CallFailed
 from fleettrio.core.model.topology import CONTROL, DLX, MSG
-from fleettrio.schema.dead_letters import ListLetters
+from fleettrio.schema.dead_letters import DeadLetter, ListLetters
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
@@ -18,6 +18,7 @@ from fleettrio.testing.raw_client import RawClient, field, properties, table
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import Kind
 from tests.support.e2e.broker_admin import ExchangeTap, fetch_and_requeue, message_count, replace_queue
+from tests.support.e2e.calls import attach, call, outcome, view
 from tests.support.e2e.forger import valid_message
 
 TO_DLX: dict[str, str | int] = {"x-dead-letter-exchange": DLX}
@@ -27,7 +28,7 @@ TO_DLX: dict[str, str | int] = {"x-dead-letter-exchange": DLX}
 def fleet(broker: BrokerNode) -> Iterator[Fleet]:
     """Start three hosts: alpha reports dead letters, beta sends, and gamma has the recipient but is stopped."""
     with Fleet(broker, "alpha", "beta", "gamma") as fleet:
-        fleet["gamma"].ok("attach", "--name", "worker", "--takes", "pull")
+        attach(fleet["gamma"], "worker", takes="pull")
         wait_until("beta sees the worker", lambda: fleet["beta"].agent("worker@gamma"))
         wait_until("the worker's inbox is open", lambda: _has_inbox(fleet["gamma"]))
         fleet["gamma"].stop()
@@ -60,19 +61,9 @@ def _send(fleet: Fleet, body: str) -> str:
     return str(sent["msg_id"])
 
 
-def _show(host: Host, msg_id: str) -> dict[str, Any]:
-    shown: dict[str, Any] = host.cli("show", msg_id, "--json").json()
-    return shown
-
-
-def _state(host: Host, msg_id: str) -> tuple[str, str]:
-    message = _show(host, msg_id)["messages"][0]
-    return message["state"], message["reason"]
-
-
 def _reported_reasons(fleet: Fleet, receipts: ExchangeTap, msg_id: str) -> list[str]:
     """Return the reason of each dead-letter report for the message, and assert that each produced one receipt."""
-    lines = fleet["alpha"].cli("trace", _show(fleet["beta"], msg_id)["messages"][0]["trace_id"], "--json", "--local")
+    lines = fleet["alpha"].cli("trace", view(fleet["beta"], msg_id).trace_id, "--json", "--local")
     if lines.code:
         return []
     reasons = [x["reason"] for x in lines.json()["journal"] if x["what"] == "dead-letter" and x["msg_id"] == msg_id]
@@ -80,9 +71,8 @@ def _reported_reasons(fleet: Fleet, receipts: ExchangeTap, msg_id: str) -> list[
     return reasons
 
 
-def _dead_letters(fleet: Fleet) -> dict[str, dict[str, Any]]:
-    found = fleet["alpha"].ok("dlq", "list", "--json").json()["letters"]
-    return {letter["msg_id"]: letter for letter in found}
+def _dead_letters(fleet: Fleet) -> dict[str, DeadLetter]:
+    return {letter.msg_id: letter for letter in call(fleet["alpha"], "dlq_list").letters}
 
 
 def _dead_letters_of_kind(fleet: Fleet, kind: str) -> list[dict[str, Any]]:
@@ -90,7 +80,7 @@ def _dead_letters_of_kind(fleet: Fleet, kind: str) -> list[dict[str, Any]]:
     return [letter for letter in found if letter["kind"] == kind]
 
 
-def _wait_for_dead_letter(fleet: Fleet, msg_id: str) -> dict[str, Any]:
+def _wait_for_dead_letter(fleet: Fleet, msg_id: str) -> DeadLetter:
     return wait_until("the dead letter is listed", lambda: _dead_letters(fleet).get(msg_id))
 
 
@@ -108,8 +98,8 @@ def test_expiry_in_queue_is_reported_once(fleet: Fleet, receipts: ExchangeTap, i
     queue, gid = inbox
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
     msg_id = _send(fleet, "nobody reads this in time")
-    wait_until("beta is notified", lambda: _state(fleet["beta"], msg_id) == ("expired", "expired"))
-    assert _wait_for_dead_letter(fleet, msg_id)["reason"] == "expired"
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+    assert _wait_for_dead_letter(fleet, msg_id).reason == "expired"
     assert _reported_reasons(fleet, receipts, msg_id) == ["expired"]
 
 
@@ -120,16 +110,16 @@ def test_overflow_is_reported_once_and_can_be_retried(
     replace_queue(fleet, queue, {**TO_DLX, "x-max-length": 1, "x-overflow": "drop-head"}, (MSG, gid))
     msg_id = _send(fleet, "pushed out")
     _send(fleet, "pushes")
-    wait_until("beta is notified", lambda: _state(fleet["beta"], msg_id) == ("failed", "overflow"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("failed", "overflow"))
     letter = _wait_for_dead_letter(fleet, msg_id)
-    assert (letter["reason"], letter["queue"], letter["kind"]) == ("maxlen", queue, "SEND")
+    assert (letter.reason, letter.queue, letter.kind) == ("maxlen", queue, "SEND")
     assert _reported_reasons(fleet, receipts, msg_id) == ["overflow"]
-    shown = fleet["alpha"].ok("dlq", "show", letter["short"]).text
+    shown = fleet["alpha"].ok("dlq", "show", letter.short).text
     assert "pushed out" in shown
     assert queue in shown
-    assert f"fleettrio dlq retry {letter['short']}" in " ".join(shown.split())
+    assert f"fleettrio dlq retry {letter.short}" in " ".join(shown.split())
     replace_queue(fleet, queue, TO_DLX, (MSG, gid))
-    assert letter["short"] in fleet["alpha"].ok("dlq", "retry", letter["short"]).text
+    assert letter.short in fleet["alpha"].ok("dlq", "retry", letter.short).text
     assert msg_id not in _dead_letters(fleet)
     wait_until("the message is back in its queue", lambda: message_count(fleet, queue) == 1)
 
@@ -139,8 +129,8 @@ def test_delivery_limit_is_reported_once(fleet: Fleet, receipts: ExchangeTap, in
     replace_queue(fleet, queue, {**TO_DLX, "x-queue-type": "quorum", "x-delivery-limit": 1}, (MSG, gid))
     msg_id = _send(fleet, "comes back")
     fetch_and_requeue(fleet, queue, 2)
-    wait_until("beta is notified", lambda: _state(fleet["beta"], msg_id) == ("failed", "delivery-limit"))
-    assert _wait_for_dead_letter(fleet, msg_id)["reason"] == "delivery_limit"
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("failed", "delivery-limit"))
+    assert _wait_for_dead_letter(fleet, msg_id).reason == "delivery_limit"
     assert _reported_reasons(fleet, receipts, msg_id) == ["delivery-limit"]
 
 
@@ -150,7 +140,7 @@ def test_refused_message_is_not_reported_again_as_dead_letter(fleet: Fleet, rece
     late = valid_message(fleet["beta"], reader.gid, ts=past, expiresAt=past + 1_000)
     with _raw_client(fleet) as raw:
         late.send(raw)
-    assert _wait_for_dead_letter(fleet, late.fields["msgId"])["reason"] == "rejected"
+    assert _wait_for_dead_letter(fleet, late.fields["msgId"]).reason == "rejected"
     traced = fleet["alpha"].ok("trace", late.fields["traceId"], "--json", "--local").json()
     assert [line["what"] for line in traced["journal"]] == ["refused"]
     assert len(receipts.referring_to(late.fields["msgId"], Kind.FAILED)) == 1
@@ -163,7 +153,7 @@ def test_malformed_dead_letter_does_not_block_later_reports(fleet: Fleet, inbox:
         raw.publish(DLX, "", properties(table()), b"nothing")
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
     msg_id = _send(fleet, "behind the poison")
-    wait_until("beta is notified", lambda: _state(fleet["beta"], msg_id) == ("expired", "expired"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
     listed = wait_until("the malformed message is listed", lambda: _listing_containing(fleet["alpha"], "malformed"))
     assert "\x1b" not in listed
 
@@ -179,7 +169,7 @@ def test_dead_letter_with_oversized_headers_does_not_crash_reporter(
         assert raw.publish(DLX, "", properties(table(field(name, b"x" * 60_000))), b"poison") == "ack"
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
     msg_id = _send(fleet, f"behind {name}")
-    wait_until("beta is notified", lambda: _state(fleet["beta"], msg_id) == ("expired", "expired"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
     _wait_for_dead_letter(fleet, msg_id)
     assert [letter["size"] for letter in _dead_letters_of_kind(fleet, "?")[before:]] == [len("poison")]
     assert (fleet["alpha"].is_up, fleet["alpha"].pid) == (True, pid)
@@ -197,8 +187,8 @@ def test_unreachable_sender_does_not_block_reports_to_others(fleet: Fleet, inbox
             pass
         assert from_gamma.send(raw) == "ack"
     msg_id = _send(fleet, "behind an undeliverable report")
-    wait_until("beta is notified", lambda: _state(fleet["beta"], msg_id) == ("expired", "expired"))
-    assert _wait_for_dead_letter(fleet, from_gamma.fields["msgId"])["reason"] == "expired"
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
+    assert _wait_for_dead_letter(fleet, from_gamma.fields["msgId"]).reason == "expired"
 
 
 def test_reporter_crash_between_report_and_move_does_not_duplicate_report(
@@ -211,7 +201,7 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(
     alpha.up(env={"FLEETTRIO_FAILPOINT": "D1-reported"})
     msg_id = _send(fleet, "reported once")
     assert alpha.wait_end() == 137
-    wait_until("beta is notified", lambda: _state(fleet["beta"], msg_id) == ("expired", "expired"))
+    wait_until("beta is notified", lambda: outcome(fleet["beta"], msg_id) == ("expired", "expired"))
     alpha.up()
     _wait_for_dead_letter(fleet, msg_id)
     assert _reported_reasons(fleet, receipts, msg_id) == ["expired"]
@@ -220,15 +210,15 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(
 
 def test_operator_can_drop_dead_letters_and_agent_may_not_list_them(fleet: Fleet) -> None:
     alpha = fleet["alpha"]
-    token = alpha.ok("attach", "--name", "nosy", "--json").json()["token"]
+    token = attach(alpha, "nosy")
     with alpha.client(token) as client, pytest.raises(CallFailed) as refused:
         client.call("dlq_list", ListLetters(50, False))
     assert refused.value.reason == "not-a-person"
     before = _dead_letters(fleet)
     assert before
-    first = next(x for x in before.values() if x["msg_id"])
-    alpha.ok("dlq", "drop", first["short"])
-    assert first["msg_id"] not in _dead_letters(fleet)
+    first = next(x for x in before.values() if x.msg_id)
+    alpha.ok("dlq", "drop", first.short)
+    assert first.msg_id not in _dead_letters(fleet)
     alpha.ok("dlq", "drop", "--all", "--yes")
     assert _dead_letters(fleet) == {}
     assert len(alpha.ok("dlq", "list").text.splitlines()) == 1, "an empty list prints one line instead of a table"

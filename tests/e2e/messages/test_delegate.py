@@ -14,18 +14,15 @@ import pytest
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import Host, Outcome
+from fleettrio.testing.hosts import Outcome
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
+from tests.support.e2e.calls import attach, take_ids
 from tests.support.e2e.workers import TASK, Worker, attach_fake_agent, tcp_sockets
 
 SECOND_TASK = TASK + "\nand once more"
 """A different body: the loop guard holds a message that one agent sends to another twice within minutes."""
-
-
-def _attach(host: Host, name: str) -> str:
-    return str(host.ok("attach", "--name", name, "--json").json()["token"])
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +34,7 @@ def worker(fleet: Fleet, room: TmuxRoom) -> Worker:
 
 @pytest.fixture(scope="module")
 def lead(fleet: Fleet) -> str:
-    return _attach(fleet["alpha"], "lead")
+    return attach(fleet["alpha"], "lead")
 
 
 def _assert_answer(answer: str, read: dict[str, Any], body: str) -> None:
@@ -80,7 +77,7 @@ subprocess.run([sys.executable, "-P", "-m", "fleettrio", "reply", os.environ["FL
 
 def test_send_lines_preserves_order_and_skips_invalid_lines(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    token = _attach(beta, "reader")
+    token = attach(beta, "reader")
     wait_until("alpha sees the reader", lambda: alpha.agent("reader@beta"))
     valid = [json.dumps({"to": "reader@beta", "text": f"number {number}", "key": str(number)}) for number in range(300)]
     lines = [*valid[:7], "no JSON", *valid[7:], json.dumps({"to": "nobody", "text": "undeliverable"})]
@@ -93,12 +90,7 @@ def test_send_lines_preserves_order_and_skips_invalid_lines(fleet: Fleet) -> Non
         302: "no-such-recipient",
     }
     ids = [result["messages"][0]["msg_id"] for result in results if "error" not in result]
-    taken: list[str] = []
-    while len(taken) < len(valid):
-        messages = beta.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
-        assert messages, f"only {len(taken)} messages arrived"
-        taken += [message["msg_id"] for message in messages]
-    assert taken == ids
+    assert take_ids(beta, token, len(valid)) == ids
     again = alpha.ok("send", "--lines", given=valid[0].encode()).json()
     assert again["messages"][0]["msg_id"] == ids[0], "a repeated key must return the original message"
 
@@ -107,7 +99,7 @@ def test_command_worker_keeps_identity_across_daemon_restart(tmp_path: Path) -> 
     """A command has no terminal to identify it, so the daemon gives its process an identity that survives restarts."""
     with Fleet(None, "solo") as fleet:
         solo, hold = fleet["solo"], tmp_path / "hold"
-        lead = _attach(solo, "lead")
+        lead = attach(solo, "lead")
         program = tmp_path / "worker.py"
         program.write_text(WORKER_COMMAND)
         solo.ok("attach", "--name", "worker", "--command", shlex.join([sys.executable, str(program), str(hold)]))
@@ -150,7 +142,7 @@ def test_late_reply_survives_restart_of_daemons_and_broker(
 def test_delegation_without_broker_opens_no_tcp_socket(room: TmuxRoom) -> None:
     with Fleet(None, "solo", env=room.env) as fleet:
         solo = fleet["solo"]
-        lead, worker = _attach(solo, "lead"), Worker(room, solo)
+        lead, worker = attach(solo, "lead"), Worker(room, solo)
         done = solo.cli("send", "worker", "--wait", "--timeout", "90", given=TASK.encode(), token=lead)
         assert done.code == 0, done.err
         _assert_answer(done.text, worker.wait_event("read", _short_id(done)), TASK)

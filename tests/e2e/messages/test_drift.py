@@ -9,6 +9,7 @@ import pytest
 from fleettrio.testing.agents.room import StandIn, TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import view, wait_status_text
 from tests.support.repositories import Repo
 
 FILE = "crates/adapters/src/herdr.rs"
@@ -75,11 +76,9 @@ def test_drift_note_appears_in_pane_and_in_show_on_both_hosts(
     assert "stale: herdr.rs" in framed
     assert note in framed
 
-    def sender_has_note() -> bool:
-        return note in " ".join(fleet["alpha"].ok("show", short).text.split())
-
-    wait_until("the sender's show has the note", sender_has_note)
-    assert note in " ".join(fleet["beta"].ok("show", short).text.split())
+    wait_until("the sender has the note", lambda: note in view(fleet["alpha"], short).stale)
+    for host in fleet.hosts.values():
+        assert note in " ".join(host.ok("show", short).text.split())
 
 
 def test_on_stale_drop_discards_message_and_reports_reason(
@@ -91,7 +90,7 @@ def test_on_stale_drop_discards_message_and_reports_reason(
     short = alpha.ok(*send, cwd=ours.folder).text.split()[0]
     theirs.write(9, crates__adapters__src__herdr_rs="mid-edit\n")
     worker.finish()
-    wait_until("the message is dropped", lambda: "stale-dropped" in alpha.ok("show", short).text)
+    wait_status_text(alpha, short, "stale-dropped")
     (dropped,) = alpha.ok("show", short, "--json").json()["messages"]
     assert "herdr.rs" in dropped["sentence"]
     assert "uncommitted" in dropped["sentence"]

@@ -10,13 +10,14 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
 from tests.support.e2e.workers import attach_fake_agent
 
 
 @pytest.fixture(scope="module")
 def beta_reader(fleet: Fleet) -> str:
     """Attach a pull agent on beta, wait until alpha sees it, and return its token."""
-    token = fleet["beta"].ok("attach", "--name", "reader", "--json").json()["token"]
+    token = attach(fleet["beta"], "reader")
     wait_until("alpha sees the reader", lambda: fleet["alpha"].agent("reader@beta"))
     return str(token)
 

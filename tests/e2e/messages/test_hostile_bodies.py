@@ -13,7 +13,7 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import MARK, unframe
 from fleettrio.transports.text.sanitise import clean
-from tests.support.e2e.hooked_agent import wait_state
+from tests.support.e2e.calls import attach, send, wait_injected
 from tests.support.e2e.mcp_clients import sdk_client, tool_data
 from tests.support.e2e.workers import attach_fake_agent
 from tests.support.hostile_corpus import HOSTILE, leaks
@@ -27,11 +27,6 @@ TAG = re.compile(r"\[fleettrio ([0-9a-f]{8})\] ")
 def host(room: TmuxRoom) -> Iterator[Host]:
     with Fleet(None, "laptop", env=room.env) as fleet:
         yield fleet["laptop"]
-
-
-def send(host: Host, to: str) -> str:
-    short: str = host.ok("send", to, "-", "--json", given=HOSTILE_BODY).json()["messages"][0]["short"]
-    return short
 
 
 def assert_safe_frame(framed: str) -> None:
@@ -48,8 +43,8 @@ def test_pane_receives_one_paste_and_one_enter(host: Host, room: TmuxRoom) -> No
     piped = room.folder / "piped"
     room.tmux("pipe-pane", "-I", "-t", agent.pane, "true", check=False)
     room.tmux("pipe-pane", "-O", "-t", agent.pane, f"cat > {piped}")
-    short = send(host, "worker")
-    wait_state(host, short, "injected")
+    short = send(host, "worker", HOSTILE_BODY).short
+    wait_injected(host, short)
     ((pasted),) = PASTE.findall(agent.raw())
     assert_safe_frame(pasted.decode())
     assert unframe(pasted.decode()) == clean(HOSTILE_BODY)
@@ -60,8 +55,8 @@ def test_pane_receives_one_paste_and_one_enter(host: Host, room: TmuxRoom) -> No
 
 
 async def test_mcp_result_is_framed_and_sanitised(host: Host) -> None:
-    token = host.ok("attach", "--name", "lead", "--json").json()["token"]
-    send(host, "lead")
+    token = attach(host, "lead")
+    send(host, "lead", HOSTILE_BODY)
     async with sdk_client(host, token) as client:
         result = await client.call_tool("fleet_poll", {})
     (message,) = tool_data(result)["messages"]
@@ -73,8 +68,8 @@ async def test_mcp_result_is_framed_and_sanitised(host: Host) -> None:
 
 
 async def test_poll_lists_failed_deliveries_first_and_only_once(host: Host) -> None:
-    token = host.ok("attach", "--name", "sender", "--json").json()["token"]
-    host.ok("attach", "--name", "doomed")
+    token = attach(host, "sender")
+    attach(host, "doomed")
     sent = host.ok("send", "doomed", "undeliverable", "--json", token=token)
     short = sent.json()["messages"][0]["short"]
     host.ok("detach", "doomed", "--forget")
@@ -87,14 +82,14 @@ async def test_poll_lists_failed_deliveries_first_and_only_once(host: Host) -> N
 
 
 def test_show_framed_is_sanitised_in_pipe(host: Host) -> None:
-    token = host.ok("attach", "--name", "piped", "--json").json()["token"]
-    short = send(host, "piped")
+    token = attach(host, "piped")
+    short = send(host, "piped", HOSTILE_BODY).short
     assert_safe_frame(host.ok("show", short, "--framed", token=token).text.rstrip("\n"))
 
 
 def test_send_wait_frames_and_sanitises_reply_for_agents_only(host: Host) -> None:
     """The operator gets the exact bytes, because that output goes to a file or a program."""
-    tokens = {name: host.ok("attach", "--name", name, "--json").json()["token"] for name in ("asks", "answers")}
+    tokens = {name: attach(host, name) for name in ("asks", "answers")}
     for who, token in (("an agent", tokens["asks"]), ("the operator", None)):
         waiting = host.popen("send", "answers", f"for {who}", "--wait", "--timeout", "90", token=token)
         (task,) = host.ok("inbox", "--take", "--wait", "50", "--json", token=tokens["answers"]).json()["messages"]
@@ -109,8 +104,8 @@ def test_send_wait_frames_and_sanitises_reply_for_agents_only(host: Host) -> Non
 
 
 def test_body_is_stored_exactly_and_never_logged(host: Host) -> None:
-    token = host.ok("attach", "--name", "reader", "--json").json()["token"]
-    short = send(host, "reader")
+    token = attach(host, "reader")
+    short = send(host, "reader", HOSTILE_BODY).short
     assert host.ok("show", short, "--body", token=token).out == HOSTILE_BODY
     assert leaks(host.log) == []
     fragments = re.findall(rb"[\w <>/-]{16,}", HOSTILE_BODY)  # text that JSON logging would not escape

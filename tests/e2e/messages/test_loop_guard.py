@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 from fleettrio.client.connection import CallFailed
-from fleettrio.schema import MessageView, Send, SendResult, Show, Shown
+from fleettrio.schema import MessageView, Send, SendResult
 from fleettrio.schema.pauses import Pause
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import AFTER_INJECTED
+from tests.support.e2e.calls import AFTER_INJECTED, attach, failing_checks, inbox, view, wait_injected, wait_state
 
 SAFE_MODE = "safe mode"
 """The name of the doctor check."""
@@ -51,7 +51,7 @@ def attach_responder(host: Host, name: str, to: str, folder: Path) -> None:
     host.ok("attach", "--name", name, "--command", shlex.join([sys.executable, str(script), to]))
 
 
-def send(host: Host, to: str, body: bytes) -> MessageView:
+def send_until_accepted(host: Host, to: str, body: bytes) -> MessageView:
     """Send a message, retrying if it fails because the broker stalled."""
 
     def sent() -> MessageView | None:
@@ -62,32 +62,13 @@ def send(host: Host, to: str, body: bytes) -> MessageView:
     return wait_until(f"a message to {to} is sent", sent)
 
 
-def view(host: Host, msg_id: str) -> MessageView:
-    with host.client() as client:
-        shown: Shown = client.call("show", Show(msg_id))
-    return shown.messages[0]
-
-
-def wait_for_state(host: Host, msg_id: str, *states: str) -> MessageView:
-    wanted = {*states, *(AFTER_INJECTED if "injected" in states else ())}
-
-    def matching_view() -> MessageView | None:
-        found = view(host, msg_id)
-        return found if found.state in wanted else None
-
-    try:
-        return wait_until(f"{msg_id} is {' or '.join(states)}", matching_view)
-    except AssertionError as error:
-        raise AssertionError(f"{error}; it is {view(host, msg_id)}") from None
-
-
 def latency(host: Host, to: str) -> float:
     """Return the seconds from send to delivery receipt, as the best of three attempts."""
     durations = []
     for number in range(3):
         started = time.monotonic()
-        sent = send(host, to, f"ping {number} {started}".encode())
-        wait_for_state(host, sent.msg_id, "injected")
+        sent = send_until_accepted(host, to, f"ping {number} {started}".encode())
+        wait_injected(host, sent.msg_id)
         durations.append(time.monotonic() - started)
     return min(durations)
 
@@ -110,7 +91,7 @@ def test_reply_loop_is_held_with_one_alarm_and_does_not_block_other_agents(fleet
     attach_responder(alpha, "one", "two@beta", tmp_path)
     attach_responder(beta, "two", "one@alpha", tmp_path)
     wait_until("the hosts see both agents", lambda: alpha.agent("two@beta") and beta.agent("one@alpha"))
-    send(alpha, "two@beta", b"begin")
+    send_until_accepted(alpha, "two@beta", b"begin")
     wait_until("the loop is held", lambda: loop_problems(alpha, beta), LOOP_TIMEOUT_S)
     wait_until("the alarm is in the log", lambda: _alarm_count(alpha, beta))
     assert (len(loop_problems(alpha, beta)), _alarm_count(alpha, beta)) == (1, 1)
@@ -135,7 +116,7 @@ def test_remote_pause_survives_restart_and_holds_messages_until_resumed(fleet: F
     wait_until(
         "both hosts confirm", lambda: _confirming_hosts(alpha.ok("pause", "quiet@beta", "--json")) == {"alpha", "beta"}
     )
-    sent = send(alpha, "quiet@beta", b"later")
+    sent = send_until_accepted(alpha, "quiet@beta", b"later")
     wait_until("the message is queued", lambda: beta.agent("quiet@beta").waiting == 1)  # type: ignore[union-attr]
     quiet = beta.agent("quiet@beta")
     assert quiet is not None
@@ -147,7 +128,7 @@ def test_remote_pause_survives_restart_and_holds_messages_until_resumed(fleet: F
     beta.up()
     assert view(alpha, sent.msg_id).state == "waiting"
     alpha.ok("resume", "quiet@beta")
-    wait_for_state(alpha, sent.msg_id, "injected")
+    wait_injected(alpha, sent.msg_id)
 
 
 def _confirming_hosts(outcome: Outcome) -> set[str]:
@@ -173,7 +154,7 @@ def test_remote_pause_requires_grant_and_agent_may_not_resume(fleet: Fleet) -> N
         assert target in results["beta"]["sentence"]
     code, results = _wait_for_refusal(beta, "resume", "--all")
     assert (code, results["alpha"]["state"]) == (0, "refused")
-    token = alpha.ok("attach", "--name", "helper", "--json").json()["token"]
+    token = attach(alpha, "helper")
     alpha.ok("pause", "helper", token=token)
     with alpha.client(token) as client, pytest.raises(CallFailed) as refused:
         client.call("resume", Pause(target="helper"))
@@ -192,16 +173,18 @@ def test_message_that_crashes_daemon_twice_is_dead_lettered_and_others_are_deliv
     beta.ok("attach", "--name", "victim", "--command", "true")
     wait_until("alpha sees the agent", lambda: alpha.agent("victim@beta"))
     beta.stop()
-    before = send(alpha, "victim@beta", b"before")
-    poison = send(alpha, "victim@beta", b"poison")
-    after = send(alpha, "victim@beta", b"after")
+    before = send_until_accepted(alpha, "victim@beta", b"before")
+    poison = send_until_accepted(alpha, "victim@beta", b"poison")
+    after = send_until_accepted(alpha, "victim@beta", b"after")
     crash_on(beta, poison.msg_id)
     crash_on(beta, poison.msg_id)
     beta.up({"FLEETTRIO_FAILPOINT": f"handling@{poison.msg_id[-8:]}"})
-    failed = wait_for_state(alpha, poison.msg_id, "failed")
+    failed = wait_state(alpha, poison.msg_id, "failed")
     assert "crash-suspect" in failed.reason
-    wait_for_state(alpha, before.msg_id, "injected", "unconfirmed")  # a crash may have interrupted its delivery
-    wait_for_state(alpha, after.msg_id, "injected")
+    wait_state(
+        alpha, before.msg_id, "injected", "unconfirmed", *AFTER_INJECTED
+    )  # a crash may have interrupted its delivery
+    wait_injected(alpha, after.msg_id)
     assert '"event": "crash suspect dead-lettered"' in beta.log
     assert beta.status().broker == "connected"
 
@@ -213,12 +196,11 @@ def test_three_unrelated_crashes_enable_safe_mode_until_operator_clears_it(fleet
     beta.stop()
     sent = []
     for number in range(3):
-        sent.append(send(alpha, "another@beta", f"number {number}".encode()))
+        sent.append(send_until_accepted(alpha, "another@beta", f"number {number}".encode()))
         crash_on(beta, sent[-1].msg_id)
     beta.begin()
-    wait_until(
-        "the daemon accepts connections", lambda: beta.cli("status").code in (0, 3) and beta.broker_state() != ""
-    )
+    wait_until("the daemon accepts connections", beta.broker_state)
+    assert beta.cli("status").code in (0, 3)
     status = beta.status()
     (reason,) = _safe_mode_problems(beta)
     assert "3" in reason.split(), "the problem must state the number of crashes"
@@ -234,12 +216,11 @@ def test_three_unrelated_crashes_enable_safe_mode_until_operator_clears_it(fleet
     beta.ok("doctor", "--fix", "safe")
     beta.wait_broker("connected")
     for message in sent:  # a crash may have interrupted the delivery of the previous message
-        wait_for_state(alpha, message.msg_id, "injected", "unconfirmed")
+        wait_state(alpha, message.msg_id, "injected", "unconfirmed", *AFTER_INJECTED)
 
 
 def _safe_mode_problems(host: Host) -> list[str]:
-    checks = host.cli("doctor", "--json").json()["checks"]
-    return [check["detail"] for check in checks if check["name"] == SAFE_MODE and not check["ok"]]
+    return [check.detail for check in failing_checks(host) if check.name == SAFE_MODE]
 
 
 def test_scheduled_send_can_be_cancelled_survives_restart_and_reminds_once(
@@ -261,8 +242,8 @@ def test_scheduled_send_can_be_cancelled_survives_restart_and_reminds_once(
     ][0]
     alpha.kill()
     alpha.up()
-    wait_for_state(alpha, scheduled["msg_id"], "injected")
-    wait_until("the reminder arrives", lambda: scheduled["short"] in alpha.ok("inbox").text)
+    wait_injected(alpha, scheduled["msg_id"])
+    wait_until("the reminder arrives", lambda: any(scheduled["short"] in each.preview for each in inbox(alpha)))
     assert re.search(f"{scheduled['short']}.*silent@beta", alpha.ok("inbox", "--take").text)
     alpha.kill()
     alpha.up({"FLEETTRIO_CLOCK_OFFSET_MS": "60000"})

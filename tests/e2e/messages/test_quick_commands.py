@@ -29,6 +29,7 @@ from fleettrio.schema import METHODS, Inbox, Pull, Send
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
 
 CLICK = (sys.executable, "-P", "-c", "from fleettrio.cli.main import main; main()")
 PROSE = "Done — “all” 212 tests pass ✅ ⚠️\n\n- see [the log](a.md) && `x < 1`, Vec<u8>\n\t日本語\n"
@@ -77,7 +78,7 @@ class Pair:
     def __init__(self, host, proxy, folder):
         self.host, self.proxy, self.folder = host, proxy, folder
         self.peer = f"peer-{os.urandom(3).hex()}"
-        self.peer_token = host.ok("attach", "--name", self.peer, "--json").json()["token"]
+        self.peer_token = attach(host, self.peer)
         self.token = host.operator_token  # between two agents, repeated bodies would be held as a loop
         host.ok("inbox", "--take", "--limit", "200")
 

@@ -9,6 +9,7 @@ from fleettrio.schema import Inbox
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import end_process
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
 from tests.support.e2e.mcp_clients import raw_mcp_client
 
 pytestmark = pytest.mark.slow
@@ -18,10 +19,6 @@ pytestmark = pytest.mark.slow
 def host():
     with Fleet(None, "solo") as fleet:
         yield fleet["solo"]
-
-
-def attach(host, name):
-    return host.ok("attach", "--name", name, "--json").json()["token"]
 
 
 def received(host, token):

@@ -22,6 +22,7 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, field, nested_arrays, properties, table
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.signing import REFUSAL_REASONS
+from tests.support.e2e.calls import attach
 from tests.support.e2e.forger import ForgedMessage, raw_client, signer_of, valid_message
 
 DELIVERY_TIMEOUT_S = 50.0
@@ -34,7 +35,7 @@ class Target:
     def __init__(self, fleet: Fleet) -> None:
         self.fleet = fleet
         self.alpha, self.beta = fleet["alpha"], fleet["beta"]
-        self.token = self.beta.ok("attach", "--name", "reader", "--json").json()["token"]
+        self.token = attach(self.beta, "reader")
         agent = self.beta.agent("reader@beta")
         assert agent is not None
         self.gid = agent.gid

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import take, wait_status_text
 from tests.support.repositories import Repo
 
 pytestmark = pytest.mark.slow
@@ -29,15 +29,8 @@ def test_scheduled_message_keeps_its_paths_and_stale_policy(fleet, tmp_path):
     os.utime(repo.folder / "a.py")  # after the message was written, but long before it is due
     alpha.stop()
     alpha.up({"FLEETTRIO_CLOCK_OFFSET_MS": str(2 * 3_600_000)})
-    notes = {}
-
-    def both_arrived():
-        taken = alpha.ok("inbox", "--take", "--json", token=token).json()["messages"]
-        notes.update((message["text"], "a.py" in message["stale"]) for message in taken)
-        return {"noted", "unchanged"} <= set(notes)
-
-    wait_until("the messages arrive", both_arrived)
-    wait_until("the stale one is dropped", lambda: "stale-dropped" in alpha.ok("show", dropped).text)
+    notes = {message.body.decode(): "a.py" in message.stale for message in take(alpha, token, 2)}
+    wait_status_text(alpha, dropped, "stale-dropped")
     assert notes == {"noted": True, "unchanged": False}
 
 

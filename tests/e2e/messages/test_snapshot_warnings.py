@@ -6,6 +6,7 @@ import pytest
 
 from fleettrio import connect
 from fleettrio.testing.fleet import Fleet
+from tests.support.e2e.calls import attach
 from tests.support.e2e.mcp_clients import sdk_client, tool_data
 from tests.support.repositories import Repo
 
@@ -13,7 +14,7 @@ from tests.support.repositories import Repo
 @pytest.fixture(scope="module")
 def host():
     with Fleet(None, "desk") as fleet:
-        fleet["desk"].ok("attach", "--name", "reader")
+        attach(fleet["desk"], "reader")
         yield fleet["desk"]
 
 

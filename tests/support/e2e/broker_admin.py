@@ -111,6 +111,14 @@ def queue_exists(target: VirtualHost, queue: str) -> bool:
     return run_as_admin(target, action)
 
 
+def purge_queue(target: VirtualHost, queue: str) -> None:
+    async def action(session: BrokerSession) -> None:
+        while delivery := await session.get(queue):
+            session.ack(delivery.tag)
+
+    run_as_admin(target, action)
+
+
 def delete_queue(target: VirtualHost, queue: str) -> None:
     """Delete a queue and its messages, even if it has a consumer."""
 

@@ -3,6 +3,7 @@
 import msgspec
 
 from fleettrio.identity.keys import read_owner_key
+from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.fleetfile import read_fleet, sign_fleet
 
 
@@ -16,6 +17,14 @@ def resigned(owner, data, *, revisions, seed=None, **changes):
 def revision(host):
     """Return the revision of the fleet file that `host` has installed."""
     return read_fleet(host.paths.fleet_file.read_bytes(), pinned_owner=None).rev
+
+
+def wait_revision(host, peer, rev):
+    """Wait until `host` has heard that `peer` has installed revision `rev`."""
+    wait_until(
+        f"{host.name} sees revision {rev} on {peer}",
+        lambda: any((view.host, view.fleet_rev) == (peer, rev) for view in host.status().fleet.hosts),
+    )
 
 
 def host_rows(host):

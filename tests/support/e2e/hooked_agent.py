@@ -14,40 +14,14 @@ from fleettrio.integrations.harnesses.codex import configuration as codex
 from fleettrio.testing.agents.room import StandIn, TmuxRoom, harness
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, view
 
-__all__ = ("AFTER_INJECTED", "HookedAgent", "message_state", "send", "wait_state")
-
-AFTER_INJECTED = ("answered", "ended")
-"""States that follow `injected`. A message may reach one of them before a test polls it."""
-
-
-def send(host: Host, to: str, text: str, *options: str, token: str | None = None) -> str:
-    """Send a message and return its short id."""
-    short: str = host.ok("send", to, text, *options, "--json", token=token).json()["messages"][0]["short"]
-    return short
-
-
-def message_view(host: Host, short: str) -> dict[str, Any]:
-    """Return the message as `show --json` prints it."""
-    view: dict[str, Any] = host.ok("show", short, "--json").json()["messages"][0]
-    return view
-
-
-def message_state(host: Host, short: str) -> str:
-    return str(message_view(host, short)["state"])
-
-
-def wait_state(host: Host, short: str, *states: str) -> None:
-    """Wait until the message is in one of `states`. `injected` also matches the states that follow it."""
-    wanted = {*states, *(AFTER_INJECTED if "injected" in states else ())}
-    wait_until(f"{short} is {' or '.join(states)}", lambda: message_state(host, short) in wanted)
+__all__ = ("HookedAgent", "wait_unanswered")
 
 
 def wait_unanswered(host: Host, short: str, cause: str) -> None:
     """Wait until the sender sees that the turn ended without a reply. `cause` is a key of `END_DETAILS`."""
-    wait_until(
-        f"{short} ends unanswered ({cause})", lambda: END_DETAILS[cause] in message_view(host, short)["sentence"]
-    )
+    wait_until(f"{short} ends unanswered ({cause})", lambda: END_DETAILS[cause] in view(host, short).sentence)
 
 
 class HookedAgent(StandIn):
@@ -89,7 +63,7 @@ class HookedAgent(StandIn):
         object.__setattr__(agent, "home", home)
         wait_until(f"{name} is on the screen", lambda: "stand-in agent" in room.screen(pane))
         if attached:
-            host.ok("attach", "--name", name, "--pane", agent.target, "--harness", kind, "--reply", reply)
+            attach(host, name, pane=agent.target, harness=kind, reply=reply)
         return agent
 
     def type(self, text: str) -> None:

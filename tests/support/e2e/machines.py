@@ -1,11 +1,16 @@
 """Hosts with an empty home, for tests that build a fleet with `up --with-broker`, `invite` and `join`."""
 
 import contextlib
+import signal
 import socket
 import tempfile
 from pathlib import Path
 
+from fleettrio._util.locks import lock_holder
+from fleettrio._util.processes import descendants_of
+from fleettrio.cli.admin.managed_broker import broker_pid
 from fleettrio.testing.hosts import Host
+from tests.support.service_manager import end_processes
 
 
 @contextlib.contextmanager
@@ -15,7 +20,13 @@ def machine(name):
         try:
             yield host
         finally:
-            host.cli("down")
+            kill_services(host)
+
+
+def kill_services(host):
+    """Kill the daemon and the managed broker that commands started for `host`. `fleettrio down` takes seconds."""
+    mains = filter(None, (lock_holder(host.paths.store), broker_pid(host.paths)))
+    end_processes([pid for main in mains for pid in (main, *descendants_of(main))], signal.SIGKILL)
 
 
 def free_port():

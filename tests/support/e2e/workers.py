@@ -12,6 +12,7 @@ from typing import Any
 from fleettrio.testing.agents.room import StandIn, TmuxRoom
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
 
 TASK = (
     "請檢查 src/core 的改動，特別是重試。\n🙂 and tell me in one line what you think;\nlast line ends with a semicolon;"
@@ -43,7 +44,7 @@ class Worker:
         program = [sys.executable, "-P", "-m", "fleettrio.demo.worker"]
         self.pane = room.run(["env", *variables, *program, "--log", str(self._log), "--hold", str(self._hold)])
         wait_until(f"{name} has started", lambda: self.events("begun"))
-        host.ok("attach", "--name", name, "--pane", f"{room.socket}:{self.pane}", "--harness", "script")
+        attach(host, name, pane=f"{room.socket}:{self.pane}", harness="script")
 
     def events(self, name: str) -> list[dict[str, Any]]:
         lines = self._log.read_bytes().split(b"\n")[:-1] if self._log.exists() else []
@@ -67,7 +68,7 @@ def attach_fake_agent(room: TmuxRoom, host: Host, name: str, *options: str) -> S
     """Start a fake agent in a pane and attach it to `host`. The agent only records its input."""
     agent = room.place(*options)
     wait_until(f"{name} is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
-    host.ok("attach", "--name", name, "--pane", agent.target, "--harness", "script")
+    attach(host, name, pane=agent.target, harness="script")
     return agent
 
 
