@@ -12,11 +12,11 @@ import trio
 import trustme
 
 from fleettrio._util.observe import FAILPOINT_EXIT
+from fleettrio._util.wallclock import OFFSET_VARIABLE
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import load_config
 from fleettrio.core.model.topology import control_queue
 from fleettrio.daemon.broker.amqp import open_adapter, open_session
-from fleettrio.daemon.clock import OFFSET_VARIABLE
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, NO_DAEMON, USAGE, LoginRefused, PermissionRefused
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.invitations import list_invitations

@@ -4,8 +4,8 @@ import dataclasses
 
 import pytest
 
+from fleettrio._util.wallclock import OFFSET_VARIABLE
 from fleettrio.core.model.topology import inbox_name
-from fleettrio.daemon.clock import OFFSET_VARIABLE
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.rotation import OVERLAP_MS
