@@ -14,7 +14,7 @@ AFTER_INJECTED = ("answered", "ended")
 """States that follow `injected`. A message may reach one of them before a test polls it."""
 
 
-def call(host, method, token=None, **params):
+def call(host, method, token=None, /, **params):
     """Call a socket method. Only the given parameters are sent, because a release refuses those that it lacks."""
     with host.client(token) as client:
         return client.call(method, params)
