@@ -204,6 +204,9 @@ class Link:
 
     def _receive(self, method: str) -> bytes:
         try:
+            # Block here, not in the next call. That one first maps its buffer, and a Ctrl-C that arrives
+            # meanwhile is not handled until it returns.
+            self._connection.recv(1, _socket.MSG_PEEK)
             chunk = self._connection.recv(CHUNK)
         except TimeoutError:
             raise

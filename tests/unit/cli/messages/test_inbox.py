@@ -347,7 +347,7 @@ def test_ctrl_c_while_waiting_for_a_message_confirms_nothing(cli: Cli, daemon: F
         while daemon.called.get(timeout=90) != "pull":
             pass
         process.send_signal(signal.SIGINT)
-        out, err = process.communicate(timeout=90)
+        out, err = process.communicate(timeout=45)  # before the call's own timeout, which would hide a missed signal
     assert (process.returncode, out) == (130, b"")
     assert b"Traceback" not in err
     assert not daemon.params_of("confirm")
