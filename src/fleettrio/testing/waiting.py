@@ -21,10 +21,11 @@ class HostTrouble(FleetTrioError, AssertionError):
     """An operation on a test host failed, or a wait timed out."""
 
 
-def wait_until(what: str, find: Callable[[], T | None], limit_s: float = BOUND_S) -> T:
+def wait_until(what: str, find: Callable[[], T | None], limit_s: float = BOUND_S, *, is_measured: bool = False) -> T:
     """Poll `find` and return its first truthy result.
 
-    Raises `HostTrouble`, naming the condition `what`, after `limit_s` seconds.
+    Raises `HostTrouble`, naming the condition `what`, after `limit_s` seconds. Costly polls are spaced further apart,
+    which leaves the processor to the awaited processes, unless the duration of the wait `is_measured`.
     """
     deadline = time.monotonic() + limit_s
     while True:
@@ -34,5 +35,5 @@ def wait_until(what: str, find: Callable[[], T | None], limit_s: float = BOUND_S
         now = time.monotonic()
         if now > deadline:
             raise HostTrouble(f"timed out after {limit_s:g} s waiting for: {what}")
-        # A costly poll must leave the processor to the processes that it waits for.
-        time.sleep(min(max(_POLL_INTERVAL_S, 4 * (now - began)), _MAX_POLL_INTERVAL_S))
+        back_off_s = 0.0 if is_measured else min(4 * (now - began), _MAX_POLL_INTERVAL_S)
+        time.sleep(max(_POLL_INTERVAL_S, back_off_s))

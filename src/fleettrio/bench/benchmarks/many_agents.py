@@ -48,7 +48,7 @@ def _one_round(context: Context, host: Host) -> tuple[float, float, float]:
                 context.progress.step("attaching agents", number, ENTITIES)
             client.call("attach", Attach(name=f"a{number}", takes="pull"))
     context.progress.step("waiting for their inboxes")
-    wait_until(f"{ENTITIES} open inboxes", lambda: are_open(host, ENTITIES), _TIMEOUT_S)
+    wait_until(f"{ENTITIES} open inboxes", lambda: are_open(host, ENTITIES), _TIMEOUT_S, is_measured=True)
     attached = time.monotonic() - began
     context.progress.step(f"idling for {_IDLE_S:.0f} s")
     time.sleep(_IDLE_S / 4)  # Let presence updates and store maintenance finish.

@@ -85,7 +85,7 @@ def _one_round(context: Context) -> tuple[float, float]:
 def _settle(host: Host) -> float:
     host.up(broker=("connected",))
     began = time.monotonic()
-    wait_until("all agents are known", functools.partial(_are_known, host), _TIMEOUT_S)
+    wait_until("all agents are known", functools.partial(_are_known, host), _TIMEOUT_S, is_measured=True)
     return time.monotonic() - began
 
 

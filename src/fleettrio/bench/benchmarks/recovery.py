@@ -56,4 +56,4 @@ def _restart(context: Context, host: Host) -> float:
 
 def _wait_open(host: Host) -> None:
     """Wait until all agent inboxes and the operator's are open."""
-    wait_until(f"{INBOXES} open inboxes", lambda: open_inboxes(host) > INBOXES, _TIMEOUT_S)
+    wait_until(f"{INBOXES} open inboxes", lambda: open_inboxes(host) > INBOXES, _TIMEOUT_S, is_measured=True)
