@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
+from fleettrio._util.wallclock import WallClock
 from fleettrio.config.broker import QueueType
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.identity.host import import_fleet
 from fleettrio.identity.keys import make_host_key, make_operator_token, public_key
 from fleettrio.identity.owner import add_host, create_fleet
@@ -108,7 +108,7 @@ class Fleet:
     def _join(self) -> None:
         """Write the files that `init`, `host add` and `host import` would, without starting a process for each."""
         owner, *others = self._initial_hosts
-        now = SystemClock(owner.env).wall()
+        now = WallClock(owner.env).wall()
         for host in self._initial_hosts:
             make_operator_token(host.paths)
             key = make_host_key(host.paths, HostId(host.name))

@@ -10,7 +10,7 @@ from typing import Any
 
 import tomlkit
 
-from fleettrio.daemon.clock import SystemClock
+from fleettrio._util.wallclock import WallClock
 from fleettrio.daemon.routing.topology import LINK_PERMISSIONS, relay_permissions_of
 from fleettrio.identity.host import import_fleet
 from fleettrio.identity.keys import make_host_key, public_key
@@ -144,6 +144,6 @@ class RegionFleet(Fleet):
         owner, *relays = map(self.relay, self._regions)
         for relay in relays:
             key = public_key(make_host_key(relay.paths, HostId(relay.name)))
-            add_host(owner.paths, key, DEFAULT_GRANTS | {"report"}, SystemClock(owner.env).wall())
+            add_host(owner.paths, key, DEFAULT_GRANTS | {"report"}, WallClock(owner.env).wall())
         for host in self._initial_hosts[1:]:
             import_fleet(host.paths, owner.paths.fleet_file.read_bytes(), accept_owner=lambda _: True)

@@ -14,12 +14,12 @@ from collections.abc import Iterator
 
 import msgspec
 
+from fleettrio._util.wallclock import WallClock
 from fleettrio.bench.beats import Task, seed_of
 from fleettrio.bench.context import Context
 from fleettrio.bench.hop_result import cpu_s
 from fleettrio.bench.processes import run_process, wait_ready
 from fleettrio.bench.results import Row, at_most, single_round
-from fleettrio.daemon.clock import SystemClock
 from fleettrio.identity.owner import add_host
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import FleetId, HostId
@@ -57,7 +57,7 @@ def _one_round(context: Context) -> tuple[float, float]:
         context.progress.step(f"adding {HOSTS} hosts to the fleet")
         for name in names:
             key = Signer(FleetId(_FLEET), HostId(name), 1, seed_of(name)).public_key
-            add_host(host.paths, HostKey(HostId(name), 1, key), DEFAULT_GRANTS, SystemClock({}).wall())
+            add_host(host.paths, HostKey(HostId(name), 1, key), DEFAULT_GRANTS, WallClock({}).wall())
         password = context.folder / "guest.password"
         write_private(password, b"guest\n", replace=True)
         for number in range(_PROGRAMS):
