@@ -5,7 +5,7 @@ BIN := .venv/bin
 READY := .venv/.ready
 PURE := .venv-pure
 FAST := src/fleettrio/_accel/_fast.pyx $(wildcard src/fleettrio/_accel/_fast_parts/*.pxi)
-# One worker per core. The slow tests spend a third of their time in real timeouts, which one more worker fills.
+# One worker per core. The slow tests often wait for real timeouts, which one more worker fills.
 WORKERS := auto
 test-all: WORKERS := $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) --maxprocesses 4 --dist loadfile --no-loadscope-reorder

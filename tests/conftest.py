@@ -40,7 +40,7 @@ _BROKERS: list[BrokerNode] = []
 # The default renderer takes a second for each traceback.
 structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
 
-gc.set_threshold(50_000)  # with the default, collections take a large part of the time of the simulations
+gc.set_threshold(50_000)  # the simulations allocate many short-lived objects
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell's background jobs ignore SIGINT and their children inherit that, but some tests send it.

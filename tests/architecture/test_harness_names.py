@@ -7,7 +7,7 @@ import ast
 import pytest
 
 from fleettrio.integrations.harnesses import HARNESSES
-from tests.architecture.sources import package
+from tests.architecture.sources import nodes, package
 
 EXEMPT = ("integrations/", "testing/", "bench/", "demo/")
 PROGRAM_USERS = {"transports/codex_queue.py": {"codex"}, "transports/http.py": {"opencode"}}
@@ -16,7 +16,7 @@ PROGRAM_USERS = {"transports/codex_queue.py": {"codex"}, "transports/http.py": {
 
 def names_in(tree):
     """Return the harness names that are whole literals. Every comparison, pattern or table needs one."""
-    values = (node.value for node in ast.walk(tree) if isinstance(node, ast.Constant))
+    values = (node.value for node in nodes(tree) if isinstance(node, ast.Constant))
     return HARNESSES.keys() & {value.decode("latin-1") if isinstance(value, bytes) else value for value in values}
 
 
@@ -24,7 +24,7 @@ def packages_in(tree):
     """Return the harnesses whose packages are imported, which would bypass the registry."""
     paths = [
         f"{getattr(node, 'module', '')}.{alias.name}."
-        for node in ast.walk(tree)
+        for node in nodes(tree)
         if isinstance(node, ast.Import | ast.ImportFrom)
         for alias in node.names
     ]
@@ -43,7 +43,7 @@ def test_no_code_names_a_harness():
 @pytest.mark.parametrize("name", PROGRAM_USERS)
 def test_transports_that_name_a_program_do_not_branch_on_it(name):
     branches = ast.Compare | ast.MatchValue | ast.Dict | ast.Set
-    assert not any(names_in(node) for node in ast.walk(package()[name]) if isinstance(node, branches))
+    assert not any(names_in(node) for node in nodes(package()[name]) if isinstance(node, branches))
 
 
 @pytest.mark.parametrize(

@@ -25,6 +25,8 @@ if sys.platform != "linux" or os.geteuid() != 0:
     }
 if sys.platform != "linux":
     MAY_SKIP |= {"tests/unit/daemon/store/test_file.py::test_filesystem_of"}  # reads Linux's table of mounts
+SLOW_SUITES = ("integration/managed",)
+"""Suites that run no test unless the slow tests are selected."""
 IS_PURE = os.environ.get("FLEETTRIO_EXPECT") == "pure"
 NO_CASES = "[NOTSET]"
 """The id suffix of a test without parameter sets, such as a test of the extension in a pure-Python build."""
@@ -86,4 +88,6 @@ def pytest_configure(config: pytest.Config) -> None:
     selected = [Path(config.invocation_params.dir, argument).resolve() for argument in config.args]
     ignored = [Path(config.invocation_params.dir, path).resolve() for path in config.getoption("ignore") or ()]
     ignored.append(TESTS / "real")  # only `make real` runs it
+    if "not slow" in config.getoption("markexpr"):
+        ignored.extend(TESTS / suite for suite in SLOW_SUITES)
     config.pluginmanager.register(Suites(selected, ignored), "fleettrio-suites")

@@ -64,7 +64,8 @@ def _long_git_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
+async def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Stage]:
+    monkeypatch.setattr("fleettrio.core.fleet.presence.DEBOUNCE_S", 0.05)
     repo = Repo.new(tmp_path / "lead", crates__src__herdr_rs="one\n", other_md="text\n")
     repo.git("clone", "-q", repo.cwd, str(tmp_path / "elsewhere"))
     theirs = Repo(tmp_path / "elsewhere")

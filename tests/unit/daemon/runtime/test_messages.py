@@ -25,6 +25,11 @@ from tests.support.core.builders import agent
 from tests.support.runtime_host import LIMIT_S, running, two_hosts, until, until_stored
 
 
+@pytest.fixture(autouse=True)
+def _frequent_store_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fleettrio.core.store_failure.PROBE_S", 0.5)
+
+
 async def test_task_is_typed_once_and_its_reply_arrives(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two_hosts(tmp_path, memory) as (alpha, beta):
         msg_id, result = await alpha.send("worker@beta", b"first\nsecond", sender="lead")
