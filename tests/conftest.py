@@ -36,6 +36,7 @@ hypothesis.settings.load_profile("fleettrio")
 
 _VHOSTS = itertools.count(1)
 _BROKERS: list[BrokerNode] = []
+_BROKER_MODULES: set[Path] = set()
 
 # The default renderer takes a second for each traceback.
 structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
@@ -45,6 +46,11 @@ gc.set_threshold(50_000)  # the simulations allocate many short-lived objects
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell's background jobs ignore SIGINT and their children inherit that, but some tests send it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_runtest_setup(item: pytest.Function) -> None:
+    if "broker" in item.fixturenames:
+        _BROKER_MODULES.add(item.path)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -78,11 +84,11 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerNode]:
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _delete_virtual_hosts() -> Iterator[None]:
+def _delete_virtual_hosts(request: pytest.FixtureRequest) -> Iterator[None]:
     """Delete what a module's fleets leave on the shared broker, which would have to recover it at every restart."""
     yield
     for node in _BROKERS:
-        if node.is_running:
+        if request.path in _BROKER_MODULES and node.is_running:
             node.evaluate('[rabbit_vhost:delete(V, <<"tests">>) || V <- rabbit_vhost:list_names(), V =/= <<"/">>].')
 
 
