@@ -46,6 +46,7 @@ check: dev ## check formatting, lint, types, import layers and the documentation
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy --strict src
 	PYTHONPATH=src $(BIN)/lint-imports --no-logo
+	$(BIN)/python -m pytest -q tests/architecture
 	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint $(FAST)
 	$(BIN)/python scripts/check_docs.py
 
