@@ -38,6 +38,8 @@ TRUNCATE_ABOVE_BYTES, MAX_OUTPUT_BYTES = 4 * 1024 * 1024, 64 * 1024 * 1024
 """The output size above which the file is truncated between turns, and the unread size that raises `OutputOverflow`."""
 MAX_READ_BYTES, _CHUNK_BYTES = 4 * 1024 * 1024, 256 * 1024
 """Bytes read per call of `lines`, which blocks the event loop, and per system call."""
+MAX_READ_LINES = 2_000
+"""Lines per call of `lines`. The caller parses each, so short lines cost far more than their size suggests."""
 
 
 STATE_FILE_BYTES = 256
@@ -58,6 +60,8 @@ class ChildProcess:
         self._partial_line = b""
         self.in_turn = False
         """Whether the child was sent a message and has not finished the resulting turn."""
+        self.has_unread_output = False
+        """Whether the last call of `lines` stopped before the end of the output."""
         self._process: Process | None = None
         self._offset = 0
         """Number of output bytes read so far."""
@@ -162,20 +166,26 @@ class ChildProcess:
             os.close(pipe)
 
     def lines(self) -> Iterator[bytes]:
-        """Yield new output lines, reading at most `MAX_READ_BYTES` per call. Raises `OutputOverflow`."""
+        """Yield new output lines, up to `MAX_READ_BYTES` and `MAX_READ_LINES` per call. Raises `OutputOverflow`."""
+        self.has_unread_output, lines_left = False, MAX_READ_LINES
         with contextlib.suppress(FileNotFoundError), open(self._output, "rb") as output:
             if self._output.stat().st_size - self._offset > MAX_OUTPUT_BYTES:
                 raise OutputOverflow
             output.seek(self._offset)
             for _ in range(MAX_READ_BYTES // _CHUNK_BYTES):
-                if not (chunk := output.read(_CHUNK_BYTES)):
+                if not lines_left or not (chunk := output.read(_CHUNK_BYTES)):
                     break
                 self._offset += len(chunk)
-                *complete, self._partial_line = (self._partial_line + chunk).split(b"\n")
-                if len(self._partial_line) > MAX_LINE_BYTES:
+                *complete, self._partial_line = (self._partial_line + chunk).split(b"\n", lines_left)
+                lines_left -= len(complete)
+                if not lines_left:  # leave the rest of the chunk to the next call
+                    self._offset = output.seek(self._offset - len(self._partial_line))
+                    self._partial_line = b""
+                elif len(self._partial_line) > MAX_LINE_BYTES:
                     self._partial_line = b""
                 yield from complete
-            is_read = not self._partial_line and not output.read(1)
+            self.has_unread_output = bool(output.read(1))
+            is_read = not self._partial_line and not self.has_unread_output
             if is_read and not self.in_turn and self._offset > TRUNCATE_ABOVE_BYTES:
                 os.truncate(self._output, 0)
                 self._offset = 0

@@ -252,7 +252,9 @@ class StreamTransport:
 
     async def _poll_output(self) -> None:
         """Process new output, and terminate the program if it has exceeded the output limit."""
-        if not self._read_output():
+        while (is_within_limit := self._read_output()) and self._child.has_unread_output:
+            await trio.lowlevel.checkpoint()
+        if not is_within_limit:
             log.warning("terminating a program that exceeded the output limit", program=self._program)
             await self._child.end()
 

@@ -205,6 +205,30 @@ async def test_excessive_output_within_a_turn_terminates_the_program(
     assert [turn.how for turn in transport.turns_over()] == ["error"]
 
 
+async def test_many_short_lines_do_not_block_other_tasks(agent: StreamAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+    decoded, between_switches = [], []
+    monkeypatch.setattr(stream, "_parse_object", lambda line: decoded.append(line) or {})
+    transport = agent.open(argv=["sh", "-c", "read -r line"])
+    await reserve(transport)
+    lines = [b"%d" % number for number in range(100_000)]
+    (agent.folder / "stream" / "out").write_bytes(b"\n".join(lines) + b"\n")
+
+    async def watch() -> None:
+        seen = 0
+        while True:
+            between_switches.append(len(decoded) - seen)
+            seen = len(decoded)
+            await trio.lowlevel.checkpoint()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(watch)
+        await transport.state()
+        await trio.lowlevel.checkpoint()
+        nursery.cancel_scope.cancel()
+    assert decoded == lines
+    assert 0 < max(between_switches) <= 10_000
+
+
 async def test_end_terminates_the_program_and_deletes_its_files(agent: StreamAgent) -> None:
     transport = agent.open()
     await transport.deliver(await reserve(transport), framed())
