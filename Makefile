@@ -5,9 +5,8 @@ BIN := .venv/bin
 READY := .venv/.ready
 PURE := .venv-pure
 FAST := src/fleettrio/_accel/_fast.pyx $(wildcard src/fleettrio/_accel/_fast_parts/*.pxi)
-# One worker per core. The slow tests often wait for real timeouts, which one more worker fills.
-WORKERS := auto
-test-all: WORKERS := $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
+# One worker per core, and one more that runs while others wait for real timers.
+WORKERS := $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) --maxprocesses 4 --dist loadfile --no-loadscope-reorder
 
 # The tests start hundreds of Python processes, which must not each compile the package again.
@@ -41,7 +40,7 @@ test-all: test-tools ## run the quick and the slow tests
 test-pure: dev ## test an installation built without a compiler
 	@bash scripts/test-pure.sh $(PURE)
 
-check: dev ## check formatting, lint, types, import layers and the documentation
+check: dev ## check formatting, lint, types, import layers, source rules and the documentation
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy --strict src
