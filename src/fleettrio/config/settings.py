@@ -148,6 +148,8 @@ class StoreSection(msgspec.Struct, frozen=True):
 
     It also limits how long the body of a finished received message is kept. Queued messages are not affected.
     """
+    keep_sent: bool = True
+    """Whether to keep the text of sent messages, for `history`, `show --body` and `send --retry`."""
 
 
 class ClientsSection(msgspec.Struct, frozen=True):

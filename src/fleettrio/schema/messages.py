@@ -87,6 +87,8 @@ class MessageView(msgspec.Struct, kw_only=True):
     """The start of the body, sanitised and truncated. Set only on the sender's and the recipient's own hosts."""
     bridge: str = ""
     """The stage of a pending message to a bridged host: `spooled`, `exported` or `accepted` (by the rendezvous)."""
+    pool: str = ""
+    """The address of a message sent with `any`. Until an agent has it, `recipient` is the same and `gid` is empty."""
 
 
 # Requests with fields newer than release 0.1.0 omit their defaults, because its daemon may still be running.

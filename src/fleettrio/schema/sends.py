@@ -67,6 +67,14 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     By default, a message continues the trace of the last one that its sender received, so a series of requests looks
     like a loop. Ignored for a push agent and for the operator.
     """
+    any: bool | msgspec.UnsetType = msgspec.UNSET
+    """Deliver to exactly one of the agents that match `to`: the first that is free. This host queues it until then."""
+    queue: bool | msgspec.UnsetType = msgspec.UNSET
+    """If the broker is unreachable, store the message and send it after reconnecting, instead of failing."""
+    call: bool | msgspec.UnsetType = msgspec.UNSET
+    """The sender will wait for the reply, so the loop guard does not count the message as part of an exchange."""
+    budget: Annotated[int, Meta(ge=1, le=100_000)] | msgspec.UnsetType = msgspec.UNSET
+    """How often the conversation may change direction before it is held. Operator only."""
 
 
 class Broadcast(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -110,8 +118,8 @@ class Retry(msgspec.Struct, forbid_unknown_fields=True):
     """Resend a message that failed."""
 
     id: Line
-    body: bytes
-    """The original body, which the sending host does not store."""
+    body: bytes | msgspec.UnsetType = msgspec.UNSET
+    """The original body. Required only if this host has not kept it."""
 
 
 class SendResult(msgspec.Struct, omit_defaults=True):

@@ -295,6 +295,9 @@ class SendMethods:
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
         row, *members = await self._lookup.all_sent(params.id, identity_of(caller))
+        if params.body is msgspec.UNSET:
+            text = f"the body of {short_id(row.msg_id)} was not kept"
+            raise CallError(USAGE, "no-body", text, "pass the original body, or send a new message")
         if leaf_of(row.header, params.body) != row.leaf:
             text = f"cannot retry {short_id(row.msg_id)} with a different body"
             raise CallError(USAGE, "other-body", text, "pass the original body, or send a new message")
