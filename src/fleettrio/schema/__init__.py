@@ -16,6 +16,7 @@ from fleettrio.schema import (
     claims,
     dead_letters,
     fleet,
+    history,
     hooks,
     mcp,
     messages,
@@ -45,6 +46,7 @@ from fleettrio.schema.fleet import (
     Reloaded,
     Status,
 )
+from fleettrio.schema.history import History, HistoryMessage, HistoryResult
 from fleettrio.schema.hooks import Hook, HookAnswer
 from fleettrio.schema.mcp import Mcp
 from fleettrio.schema.messages import (
@@ -107,6 +109,9 @@ __all__ = (
     "ForgetHost",
     "Framed",
     "Hello",
+    "History",
+    "HistoryMessage",
+    "HistoryResult",
     "Hook",
     "HookAnswer",
     "HostView",
@@ -154,6 +159,7 @@ METHODS: base.Methods = {
     **base.METHODS,
     **sends.METHODS,
     **messages.METHODS,
+    **history.METHODS,
     **agents.METHODS,
     **fleet.METHODS,
     **rotation.METHODS,

@@ -240,6 +240,8 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """
     late: bool = False
     """The recipient sent a receipt for a broadcast, but was not a known member when it was published."""
+    pool: str = ""
+    """The address of a task sent with `any`."""
 
     @property
     def key(self) -> Key:

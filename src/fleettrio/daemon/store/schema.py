@@ -205,7 +205,9 @@ _V7: Migration = (
         AND outbox.gid = got.gid AND outbox.state IN ('confirmed', 'held', 'unknown')""",
 )
 
-MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7)
+_V8: Migration = ("ALTER TABLE outbox ADD COLUMN pool TEXT NOT NULL DEFAULT ''",)
+
+MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8)
 
 OF_AGENT = "(msg_id, gid) IN (SELECT msg_id, gid FROM ledger WHERE gid = ?1)"
 """Selects one agent's rows through a covering index, without reading any other row."""

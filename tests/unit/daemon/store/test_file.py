@@ -17,13 +17,13 @@ import pytest
 import trio
 
 from fleettrio.config.paths import filesystem_of
-from fleettrio.core.model.actions import RecordInbox, RecordSent
+from fleettrio.core.model.actions import RecordSent
 from fleettrio.core.model.rows import COPIES, DEFERRED, Entity, InboxState, SentState
 from fleettrio.daemon.store import Store, open_store
 from fleettrio.daemon.store.backup import restore
 from fleettrio.daemon.store.errors import REPAIR_FIX
 from fleettrio.daemon.store.schema import MIGRATIONS, backup_path
-from fleettrio.daemon.store.tables import ENTITY
+from fleettrio.daemon.store.tables import ENTITY, LEDGER, OUTBOX
 from fleettrio.errors import StoreError
 from tests.unit.daemon.store.rows import LEAD, NOW, WORKER, commit, inbox_row, msg_id, sent_row
 
@@ -254,16 +254,18 @@ async def test_a_shared_filesystem_is_refused(path: Path, tmp_path: Path, monkey
     assert "FLEETTRIO_HOME" in error.hint
 
 
+def insert_into_older_schema(path, table, *rows):
+    with contextlib.closing(sqlite3.connect(path)) as connection, connection:
+        old = [name for _, name, *_ in connection.execute(f"PRAGMA table_info({table.name})") if name in table.fields]
+        columns, marks = ", ".join(f'"{field}"' for field in old), ", ".join(f":{field}" for field in old)
+        values = [dict(zip(table.fields, table.values(row), strict=True)) for row in rows]
+        connection.executemany(f"INSERT INTO {table.name}({columns}) VALUES ({marks})", values)  # noqa: S608
+
+
 async def test_entity_from_older_schema_loads_with_defaults(path: Path) -> None:
     async with open_store(path, migrations=MIGRATIONS[:2]):
         pass
-    values = dict(zip(ENTITY.fields, ENTITY.values(Entity(gid=WORKER, name="worker", salt=b"s" * 16)), strict=True))
-    with contextlib.closing(sqlite3.connect(path)) as connection:
-        old = [name for _, name, *_ in connection.execute("PRAGMA table_info(entity)")]
-        columns = ", ".join(f'"{field}"' for field in old)
-        marks = ", ".join("?" * len(old))
-        connection.execute(f"INSERT INTO entity({columns}) VALUES ({marks})", [values[field] for field in old])  # noqa: S608
-        connection.commit()
+    insert_into_older_schema(path, ENTITY, Entity(gid=WORKER, name="worker", salt=b"s" * 16))
     async with open_store(path) as store:
         assert (await store.load()).entities == (Entity(gid=WORKER, name="worker", salt=b"s" * 16),)
 
@@ -272,8 +274,10 @@ async def test_migration_finishes_same_host_messages_that_were_answered(path: Pa
     answered, queued = (sent_row(number, state=SentState.HELD) for number in (1, 2))
     reply = inbox_row(3, kind="REPLY", re=answered.msg_id, gid=LEAD, sender=WORKER)
     received = [inbox_row(1, state=InboxState.DRAINED, via="pull"), inbox_row(2), reply]
-    async with open_store(path, migrations=MIGRATIONS[:6]) as store:
-        await store.submit([RecordSent(answered), RecordSent(queued), *map(RecordInbox, received)], NOW).done()
+    async with open_store(path, migrations=MIGRATIONS[:6]):
+        pass
+    insert_into_older_schema(path, OUTBOX, answered, queued)
+    insert_into_older_schema(path, LEDGER, *received)
     async with open_store(path) as store:
         unchanged, finished = await store.sent_rows(LEAD)
     assert unchanged == queued
