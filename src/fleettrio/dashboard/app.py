@@ -20,6 +20,7 @@ from fleettrio.dashboard.events import EventStream
 from fleettrio.dashboard.guard import Guard, json_response
 from fleettrio.dashboard.topics import topics_of
 from fleettrio.errors import FleetTrioError
+from fleettrio.states import WORDS, WORDS_BY_REASON
 
 __all__ = ("make_app",)
 
@@ -47,11 +48,17 @@ def make_app(daemon: Daemon, token: str) -> ASGIApp:
                 daemon.announce_change()
 
     routes = [
+        Route("/states.js", _state_words),
         Route("/api/events", events),
         Route("/api/{name}", act, methods=[*REQUESTS]),
         Mount("/", StaticFiles(directory=Path(__file__).with_name("static"), html=True)),
     ]
     return Guard(Starlette(routes=routes), token)
+
+
+async def _state_words(_request: Request) -> Response:
+    tables = msgspec.json.encode([WORDS, WORDS_BY_REASON])
+    return Response(b"export const [WORDS, WORDS_BY_REASON] = %b;\n" % tables, media_type="text/javascript")
 
 
 async def _read_action(request: Request) -> Action | Response:

@@ -55,19 +55,19 @@ def test_broadcast_counts_outcomes_of_all_recipients(fleet: Fleet, room: TmuxRoo
     _wait_for_agents(alpha, "busy@beta", *(f"{name}@{host}" for host, names in WORKERS.items() for name in names))
     done = alpha.cli("broadcast", "all hands", "--wait=delivered", "--expires", "25", "--timeout", "90", token=lead)
     head, *members = done.text.splitlines()
-    assert head.endswith("7 of 8 injected, 1 expired"), done.text + done.err
+    assert head.endswith("7 of 8 delivered, 1 expired"), done.text + done.err
     assert sorted(line.split()[0] for line in members if line.endswith("injected")) == sorted(
         f"{name}@{host}" for host, names in WORKERS.items() for name in names
     )
     assert done.code == 4
     shown = alpha.ok("show", "@last", "--json", token=lead).json()
-    assert shown["messages"][0]["sentence"] == "7 of 8 injected, 1 expired"
+    assert shown["messages"][0]["sentence"] == "7 of 8 delivered, 1 expired"
     assert _member_states(shown)["busy@beta"] == "expired"
     traced = beta.ok("trace", shown["messages"][0]["trace_id"], "--json").json()["messages"]
     (summary,) = {m["sentence"] for m in traced if m["is_head"]}
     assert "alpha" in summary, "other hosts must refer to the sender's host for the totals"
     assert not any(character.isdigit() for character in summary)
-    assert "7 of 8 injected" in alpha.ok("inbox", "--sent", token=lead).text
+    assert "7 of 8 delivered" in alpha.ok("inbox", "--sent", token=lead).text
     assert busy.turns() == []
     beta.ok("detach", "busy", "--forget")
 
@@ -77,7 +77,7 @@ def test_group_broadcast_skips_former_member_and_accepts_empty_group(fleet: Flee
     gamma.ok("attach", "--name", "w7", "--role", "worker", "--no-group", "--command", "cat", "--take")
     wait_until("alpha sees that w7 left", lambda: (found := alpha.agent("w7@gamma")) and "crew" not in found.groups)
     done = alpha.cli("broadcast", "--group", "crew", "crew only", "--wait=delivered", "--timeout", "60", token=lead)
-    assert done.text.splitlines()[0].endswith("crew: 6 of 6 injected"), done.text + done.err
+    assert done.text.splitlines()[0].endswith("crew: 6 of 6 delivered"), done.text + done.err
     assert "w7@gamma" not in done.text
     empty = alpha.ok("broadcast", "--group", "vacant", "is anybody there?", "--json", token=lead).json()
     (parent,) = empty["messages"]

@@ -78,7 +78,7 @@ def test_malicious_snapshot_is_delivered_without_drift_note(fleet: Fleet, worker
         assert beta.ok("show", message.fields["msgId"], "--json").json()["messages"][0]["stale"] == ""
     assert beta.log.count("session open") == sessions
     done = alpha.ok("send", "careful@beta", "and a good one", "--wait=delivered")
-    assert "injected" in done.text
+    assert "delivered" in done.text
 
 
 def _find_turn(worker: StandIn, text: str) -> str:

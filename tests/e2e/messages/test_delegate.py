@@ -60,7 +60,7 @@ def test_multiline_body_is_sanitised_and_delivered_as_one_turn(fleet: Fleet, roo
     wait_until("alpha sees the scribe", lambda: fleet["alpha"].agent("scribe@beta"))
     body = TASK + "\x1b[31m\u202egone"
     done = fleet["alpha"].ok("send", "scribe@beta", "--wait=delivered", given=body.encode())
-    assert "injected" in done.text
+    assert "delivered" in done.text
     assert [unframe(turn) for turn in scribe.turns()] == [clean(body)]
 
 

@@ -57,7 +57,7 @@ def _block(room: TmuxRoom, worker: StandIn) -> None:
 def test_different_branches_are_not_reported_as_drift(fleet: Fleet, worker: StandIn, ours: Repo) -> None:
     send = ("send", "w9@beta", f"look at {FILE} as it is", "--wait=delivered")
     done = fleet["alpha"].ok(*send, cwd=ours.folder)
-    assert "injected" in done.text
+    assert "delivered" in done.text
     assert "stale" not in _wait_for_turn(worker, "as it is")
 
 

@@ -28,8 +28,8 @@ def test_wait_counts_the_other_recipients_and_retry_completes_the_broadcast(brok
         alpha.ok("send", "full@gamma", "fills it")
         done = alpha.cli("broadcast", "--group", "crew", "all hands", "--wait=delivered", "--timeout", "15")
         short = done.text.split()[0]
-        assert (done.code, "2 of 3 injected" in done.text) == (5, True), done.text + done.err
+        assert (done.code, "2 of 3 delivered" in done.text) == (5, True), done.text + done.err
         assert f"fleettrio send --retry {short}" in done.err
         broker.rabbitmqctl("clear_policy", "-p", fleet.vhost, "small")
         gamma.up()
-        assert "3 of 3 injected" in alpha.ok("send", "--retry", short, "all hands", "--wait=delivered").text
+        assert "3 of 3 delivered" in alpha.ok("send", "--retry", short, "all hands", "--wait=delivered").text

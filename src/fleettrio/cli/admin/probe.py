@@ -103,5 +103,5 @@ def _classify(message: MessageView, agent: AgentView) -> tuple[str, str]:
     if message.state in ("injected", "answered"):
         return "seen", f"{agent.name} received the message ({via_label(message.via)})"
     if message.state == "unconfirmed":
-        return "not-known", f"injected into {agent.name} ({via_label(message.via)}), but no turn was seen to start"
+        return "not-known", f"written to {agent.name} ({via_label(message.via)}), but no turn was seen to start"
     return "not-delivered", f"{message.sentence}; the message was recalled"

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from fleettrio.cli.common.output import echo, format_time, print_json, print_table
 from fleettrio.daemon.api.views.times import via_label
 from fleettrio.schema import JournalLine, MessageView, Shown
+from fleettrio.states import event_word, state_label, state_word
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("print_details", "print_journal", "print_messages")
@@ -24,12 +25,20 @@ def print_details(shown: Shown, *, as_json: bool) -> int:
         if _key(message) in member_keys:
             continue  # printed in the table of broadcast recipients below
         sides = [other for other in shown.messages if _key(other) == _key(message)]
-        _print_view(message, _side(message) if len(sides) > 1 else "", sides[0])
+        _print_view(message, _side(message) if len(sides) > 1 else "", sides[0], _latest(sides))
     if members:
         print()
         print_table(
             ("RECIPIENT", "STATE", "SINCE", "DETAIL"),
-            [(m.recipient, m.state, format_time(m.at), m.sentence + " (reported later)" * m.late) for m in members],
+            [
+                (
+                    m.recipient,
+                    state_word(m.state, m.reason),
+                    format_time(m.at),
+                    m.sentence + " (reported later)" * m.late,
+                )
+                for m in members
+            ],
             keep_whole=("RECIPIENT", "SINCE"),
         )
     if shown.journal:
@@ -43,21 +52,26 @@ def _key(message: MessageView) -> tuple[str, str]:
     return message.msg_id, message.gid
 
 
+def _latest(records: Sequence[MessageView]) -> MessageView:
+    """Select the record with a message's state: the recipient's, unless the sender's has the outcome of its turn."""
+    return min(records, key=lambda record: (record.state not in ("answered", "ended"), record.direction != "in"))
+
+
 def _side(message: MessageView) -> str:
     return "at the sender" if message.direction == "out" else "at the recipient"
 
 
-def _print_view(message: MessageView, side: str, first: MessageView) -> None:
+def _print_view(message: MessageView, side: str, first: MessageView, latest: MessageView) -> None:
     """Print one record of a message. For a second record, print only the fields that differ from `first`."""
     prefix = f"{side}: " if side else ""
     echo(f"{message.short}  {prefix}{one_line(message.sentence, 500)}", indent="          ")
-    printed = () if message is first else _fields(first)
-    for name, value in _fields(message):
+    printed = () if message is first else _fields(first, latest)
+    for name, value in _fields(message, latest):
         if value and (name, value) not in printed:
             echo(f"  {name:<9} {value}", indent=" " * 12)
 
 
-def _fields(message: MessageView) -> list[tuple[str, str]]:
+def _fields(message: MessageView, latest: MessageView) -> list[tuple[str, str]]:
     route = f"{message.sender} → {message.recipient}"
     times = [
         ("sent", f"{format_time(message.ts)}, expires {format_time(message.expires_at)}"),
@@ -67,7 +81,7 @@ def _fields(message: MessageView) -> list[tuple[str, str]]:
         times = [("created", format_time(message.ts)), ("due", format_time(message.at))]
     return [
         (message.kind.lower(), one_line(route, 68)),
-        ("state", one_line(message.state + (f" ({message.reason})" if message.reason else ""), 68)),
+        ("state", one_line(state_label(latest.state, latest.reason), 68)),
         ("detail", one_line(message.detail, 300)),
         ("stale", one_line(message.stale, 400)),
         *times,
@@ -95,11 +109,11 @@ def print_journal(journal: Sequence[JournalLine], *, has_heading: bool = True) -
             (
                 _format_timestamp(line.at),
                 line.host,
-                line.what,
+                event_word(line.what, line.reason),
                 line.msg_id[-8:],
                 line.who.partition("@")[0],
                 line.peer,
-                ": ".join(filter(None, (line.reason, line.detail))),
+                ": ".join(filter(None, (state_word(line.reason) if line.what == "told" else line.reason, line.detail))),
             )
             for line in journal
         ),
@@ -112,8 +126,13 @@ def _format_timestamp(wall_ms: int) -> str:
     return time.strftime("%H:%M:%S", time.localtime(wall_ms / 1000)) + f".{wall_ms % 1000:03d}"
 
 
-def print_messages(messages: Sequence[MessageView], *, owner: str = "") -> None:
-    """Print one row per message. Omit the FROM or TO column if it would only repeat the inbox's `owner`."""
+def print_messages(records: Sequence[MessageView], *, owner: str = "") -> None:
+    """Print one row per message and recipient. Omit FROM or TO if it would only repeat the inbox's `owner`."""
+    by_key: dict[tuple[str, str], list[MessageView]] = {}
+    for record in records:
+        by_key.setdefault(_key(record), []).append(record)
+    messages = [_latest(sides) for sides in by_key.values()]
+    previews = {_key(record): record.preview for record in records if record.preview}
     addresses = {"FROM": [message.sender for message in messages], "TO": [message.recipient for message in messages]}
     shown = {name: cells for name, cells in addresses.items() if not owner or set(cells) != {owner}}
     print_table(
@@ -123,8 +142,8 @@ def print_messages(messages: Sequence[MessageView], *, owner: str = "") -> None:
                 message.short,
                 format_time(message.ts),
                 *(cells[index] for cells in shown.values()),
-                message.state + (f"({message.reason})" * bool(message.reason)),
-                message.sentence if message.is_head else message.preview or message.kind.lower(),
+                state_label(message.state, message.reason),
+                message.sentence if message.is_head else previews.get(_key(message), message.kind.lower()),
             )
             for index, message in enumerate(messages)
         ),

@@ -3,7 +3,7 @@
 import { canReply } from "./attention.js";
 import { h } from "./dom.js";
 import { load, pauseOf, state } from "./state.js";
-import { age, badge, button, conversationUrl, count, empty, messageBadge, name, pauseButton, problemText, route, shorten, time } from "./widgets.js";
+import { age, badge, button, conversationUrl, count, empty, messageBadge, name, pauseButton, problemText, route, shorten, stateWord, time } from "./widgets.js";
 
 const MESSAGES_SHOWN = 50;
 const AUTOMATIC_BYTES = 16_384;
@@ -42,13 +42,17 @@ function body(id, records) {
   return [text(full?.text ?? preview), full?.problem && problemText(full.problem)];
 }
 
+/** A journal entry's name and reason. The steps of a publish keep their names, and a receipt's reason is a state. */
+const eventWords = ({ what, reason }) =>
+  [["accepted", "written", "confirmed"].includes(what) ? what : stateWord(what, reason), what === "told" ? stateWord(reason) : reason];
+
 /** The hosts that a message passed through. Each host's events are listed on request, or if there is nothing else. */
 function stepList(id, steps, start, isOpen = state.expanded.has(`steps ${id}`)) {
   const offset = (ms) => (Math.abs(ms) < 10_000 ? `${ms}\u00a0ms` : `${Math.round(ms / 1000).toLocaleString("en")}\u00a0s`);
   const row = (step) => h("tr", {},
     h("td", { class: "number" }, offset(step.at - start)),
     h("th", { scope: "row" }, name(step.host)),
-    h("td", {}, name([step.what, step.reason, step.detail].filter(Boolean).join(" · "))));
+    h("td", {}, name([...eventWords(step), step.detail].filter(Boolean).join(" · "))));
   const hosts = [...new Set(steps.map((step) => step.host))];
   return steps.length > 0 && [
     h("button", { type: "button", class: "path", "data-action": "toggle", "data-target": `steps ${id}`, "aria-expanded": String(isOpen) },

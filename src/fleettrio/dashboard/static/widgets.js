@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { state } from "./state.js";
+import { WORDS, WORDS_BY_REASON } from "./states.js";
 
 const TONES = {
   good: "up idle connected standalone injected drained answered done ready",
@@ -9,16 +10,25 @@ const TONES = {
   warn: "paused loop away unknown outcome-unknown unconfirmed connecting suspect ended full",
   bad: "blocked failed expired down revoked refused-login kept-off stopped",
 };
-const LABELS = { drained: "read", injected: "delivered", held: "queued", waiting: "queued", left: "shut down" };
 
-export function badge(value, label = Object.hasOwn(LABELS, value) ? LABELS[value] : value) {
+export function badge(value, label = value === "left" ? "shut down" : value) {
   const tone = Object.keys(TONES).find((name) => TONES[name].split(" ").includes(value)) ?? "";
   return h("span", { class: `badge ${tone}`, "data-value": value }, label);
 }
 
-/** The state of a message, or the reason that the operator must release it. */
-export const messageBadge = (message) =>
-  badge(["waiting", "held"].includes(message.state) && ["paused", "loop"].includes(message.reason) ? message.reason : message.state);
+const lookUp = (table, key, fallback) => (Object.hasOwn(table, key) ? table[key] : fallback);
+
+/** The word for a message's state, as `fleettrio.states` defines it. */
+export function stateWord(value, reason = "") {
+  const word = lookUp(WORDS, value, value);
+  return lookUp(lookUp(WORDS_BY_REASON, reason, {}), word, word);
+}
+
+/** The state of a message. A held one also shows the reason that the operator must release it. */
+export function messageBadge({ state: value, reason }) {
+  const word = stateWord(value, reason);
+  return word === "held" ? badge(reason, `held(${reason})`) : badge(value, word);
+}
 
 export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 

@@ -9,6 +9,7 @@ from fleettrio.demo.examples import Example, examples
 from fleettrio.demo.lead import Lead, StoryFailed, Task
 from fleettrio.demo.stage import LEAD, WORKER
 from fleettrio.demo.stories.common import REPLY_TIMEOUT_S, TURN_TIMEOUT_S, ids, report_reply, verify_replies
+from fleettrio.states import state_word
 
 __all__ = ("beta_killed", "broker_killed", "delegate_and_reply", "late_reply")
 
@@ -65,7 +66,9 @@ def broker_killed(lead: Lead) -> None:
     stage.narrator.say("killed the broker (SIGKILL); the lead keeps sending")
     during_outage = [lead.send(*item) for item in bodies[2:4]]
     for task in during_outage:
-        stage.narrator.say(f"sending {stage.narrator.id(task.short)} exited with code {task.code} ({task.state})")
+        stage.narrator.say(
+            f"sending {stage.narrator.id(task.short)} exited with code {task.code} ({state_word(task.state)})"
+        )
     if any(task.code == 0 for task in during_outage):
         raise StoryFailed("a send reported success while the broker was down")
     stage.start_broker()

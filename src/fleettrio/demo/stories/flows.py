@@ -8,6 +8,7 @@ from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.stage import CODER, LEAD, WORKER
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, expect_equal, report_reply
 from fleettrio.errors import FAILED
+from fleettrio.states import event_word, state_word
 
 __all__ = ("broadcast", "claimed", "traced")
 
@@ -49,7 +50,8 @@ def traced(lead: Lead) -> None:
     expected = [("alpha", "accepted"), ("beta", "waiting"), ("beta", "injected")]
     expect_equal("order of events", [step for step in steps if step in expected], expected)
     for line in task_lines:
-        stage.narrator.say(f"{line['host']:5}  {line['what']}  {line['reason']}".rstrip())
+        reason = state_word(line["reason"]) if line["what"] == "told" else line["reason"]
+        stage.narrator.say(f"{line['host']:5}  {event_word(line['what'], line['reason'])}  {reason}".rstrip())
     hosts = " and ".join(sorted({line["host"] for line in lines}))
     stage.narrator.passed(f"the trace of the task and its reply has {len(lines)} events from {hosts}, in order")
     report_reply(lead, task, number)

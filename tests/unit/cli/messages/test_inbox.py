@@ -72,7 +72,8 @@ def test_piped_list_is_sanitised_and_not_truncated(cli: Cli, daemon: FakeDaemon)
 
 
 def _messages() -> schema.InboxRows:
-    rows = [view(preview="please look at all of this " * 8), HOSTILE_VIEW, view(is_head=True, sentence="7 of 8 " * 20)]
+    long = view(gid="1" * 32, preview="please look at all of this " * 8)
+    rows = [long, HOSTILE_VIEW, view(gid="2" * 32, is_head=True, sentence="7 of 8 " * 20)]
     return schema.InboxRows("human", rows, 3)
 
 
@@ -203,7 +204,7 @@ def test_trace_prefers_recipient_record(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["trace"] = schema.Traced(TRACE, _both_sides(), [], [])
     lines = cli("trace", "9f31c2d4").text.splitlines()
     assert [line.split()[0] for line in lines if "@" in line] == ["9f31c2d4", "bbbb2222"]
-    assert "injected" in next(line for line in lines if line.startswith("9f31c2d4"))
+    assert "delivered" in next(line for line in lines if line.startswith("9f31c2d4"))
     as_json = cli("trace", "9f31c2d4", "--json").decoded(schema.Traced)
     assert len(as_json.messages) == 3, "JSON output includes both records"
 
@@ -403,5 +404,13 @@ def test_show_omits_duplicate_fields_of_local_message(cli: Cli, daemon: FakeDaem
     shown = cli("show", "9f31c2d4").text
     for same in ("human@alpha → worker@alpha", MSG, TRACE, "expires"):
         assert shown.count(same) == 1, shown
-    assert "state     waiting" in shown
-    assert "state     injected" in shown
+    assert re.findall(r"state +(\S+)", shown) == ["delivered"]
+
+
+@pytest.mark.parametrize("outcome", ["answered", "ended"])
+def test_show_and_sent_list_agree_on_outcome_that_only_the_sender_knows(cli, daemon, outcome) -> None:
+    sent, received = view(state=outcome), view(direction="in", state="injected")
+    daemon.answers["show"] = schema.Shown([sent, received], [])
+    daemon.answers["inbox"] = schema.InboxRows("human", [sent], 1)
+    for args in (("show", "9f31c2d4"), ("inbox", "--sent")):
+        assert {outcome, "delivered", "injected"} & set(cli(*args).text.split()) == {outcome}

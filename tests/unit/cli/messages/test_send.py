@@ -335,7 +335,7 @@ def test_wait_delivered_ends_with_the_receipt(cli: Cli, daemon: FakeDaemon) -> N
     daemon.answers |= {"send": sent(), "wait": [not_yet(), schema.Waited(True, [injected], [], 0)]}
     result = cli("send", "a", "text", "--wait=delivered")
     assert result.code == 0
-    assert result.text == "9f31c2d4  worker@beta  injected\n"
+    assert result.text == "9f31c2d4  worker@beta  delivered\n"
     assert daemon.params_of("wait")[0].until == "delivered"
 
 

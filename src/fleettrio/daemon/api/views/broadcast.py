@@ -1,4 +1,4 @@
-"""Summarise the outcome of a broadcast in one line, such as `7 of 8 injected, 1 expired`."""
+"""Summarise the outcome of a broadcast in one line, such as `7 of 8 delivered, 1 expired`."""
 
 from __future__ import annotations
 
@@ -7,16 +7,11 @@ from collections.abc import Iterable, Sequence
 
 from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.core.model.topology import ALL_GROUP
+from fleettrio.states import state_word
 
 __all__ = ("group_name", "in_order", "tally")
 
-_LABELS = {
-    SentState.ACCEPTED: "sending",
-    SentState.WRITTEN: "sending",
-    SentState.CONFIRMED: "waiting",
-    SentState.OUTCOME_UNKNOWN: "unknown",
-}
-_ORDER = ("answered", "injected", "drained", "held", "waiting", "sending", "unconfirmed", "unknown")
+_ORDER = ("answered", "delivered", "read", "queued", "held", "sending", "unconfirmed", "unknown")
 """Display order: successful outcomes, then pending ones. Unlisted outcomes come last."""
 
 
@@ -56,7 +51,7 @@ def _count_outcomes(rows: Iterable[SentRow]) -> dict[str, int]:
 def _label(row: SentRow) -> str:
     if row.answered_by:
         return "answered"
-    return "expired" if row.expired_in_transit else _LABELS.get(row.state, str(row.state))
+    return "expired" if row.expired_in_transit else state_word(str(row.state), row.reason)
 
 
 def _rank(label: str) -> int:

@@ -138,9 +138,9 @@ UNKNOWN: Mapping[str, str] = {
 """Reasons why the outcome is not known yet."""
 
 ENDED: Mapping[str, str] = {
-    "drained": "fetched by {who}",
+    "drained": "read by {who}",
     "expired": "not delivered to {who} in time",
-    "recalled": "cancelled before delivery to {who}",
+    "recalled": "not delivered to {who}",
     "superseded": "replaced by a later message before delivery to {who}",
     "failed": "not delivered to {who}",
     "ready": "{who} is running and accepts messages",

@@ -32,6 +32,7 @@ from fleettrio.daemon.api.views.reasons import (
 )
 from fleettrio.daemon.api.views.times import ago, clock, dated, via_label
 from fleettrio.ids import Gid, HostId, WallMs, short_id
+from fleettrio.states import state_word
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import is_trace_id
 from fleettrio.wire.signing import SKEW_MS
@@ -58,7 +59,7 @@ def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs
     match row.state:
         case SentState.ACCEPTED | SentState.WRITTEN:
             deferred = f"will be sent when {recipient} is ready, if this daemon is still running"
-            return deferred if row.is_deferred else "being sent to the broker"
+            return deferred if row.is_deferred else "sending to the broker"
         case SentState.OUTCOME_UNKNOWN:
             why = _reason(UNKNOWN, row, recipient) or "the broker did not confirm it"
             return f"unknown: it was published, but {why}; {row.to_host} will be queried once it is online"
@@ -74,7 +75,7 @@ def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs
             why = _reason(UNCONFIRMED, row, recipient)
             return f"unconfirmed: it may have reached {recipient} ({why}) and will not be resent automatically"
         case SentState.DRAINED:
-            return f"fetched by {recipient} at {clock(row.at)}"
+            return f"read by {recipient} at {clock(row.at)}"
         case SentState.FAILED:
             return _failed(row, recipient, gateway, tools)
         case _:
@@ -155,9 +156,9 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
         return f"delivered to {recipient}, but no reply can arrive: {_revocation(row.to_host, gateway)}"
     if row.state in WAITING_STATES and gateway.outbox.progress_note(row.key) == RECALL_LIMIT:
         why = f"{row.to_host} has not received the message and cannot store more recalls from this host"
-        return f"recall pending: {why}; the recall will be retried, but the message may be delivered first"
+        return f"not cancelled yet: {why}; the recall will be retried, but the message may be delivered first"
     if row.reason == SLOW_LINK and row.state is SentState.OUTCOME_UNKNOWN:
-        return "still being sent to the broker over a slow link; do not resend it, and keep the daemon running"
+        return "still sending to the broker over a slow link; do not resend it, and keep the daemon running"
     if row.reason in (OTHER_COPY, RESEND_PENDING) and row.state in WAITING_STATES:
         return f"unknown: {_reason(UNKNOWN, row, recipient)}"
     if row.expired_in_transit:
@@ -195,7 +196,7 @@ def _held(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bo
     if gateway.outbox.progress_note(row.key) in ("waiting", *HELD):  # the recipient has changed to push delivery
         return _waiting(row, recipient, gateway, now, tools)
     why = _reason(HELD, row, recipient) if row.reason else _undecided_sent_claim(row, gateway, now)
-    return f"held at {row.to_host}: {why or f'{recipient} has not received it yet'}"
+    return f"{state_word(row.state, row.reason)} at {row.to_host}: {why or f'{recipient} has not read it yet'}"
 
 
 def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
@@ -218,14 +219,14 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
     if note in HELD:
         detail = gateway.outbox.progress_detail(row.key)
         held = reason_text(HELD, note, detail, who=recipient, host=row.to_host, short=short_id(row.msg_id))
-        return f"queued at {row.to_host} for {recipient}: {held}"
+        return f"{state_word(row.state, note)} at {row.to_host} for {recipient}: {held}"
     # Until the host reports on the message, it may still be at the broker.
     queued = f"queued at {row.to_host} for {recipient}" if note else f"queued for {recipient}"
     if why := _undecided_sent_claim(row, gateway, now):
         return f"{queued}: {why}"
     other = gateway.roster.remote_entities.get(row.gid)
     busy = f"{recipient} is {other.status}, {ago(other.since, now)}" if other and other.status in _BUSY else ""
-    return queued + (f": {busy}" if busy else f" ({note} there)" if note else "")
+    return queued + (f": {busy}" if busy else f" ({state_word(note)} there)" if note not in ("", "waiting") else "")
 
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
@@ -251,16 +252,16 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
         case InboxState.WAITING:
             return _queued_locally(row, name, gateway, now, tools)
         case InboxState.INJECTING:
-            return f"being delivered to {name}"
+            return f"delivering to {name}"
         case InboxState.OFFERED:
-            return f"offered to {name}, not acknowledged yet"
+            return f"delivering to {name}, which has not acknowledged it yet"
         case InboxState.INJECTED if row.answer:
             outcomes = {ANSWERED: "answered", AUTO: "answered automatically, with the agent's final output"}
             return f"{_delivered(row, name)}; {outcomes.get(row.answer, f'not answered: {row.detail}')}"
         case InboxState.INJECTED:
             return _delivered(row, name)
         case InboxState.DRAINED:
-            return f"fetched by {name} at {clock(row.at)}"
+            return f"read by {name} at {clock(row.at)}"
         case InboxState.UNCONFIRMED:
             why = _reason(UNCONFIRMED, row, name)
             return f"unconfirmed: it may have reached {name} ({why}) and will not be resent automatically"
@@ -294,14 +295,15 @@ def _received_ask(row: InboxRow, name: str, tools: bool) -> str:
 
 
 def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
-    again = " (offered once before)" if row.repeat else ""
+    again = " (possible redelivery)" if row.repeat else ""
     if pause := gateway.pauses.for_message(row):
         _, target = describe_pause(pause.target, gateway)
         paused = f"paused by {pause.by} at {dated(pause.at, now)}; to continue, run `fleettrio resume {target}`"
-        return f"queued for {name}{again}: {paused}"
+        return f"held for {name}{again}: {paused}"
     if row.held:
         me, short = gateway.settings.me.host, short_id(row.msg_id)
-        return f"queued for {name}{again}: {reason_text(HELD, row.held, row.detail, who=name, host=me, short=short)}"
+        held = reason_text(HELD, row.held, row.detail, who=name, host=me, short=short)
+        return f"{state_word(row.state, row.held)} for {name}{again}: {held}"
     if why := _undecided_claim(row.claim, row.from_host, gateway, now):
         return f"queued for {name}{again}: {why}"
     why, since = gateway.why_queued(row.gid)
@@ -345,7 +347,8 @@ def _ended(row: SentRow | InboxRow, name: str) -> str:
         return f"superseded {row.detail}: not delivered to {name}"
     text = ENDED.get(str(row.state), "").format(who=name)
     why = f" ({row.reason}{': ' if row.reason and row.detail else ''}{row.detail})" if row.reason or row.detail else ""
-    return f"{row.state}: {text}{why}" if text and text != str(row.state) else f"{row.state}{why}"
+    word = state_word(str(row.state), row.reason)
+    return f"{word}: {text}{why}" if text and text != word else f"{word}{why}"
 
 
 def _revocation(other: HostId, gateway: Gateway) -> str:

@@ -45,6 +45,6 @@ async def test_cancel_recalls_a_broadcast_from_pending_recipients(tmp_path: Path
         shown = await messages.cancel(schema.Cancel(sent.messages[0].short), operator, CONNECTION)
         head, *members = shown.messages
         assert [member.state for member in members] == ["recalled"]
-        assert head.sentence.startswith("1 of 1 recalled")
+        assert head.sentence.startswith("1 of 1 cancelled")
         listed = await messages.inbox(schema.Inbox(sent=True), operator, CONNECTION)
         assert [view.is_head for view in listed.messages] == [True, False]

@@ -35,19 +35,19 @@ def members(*states: str, late: bool = False, answered: bool = False) -> list[Se
 
 
 def test_successful_outcomes_come_first_with_the_total() -> None:
-    assert tally(HEAD, members("expired", *["injected"] * 7)) == "7 of 8 injected, 1 expired"
+    assert tally(HEAD, members("expired", *["injected"] * 7)) == "7 of 8 delivered, 1 expired"
 
 
 def test_answered_takes_precedence_over_the_delivery_state() -> None:
     rows = [*members("injected", "injected", answered=True), *members("confirmed", "failed")]
-    assert tally(HEAD, rows) == "2 of 4 answered, 1 waiting, 1 failed"
+    assert tally(HEAD, rows) == "2 of 4 answered, 1 queued, 1 failed"
 
 
 def test_recipients_unknown_at_send_time_are_counted_separately() -> None:
     rows = [*members("injected"), *members("injected", "injected", late=True)]
     known, additional = tally(HEAD, rows).split("; ")
-    assert known == "1 of 1 injected"
-    assert additional.endswith(": 2 injected")
+    assert known == "1 of 1 delivered"
+    assert additional.endswith(": 2 delivered")
 
 
 def test_summary_without_recipients(snapshot) -> None:
@@ -58,7 +58,7 @@ def test_summary_without_recipients(snapshot) -> None:
 def test_failed_publish_is_reported_with_its_reason() -> None:
     failed = msgspec.structs.replace(HEAD, state=SentState.FAILED, reason="broker-unreachable")
     summary = tally(failed, members("injected", "failed"))
-    assert summary.startswith("1 of 2 injected, 1 failed; ")
+    assert summary.startswith("1 of 2 delivered, 1 failed; ")
     assert summary.endswith("broker-unreachable")
 
 
