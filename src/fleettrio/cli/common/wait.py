@@ -17,6 +17,7 @@ from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
+from fleettrio.states import state_label
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -57,8 +58,7 @@ def describe(message: MessageView) -> str:
         due = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(message.at / 1000))
         delay = _duration((message.at - message.ts) / 1000)
         return f"{one_line(message.recipient, 40)}  scheduled for {due} (in {delay})"
-    reason = f"({message.reason})" if message.reason else ""
-    return f"{one_line(message.recipient, 40)}  {one_line(message.state + reason, 28)}"
+    return f"{one_line(message.recipient, 40)}  {one_line(state_label(message.state, message.reason), 28)}"
 
 
 def _duration(seconds: float) -> str:

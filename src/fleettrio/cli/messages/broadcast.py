@@ -50,8 +50,8 @@ def broadcast(
     Push agents receive fleet-wide broadcasts automatically; pull agents receive only broadcasts to their groups (see
     `fleettrio attach --group`). You do not get a copy. An empty group is not an error. Workers cannot broadcast.
 
-    Outcomes are shown as counts, such as "7 of 8 injected, 1 expired". Use `fleettrio show ID` to see each recipient. A
-    full inbox does not affect the other recipients; `fleettrio send --retry ID` resends the message to those that
+    Outcomes are shown as counts, such as "7 of 8 delivered, 1 expired". Use `fleettrio show ID` to see each recipient.
+    A full inbox does not affect the other recipients; `fleettrio send --retry ID` resends the message to those that
     missed it.
     """
     request = Broadcast(

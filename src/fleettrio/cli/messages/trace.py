@@ -52,7 +52,7 @@ def _print(traced: Traced, *, as_json: bool) -> None:
         print_json(traced)
         return
     echo(f"trace {traced.trace_id}")
-    print_messages(_deduplicate(traced.messages))
+    print_messages(_without_members(traced.messages))
     if traced.journal:
         print()
         print_journal(traced.journal)
@@ -97,17 +97,7 @@ def _entry_key(line: JournalLine) -> tuple[str, ...]:
     return line.host, line.what, line.msg_id, line.gid, line.reason, line.detail, str(line.ms)
 
 
-def _deduplicate(messages: Sequence[MessageView]) -> list[MessageView]:
-    """Select one record per message: the recipient's, which is authoritative, or else the sender's.
-
-    A broadcast is represented by its parent record; the journal shows each recipient's outcome.
-    """
-    received = {(message.msg_id, message.gid) for message in messages if message.direction == "in"}
+def _without_members(messages: Sequence[MessageView]) -> list[MessageView]:
+    """Represent each broadcast by its parent record; the journal shows each recipient's outcome."""
     broadcasts = {message.msg_id for message in messages if message.is_head}
-    shown = []
-    for message in messages:
-        if message.msg_id in broadcasts and not message.is_head:
-            continue
-        if message.direction == "in" or (message.msg_id, message.gid) not in received:
-            shown.append(message)
-    return shown
+    return [message for message in messages if message.is_head or message.msg_id not in broadcasts]
