@@ -76,7 +76,7 @@ class Gateway:
         self.components.replies.start(restored.inbox, entities)
         actions += self.components.pending_asks.start(restored.sent, now)
         actions += self.components.responder.start((row for row in restored.inbox if row.kind in LIVE_KINDS), now)
-        self.components.auto_replier.start(restored.sent, restored.resend_bodies)
+        self.components.backlog.start(restored.sent, restored.resend_bodies)
         messages = [row for row in restored.inbox if row.gid != gateway_gid and row.kind not in LIVE_KINDS]
         actions += [*self.components.inbox.start(messages, now), *self.components.trust.start(now)]
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
@@ -103,6 +103,8 @@ class Gateway:
         """Finish a batch: add deliveries, call results, receipts and notifications, and put store actions first."""
         directories = self.components.directories.flush(now) if self.roster.bridged else ()
         actions = [*self.clock_guard.observe(now), *directories, *decided]
+        if self.components.backlog.due:
+            actions += self.components.backlog.flush(now)
         actions += [
             *self.components.inbox.intake.end_batch(now),
             *self.components.calls.settle(),
@@ -292,6 +294,7 @@ class Gateway:
             self.coordination.timer_handlers,
             self.components.claim_gate.timer_handlers,
             self.scheduler.timer_handlers,
+            self.components.backlog.timer_handlers,
             self.components.alerts.timer_handlers,
             self.components.nudges.timer_handlers,
         )
@@ -314,13 +317,13 @@ class Gateway:
         if self.components.epochs.clone_error:
             return self.components.presence.disconnect_if_cloned()
         self.link.opened(now)
+        self.components.backlog.session_opened()
         self.inbox_state.clear()
         inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]
         self.undeclared_inboxes = {inbox.owner.gid for inbox in inboxes}
         presence = [*self.components.presence.session_opened(now), *self.components.peer_tracker.session_opened(now)]
         resends = [
             *self.components.abandon_notifier.session_opened(now),
-            *self.components.auto_replier.session_opened(now),
             *self.scheduler.session_opened(now),
         ]
         return [*inboxes, *presence, *self.components.receipts.session_opened(now), *resends]

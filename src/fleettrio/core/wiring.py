@@ -41,7 +41,7 @@ from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.trust import Trust
-from fleettrio.core.model.actions import Action, DropJob, RecordClaim, RecordJob, RecordSpawn
+from fleettrio.core.model.actions import Action, DropBody, DropJob, KeepBody, RecordClaim, RecordJob, RecordSpawn
 from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.events import AgentSeen
@@ -52,6 +52,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.nudges import NUDGE, Nudges
 from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
+from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
 from fleettrio.core.outbound.scheduler import Scheduler
 from fleettrio.core.outbound.send import Sender
@@ -215,8 +216,9 @@ class Components:
             self.agents,
             grants=self.trust.grants,
         )
+        self.backlog = Backlog(me, self.roster, self.links, self.outbox, self.timers)
         self.auto_replier = AutoReplier(
-            me, self.roster, self.links, self.outbox, self.inbox, self.depths, settings.body_limit
+            me, self.roster, self.links, self.outbox, self.inbox, self.backlog, self.depths, settings.body_limit
         )
         self.replies = ReplyTracker(
             self.ledger,
@@ -259,6 +261,7 @@ class Components:
             self.calls,
             self.depths,
             self.loop_guard,
+            self.backlog,
             settings.body_limit,
             on_reply=self.replies.replied,
         )
@@ -339,7 +342,7 @@ class Components:
             resend={
                 Kind.DIRECTORY: self.directories.resend,
                 Kind.OUTCOME: self.receipts.retry,
-                Kind.REPLY: self.auto_replier.resend,
+                Kind.REPLY: self.backlog.respool,
                 Kind.ABANDONED: self.abandon_notifier.resend,
                 Kind.RECALL: self.reconciler.recall_again,
             },
@@ -377,7 +380,7 @@ class Components:
             self.outbox,
             self.ledger,
             self.abandon_notifier,
-            on_confirmed=self.auto_replier.confirmed,
+            before_result=self.backlog.on_result,
             callbacks=self,
         )
 
@@ -394,6 +397,8 @@ class Components:
                 RecordClaim: self.claims.undo,
                 RecordJob: self._undo_job,
                 DropJob: self._undo_drop,
+                KeepBody: self.backlog.undo_keep,
+                DropBody: self.backlog.undo_drop,
             },
             on_recovered=(self.spawns.recovered, self.stops.recovered, self.bridge.start),
         )
@@ -467,6 +472,8 @@ class Components:
         return self.long_polls.hosts_revoked(now)
 
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
+        if row.owes:
+            return self.backlog.on_state_changed(row, now)
         return self.spawn_client.on_receipt(row, now) if row.kind == Kind.SPAWN else []
 
     def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:

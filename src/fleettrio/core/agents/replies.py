@@ -21,31 +21,32 @@ Rules:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 
 import msgspec
 
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordInbox, RecordSent, Resolve
-from fleettrio.core.model.calls import AWAITING_CONFIRM, Unanswered
+from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve
+from fleettrio.core.model.calls import Unanswered
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnEnded, TurnSeen
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ReplyReminderRequested
-from fleettrio.core.model.rows import ANSWERED, AUTO, ENDED, Entity, InboxRow, InboxState, Key, SentRow, SentState
+from fleettrio.core.model.rows import ANSWERED, AUTO, ENDED, Entity, InboxRow, InboxState, SentState
 from fleettrio.core.model.timers import Timers
+from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.state.recent import Recent
-from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
-from fleettrio.wire.envelope import Kind, decode_envelope, default_lifetime_ms, encode_envelope
+from fleettrio.ids import Gid, MsgId, Now, Seconds
+from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("END_DETAILS", "GRACE_S", "PENDING_REPLY", "SHARED_REPLY_HEADER", "AutoReplier", "ReplyTracker")
+__all__ = ("END_DETAILS", "GRACE_S", "SHARED_REPLY_HEADER", "AutoReplier", "ReplyTracker")
 
 SETTLED_S = 2.0
 """How long an agent without hooks must stay idle. A screen can look idle briefly between two steps of a turn."""
@@ -70,10 +71,6 @@ END_DETAILS = {
 
 SendReply = Callable[[InboxRow, bytes, MsgId, Now], list[Action]]
 """Send a final message as the reply to a task, under this msgId."""
-
-PENDING_REPLY = "words"
-"""Stored value of `SentRow.owes` for an automatic reply that the broker has not confirmed yet."""
-_UNCONFIRMED_STATES = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 
 class _Task(msgspec.Struct):
@@ -314,8 +311,7 @@ class ReplyTracker:
 class AutoReplier:
     """Sends the final message of a turn as a REPLY marked `auto`.
 
-    No client would retry such a reply, so the gateway does. It keeps the body in the store and republishes the same
-    bytes in every broker session until the broker confirms them. A recipient on this host gets the reply immediately.
+    No client would retry such a reply, so it is stored at once (`core.outbound.backlog`).
     """
 
     def __init__(
@@ -325,6 +321,7 @@ class AutoReplier:
         links: Links,
         outbox: Outbox,
         inbox: Inbox,
+        backlog: Backlog,
         depths: Depths,
         body_limit: int,
     ) -> None:
@@ -333,16 +330,9 @@ class AutoReplier:
         self._links = links
         self._outbox = outbox
         self._inbox = inbox
+        self._backlog = backlog
         self._depths = depths
         self._body_limit = body_limit
-        self._pending: dict[Key, tuple[SentRow, bytes]] = {}
-
-    def start(self, rows: Iterable[SentRow], bodies: Mapping[Key, bytes]) -> None:
-        """Restore the replies that the previous process left unconfirmed."""
-        for row in rows:
-            key = row.key
-            if row.owes == PENDING_REPLY and key in bodies:
-                self._pending[key] = (row, bodies[key])
 
     def send(self, task: InboxRow, text: bytes, msg_id: MsgId, now: Now) -> list[Action]:
         """Send `text`, truncated to the body limit, as the reply to `task`."""
@@ -376,45 +366,4 @@ class AutoReplier:
         if revoked := self._links.revocation(row.to_host, row.kind):
             self._outbox.accept(row, now)
             return [RecordSent(row), *self._outbox.fail(row.key, *revoked, now)]
-        row = msgspec.structs.replace(row, owes=PENDING_REPLY)
-        self._outbox.accept(row, now)
-        self._pending[msg_id, task.sender] = (row, body)
-        return [RecordSent(row), KeepBody(msg_id, task.sender, body), *self._publish(row, body)]
-
-    def session_opened(self, now: Now) -> list[Action]:
-        """Resend the unconfirmed replies that go through the broker."""
-        return self._resend(self._roster.needs_broker, now)
-
-    def resend(self, host: HostId, now: Now) -> list[Action]:
-        """Resend the unconfirmed replies to one host."""
-        return self._resend(lambda other: other == host, now)
-
-    def _resend(self, is_selected: Callable[[HostId], bool], now: Now) -> list[Action]:
-        """Republish unconfirmed replies, and drop those that have expired or have an outcome."""
-        actions: list[Action] = []
-        for key, (stored, body) in list(self._pending.items()):
-            if not is_selected(stored.to_host):
-                continue
-            row = self._outbox.get(key) or stored
-            is_unsent = row.state in _UNCONFIRMED_STATES or (row.state is SentState.FAILED and row.said_by == "own")
-            if row.expires_at <= now.wall or not is_unsent or self._links.revocation(row.to_host, row.kind):
-                actions += self._settle(key, now)
-                continue
-            retried = msgspec.structs.replace(self._outbox.reopen(row, now), owes=PENDING_REPLY)
-            self._outbox.accept(retried, now)
-            actions += self._publish(retried, body)
-        return actions
-
-    def confirmed(self, keys: Iterable[Key], now: Now) -> list[Action]:
-        """Stop resending the replies among `keys`, which the broker has confirmed."""
-        if not self._pending:  # the common case
-            return []
-        return [action for key in keys if key in self._pending for action in self._settle(key, now)]
-
-    def _publish(self, row: SentRow, body: bytes) -> list[Action]:
-        link = self._links.link_for(row.to_host, row.kind)
-        return [link.publish_sent((row,), decode_envelope(row.header), body)] if link.is_open else []
-
-    def _settle(self, key: Key, now: Now) -> list[Action]:
-        stored, _ = self._pending.pop(key)
-        return [*self._outbox.abandon_confirmed(self._outbox.get(key) or stored, now), DropBody(*key)]
+        return self._backlog.add(row, body, now)[1]

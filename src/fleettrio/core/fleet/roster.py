@@ -292,6 +292,10 @@ class Roster:
     def knows(self, gid: Gid) -> bool:
         return gid in self.entities or gid in self.remote_entities
 
+    def is_removed(self, gid: Gid) -> bool:
+        """Return whether this process has seen the entity being removed."""
+        return gid in self._gone
+
     def address(self, gid: Gid, host: HostId) -> str:
         """Return `name@host` for display, even for a removed entity. A short gid stands in for an unknown name."""
         if gid == self._me.gid:

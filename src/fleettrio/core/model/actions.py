@@ -111,10 +111,11 @@ class KeepBody(msgspec.Struct, frozen=True):
 
 
 class DropBody(msgspec.Struct, frozen=True):
-    """Delete a body stored by `KeepBody` once no resend is needed."""
+    """Delete a body stored by `KeepBody` once no resend is needed. `body` serves to undo this."""
 
     msg_id: MsgId
     gid: Gid
+    body: bytes = b""
 
 
 class RecordKey(msgspec.Struct, frozen=True):

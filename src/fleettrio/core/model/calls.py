@@ -40,7 +40,12 @@ __all__ = (
 NO_CALL = 0
 """The call id of sends that the gateway initiates itself, for which no client is waiting."""
 AWAITING_CONFIRM = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
-AWAITING_RECEIPT = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.CONFIRMED, SentState.UNKNOWN}
+AWAITING_RECEIPT = AWAITING_CONFIRM | {
+    SentState.QUEUED,
+    SentState.OUTCOME_UNKNOWN,
+    SentState.CONFIRMED,
+    SentState.UNKNOWN,
+}
 UNANSWERABLE_STATES = frozenset({SentState.FAILED, SentState.EXPIRED, SentState.RECALLED, SentState.SUPERSEDED})
 
 

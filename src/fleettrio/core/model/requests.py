@@ -76,6 +76,8 @@ class SendRequested(Request, frozen=True, kw_only=True):
     expires_in_ms: int | None = None
     wants_reply: bool | None = None
     live: bool = False
+    queue: bool = False
+    """Store the message if the broker is unreachable, instead of failing."""
     supersedes: MsgId | None = None
     on_stale: str | None = None
     worktree: WorktreeSnapshot | None = None

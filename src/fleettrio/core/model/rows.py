@@ -20,6 +20,7 @@ __all__ = (
     "DEFERRED",
     "DELIVERED_STATES",
     "ENDED",
+    "RESEND",
     "SIZE_SEPARATOR",
     "BridgeStage",
     "Claim",
@@ -44,6 +45,8 @@ Key = tuple[MsgId, Gid]
 
 DEFERRED = "starting"
 """The reason on an accepted message that is deferred until its recipient is ready (`core.agents.spawn_client`)."""
+RESEND = "words"
+"""The `SentRow.owes` of a message that this host sends until the broker confirms it (`core.outbound.backlog`)."""
 COPIES = "copies"
 """The `SentRow.said_by` of a message that was resent while an earlier copy may have existed."""
 SIZE_SEPARATOR = "\x1f"
@@ -164,6 +167,8 @@ class SentState(enum.StrEnum):
 
     __hash__ = str.__hash__
 
+    QUEUED = "queued"
+    """Stored on this host, until the link is up or a pool member is free. No copy exists elsewhere."""
     ACCEPTED = "accepted"
     WRITTEN = "written"
     OUTCOME_UNKNOWN = "outcome-unknown"
@@ -230,7 +235,7 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     answer: str = ""
     """The reply status reported by the recipient's host: empty, `AUTO` or `ENDED`."""
     owes: str = ""
-    """A notification that still has to be sent to the recipient's host (`core.receipts.abandoned`)."""
+    """What still has to be sent to the recipient's host: the message (`RESEND`), or that a question was abandoned."""
     stale: str = ""
     """The worktree changes that the recipient's host found at delivery."""
     about: str = ""
@@ -267,6 +272,12 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def has_failed(self) -> bool:
         """Whether the message ended undelivered, other than at its sender's request."""
         return self.state in _UNDELIVERED and (self.state is not SentState.RECALLED or self.expired_in_transit)
+
+    @property
+    def is_queued(self) -> bool:
+        """Whether this host has stored the message and will send it, for the first time or again."""
+        is_resent = self.state is SentState.OUTCOME_UNKNOWN and self.owes == RESEND and not self.recalling
+        return is_resent or self.state is SentState.QUEUED
 
     @property
     def is_deferred(self) -> bool:

@@ -3,7 +3,8 @@
 Invariants:
 1. A local recipient receives the message directly, without a broker. For any other recipient, the message is published
    with the recipient's gid as routing key, on the link that `core.fleet.links` selects.
-2. If no route is available, the message is recorded as failed immediately. It is not queued for later.
+2. If no route is available, the message is recorded as failed immediately, unless it is durable
+   (`core.outbound.backlog`).
 3. An idempotency key is recorded in the same transaction as its messages.
 """
 
@@ -19,6 +20,7 @@ from fleettrio.core.model.actions import Action, Publish, RecordKey, RecordSent
 from fleettrio.core.model.calls import CallRegistry, SendCall
 from fleettrio.core.model.envelopes import GatewayIdentity, sent_row
 from fleettrio.core.model.rows import Key, SentRow, SentState
+from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
@@ -41,6 +43,7 @@ class Router:
         calls: CallRegistry,
         loop_guard: LoopGuard,
         keys: IdempotencyKeys,
+        backlog: Backlog,
     ) -> None:
         self._me = me
         self._roster = roster
@@ -50,9 +53,17 @@ class Router:
         self._calls = calls
         self._loop_guard = loop_guard
         self._keys = keys
+        self._backlog = backlog
 
     def dispatch(
-        self, call: int, messages: list[tuple[Target, Envelope]], body: bytes, keyed: RecordKey | None, now: Now
+        self,
+        call: int,
+        messages: list[tuple[Target, Envelope]],
+        body: bytes,
+        keyed: RecordKey | None,
+        now: Now,
+        *,
+        is_durable: bool = False,
     ) -> list[Action]:
         """Send each envelope to its target.
 
@@ -66,7 +77,12 @@ class Router:
             row = sent_row(envelope, header, body, target.gid, target.host)
             if target.host == self._me.host:
                 row, more = self.deliver_locally(row, envelope, header, body, now)
+            elif (is_kept := is_durable and self._backlog.covers(row)) and self._backlog.must_wait(row):
+                self._loop_guard.on_sent(row, body, now)
+                row, more = self._backlog.add(row, body, now)
             else:
+                if is_kept:
+                    self._backlog.watch(row.key, body)
                 row, more = self.publish(row, envelope, body, keyed if is_single else None, now)
                 if keyed and not is_single and row.state is SentState.ACCEPTED:
                     more = [RecordSent(row), *more]  # store the key and all its rows in one transaction

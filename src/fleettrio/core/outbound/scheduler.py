@@ -8,7 +8,8 @@ Invariants:
 1. A delayed message is built when it is due. Its lifetime starts then, and the conditions at that time decide its
    outcome. Its id, trace, hop depth and worktree snapshot come from the turn that scheduled it.
 2. Each job runs once: it is deleted in the transaction that records its result. A job that fell due while the daemon
-   was down runs at start-up; a message to another host then waits up to 10 s for the first broker session.
+   was down runs at start-up. A message to another host then waits up to 10 s for the first broker session. If there
+   is no link, it is queued (`core.outbound.backlog`) unless it is `live`.
 3. If a due message cannot be sent, the gateway sends its sender a one-line warning, as it does for a reminder.
 4. A message that fell due before the store was restored may have been sent already, so it only gets such a warning.
 """
@@ -239,6 +240,7 @@ class Scheduler:
             msg_ids=tuple(request["ids"]),
             trace_id=TraceId(request["trace"]),
             step=HopContext(request["depth"], TraceId(request["trace"])),
+            queue=not request.get("live"),
             remind_ms=request.get("remind_ms"),
             worktree=_stored_snapshot(request, age_ms=max(0, now.wall - job.made_at)),
             shared=frozenset(request.get("shared", ())),

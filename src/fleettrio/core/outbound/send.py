@@ -26,6 +26,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.requests import CancelRequested, ReplyRequested, RetryRequested, SendRequested
 from fleettrio.core.model.rows import DEFERRED, Entity, InboxRow, Key, SentRow, SentState
+from fleettrio.core.outbound.backlog import MAX_BYTES, MAX_MESSAGES, Backlog
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.outbound.router import Router
 from fleettrio.core.receipts.reconcile import Reconciler
@@ -45,7 +46,7 @@ from fleettrio.wire.kinds import format_duration_ms
 
 __all__ = ("Recipients", "Sender", "not_resent")
 
-_IN_PROGRESS = AWAITING_CONFIRM | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
+_IN_PROGRESS = AWAITING_CONFIRM | {SentState.QUEUED, SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
 
 def _not_attached(call: int) -> Fail:
@@ -154,6 +155,7 @@ class Sender:
         calls: CallRegistry,
         depths: Depths,
         loop_guard: LoopGuard,
+        backlog: Backlog,
         body_limit: int,
         *,
         on_reply: Callable[[InboxRow, Now], list[Action]],
@@ -166,10 +168,11 @@ class Sender:
         self._outbox = outbox
         self._reconciler = reconciler
         self._depths = depths
+        self._backlog = backlog
         self.recipients = Recipients(roster, links, body_limit)
         self._on_reply = on_reply
         self.keys = IdempotencyKeys(roster, outbox, calls)
-        self.router = Router(me, roster, links, inbox, outbox, calls, loop_guard, self.keys)
+        self.router = Router(me, roster, links, inbox, outbox, calls, loop_guard, self.keys, backlog)
 
     # --- client requests
 
@@ -185,13 +188,16 @@ class Sender:
             return [error]
         if event.claim and (error := self.recipients.check_claim(event, targets)):
             return [error]
+        if event.queue and not self._backlog.has_room(len(targets), len(event.body)):
+            text = f"this host has queued its limit of {MAX_MESSAGES} messages or {MAX_BYTES >> 20} MiB for the broker"
+            return [Fail(event.call, FAILED, "too-many", text, "run `fleettrio status` to check the broker")]
         keyed = RecordKey(event.key, event.sender, event.msg_ids) if event.key else None
         step = event.step or self.next_hop(sender)
         messages = [
             (target, self._envelope(event, msg_id, sender, target, step, now))
             for target, msg_id in zip(targets, event.msg_ids, strict=True)
         ]
-        return self.router.dispatch(event.call, messages, event.body, keyed, now)
+        return self.router.dispatch(event.call, messages, event.body, keyed, now, is_durable=event.queue)
 
     def _envelope(
         self, event: SendRequested, msg_id: MsgId, sender: Entity, target: Target, step: HopContext, now: Now
@@ -254,7 +260,7 @@ class Sender:
             depth=self._depths.answer_depth(sender.gid, original),
         )
         keyed = RecordKey(event.key, event.sender, (event.msg_id,)) if event.key else None
-        actions = self.router.dispatch(event.call, [(target, envelope)], event.body, keyed, now)
+        actions = self.router.dispatch(event.call, [(target, envelope)], event.body, keyed, now, is_durable=True)
         is_accepted = self._outbox.get((event.msg_id, original.sender)) is not None
         answered = self._on_reply(original, now) if is_accepted else []
         return [
@@ -313,9 +319,8 @@ class Sender:
         row = self._outbox.get(key) or event.row
         if not self._outbox.can_recall(row):
             return [Resolve(event.call, Accepted((row,)))]
-        if row.is_deferred:
-            receipt = Receipt(*key, row.leaf, SentState.RECALLED, "", "", "", now.wall)
-            actions = self._outbox.apply_receipt(row, receipt, "own", now)
+        if row.is_deferred or row.state is SentState.QUEUED:
+            actions = self._outbox.end_queued(row, SentState.RECALLED, now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
         if row.to_host == self._me.host:
             received = self._inbox.rows.get(key)

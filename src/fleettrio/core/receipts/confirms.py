@@ -37,12 +37,12 @@ class ConfirmHandler:
         ledger: Ledger,
         abandon_notifier: AbandonNotifier,
         *,
-        on_confirmed: Callable[[Iterable[Key], Now], list[Action]],
+        before_result: Callable[[Iterable[Key], str, Now], list[Action]],
         callbacks: CoreCallbacks,
     ) -> None:
         self._link = link
         self._abandon_notifier = abandon_notifier
-        self._on_confirmed = on_confirmed
+        self._before_result = before_result
         self._callbacks = callbacks
         self._outbox = outbox
         self._ledger = ledger
@@ -62,7 +62,7 @@ class ConfirmHandler:
         """Fail a publish that never left this host."""
         if reason == STORE:
             keys = purpose.keys if isinstance(purpose, ForSent) else ()
-            actions = self._callbacks.publish_not_recorded(keys, detail, now)
+            actions = [*self._before_result(keys, STORE, now), *self._callbacks.publish_not_recorded(keys, detail, now)]
             return actions if keys else [*actions, *self.apply_result(purpose, reason, "", now)]
         if isinstance(purpose, ForSent):
             return self._fail(purpose, reason, detail, now)
@@ -99,8 +99,10 @@ class ConfirmHandler:
         """Pass a publish result to the component or call that `purpose` identifies."""
         if type(purpose) is ForSent:  # fast path for the most common case
             keys = purpose.keys
-            actions = [action for key in keys for action in self._outbox.on_publish_result(key, result, detail, now)]
-            return [*actions, *self._on_confirmed(keys, now)] if result == "confirmed" else actions
+            actions = self._before_result(keys, result, now)
+            for key in keys:
+                actions += self._outbox.on_publish_result(key, result, detail, now)
+            return actions
         match purpose:
             case ForReceipt():
                 return self._ledger.on_receipt_result(purpose, result, now)
@@ -111,4 +113,5 @@ class ConfirmHandler:
         return []
 
     def _fail(self, purpose: ForSent, reason: str, detail: str, now: Now) -> list[Action]:
-        return [action for key in purpose.keys for action in self._outbox.fail(key, reason, detail, now)]
+        actions = self._before_result(purpose.keys, reason, now)
+        return [*actions, *(action for key in purpose.keys for action in self._outbox.fail(key, reason, detail, now))]

@@ -54,7 +54,6 @@ __all__ = (
     "NO_CONFIRM",
     "NO_RECEIPT",
     "PARTLY",
-    "RESEND_PENDING",
     "SCAN_INTERVAL_S",
     "SCAN_TIMER",
     "SLOW_LINK",
@@ -79,8 +78,6 @@ SLOW_LINK = "slow-link"
 """The reason on a message that is still being sent to the broker, but whose sender could not wait any longer."""
 NO_CONFIRM, NO_RECEIPT = "no-confirm", "no-receipt"
 """The reasons on a message that the broker has not confirmed, and on one that its host has not reported on in time."""
-RESEND_PENDING = "resend-pending"
-"""The reason on an automatic reply that has not reached the broker, and that the gateway will send again."""
 _UNKNOWN_CODES = (SLOW_LINK, "queue-unavailable")
 """The details of an `outcome-unknown` publish result that are reason codes. Any other is free text."""
 _UNDECIDED = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN}
@@ -88,23 +85,22 @@ _MAY_FAIL = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 
 def receipt_deadline(row: SentRow, now: Now) -> Seconds:
-    """Return the monotonic time at which the sender stops waiting for a receipt."""
-    return at_wall(WallMs(row.expires_at + GRACE_MS), now)
+    """Return the monotonic time at which the sender stops waiting for a receipt, or a queued message expires."""
+    return at_wall(row.expires_at if row.state is SentState.QUEUED else WallMs(row.expires_at + GRACE_MS), now)
 
 
 def failed_attempt_changes(row: SentRow, reason: str, detail: str) -> dict[str, Any]:
     """Return the changes for a message whose latest attempt has certainly not reached the broker's queue."""
-    unknown = other_copy_changes(SentState.OUTCOME_UNKNOWN, reason, detail)
     if row.said_by == COPIES:
-        return unknown
-    if row.owes:
-        return {**unknown, "reason": RESEND_PENDING}
+        return other_copy_changes(SentState.OUTCOME_UNKNOWN, reason, detail)
+    if row.owes and not row.recalling:
+        return {"state": SentState.QUEUED, "reason": reason, "detail": detail}
     return {"state": SentState.FAILED, "reason": reason, "detail": detail, "said_by": "own"}
 
 
 def may_have_copy(row: SentRow) -> bool:
     """Return whether a copy of the message may have arrived or may still arrive."""
-    return row.state not in UNANSWERABLE_STATES and row.reason != RESEND_PENDING
+    return row.state not in UNANSWERABLE_STATES and row.state is not SentState.QUEUED
 
 
 class Outbox:
@@ -151,9 +147,9 @@ class Outbox:
         return self._change(row, now, said_by=COPIES, at=row.at) if is_open(row) and not row.said_by else []
 
     def not_recorded(self, key: Key) -> None:
-        """Drop a row that could not be stored and was never sent, unless an earlier copy still needs an outcome."""
+        """Drop a row that could not be stored and was never sent, unless it is resent or a copy needs an outcome."""
         row = self.rows.get(key)
-        if row is None or row.said_by != COPIES:
+        if row is None or not (row.said_by == COPIES or row.owes):
             self.forget(key)
         else:
             self._put(msgspec.structs.replace(row, **other_copy_changes(SentState.OUTCOME_UNKNOWN, "store", "")))
@@ -304,7 +300,17 @@ class Outbox:
         rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in ENDS_ELSEWHERE]
         rows = [row for row in rows if not row.is_deferred]  # the scheduler fails these when they are due
         outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": "", "recalling": False}
-        return [action for row in rows for action in self._change(row, now, said_by=_without_source(row), **outcome)]
+        actions: list[Action] = []
+        for row in rows:
+            if row.state is SentState.QUEUED:
+                actions += self.end_queued(row, SentState.FAILED, now, HOST_REVOKED)
+            else:
+                actions += self._change(row, now, said_by=_without_source(row), **outcome)
+        return actions
+
+    def end_queued(self, row: SentRow, state: SentState, now: Now, reason: str = "") -> list[Action]:
+        """Finish a message that never left this host."""
+        return self._change(row, now, state=state, reason=reason, detail="", said_by="own")
 
     def end_replies(self, awaited: Iterable[SentRow], now: Now) -> list[Action]:
         """Record that no reply can come to those of the delivered messages whose host a revocation has cut off."""
@@ -322,9 +328,9 @@ class Outbox:
         """Finish a question whose asker has stopped waiting. `owes` names a notification for the recipient's host."""
         return self._change(row, now, state=state, reason=reason, detail=detail, said_by=TURN, owes=owes)
 
-    def abandon_confirmed(self, row: SentRow, now: Now) -> list[Action]:
-        """Clear `owes` once the notification to the recipient's host has been confirmed."""
-        return self._change(row, now, owes="", at=row.at)
+    def set_owed(self, row: SentRow, owes: str, now: Now) -> list[Action]:
+        """Record what still has to be sent to the recipient's host, or that nothing has."""
+        return self._change(row, now, owes=owes, at=row.at)
 
     # --- receipts and replies
 
@@ -387,6 +393,8 @@ class Outbox:
         row = self.rows.get(key)
         if row is None:
             return None, []
+        if row.state is SentState.QUEUED and now.wall >= row.expires_at:
+            return None, self.end_queued(row, SentState.EXPIRED, now)
         if now.wall < row.expires_at + GRACE_MS:
             self._arm(row, now)
             return None, []

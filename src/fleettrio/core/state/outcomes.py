@@ -68,7 +68,7 @@ TERMINAL_STATES = frozenset(
         SentState.DONE,
     }
 )
-OPEN_STATES = WAITING_STATES | AWAITING_CONFIRM | {SentState.HELD}
+OPEN_STATES = WAITING_STATES | AWAITING_CONFIRM | {SentState.QUEUED, SentState.HELD}
 RECEIPT_STATES = TERMINAL_STATES | {SentState.HELD, SentState.UNCONFIRMED}
 """The states that a receipt can set on an outbox row."""
 PROGRESS_STATES = frozenset({"absent", "waiting", "injecting", "offered"})

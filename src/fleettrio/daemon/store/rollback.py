@@ -42,12 +42,13 @@ _DOUBT_PUSHED = (
     " AND gid IN (SELECT gid FROM entity WHERE takes = 'push')"
 )
 _DOUBT_PULLED = "UPDATE ledger SET repeat = 1 WHERE state = 'waiting'"
-# Since the copy was made, a deferred message may have been sent, and a failed or an open one retried.
+# Since the copy was made, a deferred or queued message may have been sent, and a failed or an open one retried.
 _DOUBT_SENT = (
     "UPDATE outbox SET state = 'unconfirmed', reason = ?1, detail = '', said_by = ?2"
     " WHERE kind IN ('SEND', 'REPLY', 'BROADCAST') AND to_host <> '' AND owes = '' AND (reason = ?3 OR state = 'failed'"
     " AND (said_by <> 'peer' OR reason LIKE 'refused: %') AND expires_at > ?4)"
 )
+_DOUBT_QUEUED = "UPDATE outbox SET state = 'outcome-unknown', reason = ?, detail = '' WHERE state = 'queued'"
 _DOUBT_RETRIED = "UPDATE outbox SET said_by = ? WHERE said_by = ''"
 # A host grants far fewer than one claim per millisecond, so the time exceeds every fencing token that it has forgotten.
 _RAISE_FENCE = (
@@ -124,6 +125,7 @@ def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
     copied_at = int(read_setting(connection, SETTING) or 0)
     write_setting(connection, CREATED_SETTING, now)
     connection.execute(_DOUBT_SENT, (LEDGER_LOST, COPIES, DEFERRED, copied_at))
+    connection.execute(_DOUBT_QUEUED, (LEDGER_LOST,))
     connection.execute(_DOUBT_RETRIED, (COPIES,))
     connection.execute(_DOUBT_PUSHED, (LEDGER_LOST, CALL))
     connection.execute(_DOUBT_PULLED)

@@ -85,8 +85,7 @@ def test_reply_does_not_duplicate_in_flight_injected_receipt() -> None:
 def test_unsent_reply_does_not_answer_the_task() -> None:
     world, alpha, beta = pair()
     task = start_task(world, alpha, beta)
-    beta.run(ev.SessionClosed(1, "gone"))
-    beta.reply(task, "worker")
+    beta.reply(task, "worker", b" ")
     assert beta.row(task, "worker").answer == ""
 
 
@@ -324,7 +323,7 @@ def test_auto_reply_that_will_be_resent_does_not_fail() -> None:
     (publish,) = [publish for publish in beta.pop_publishes() if publish.envelope.kind == Kind.REPLY]
     beta.write_publish(publish)
     beta.settle_publish(publish, "nacked")
-    assert beta.sent_state(publish.envelope.msg_id) == "outcome-unknown(resend-pending)"
+    assert beta.sent_state(publish.envelope.msg_id) == "queued(nacked)"
     beta.run(ev.SessionClosed(1, "gone"))
     beta.open()
     world.settle()

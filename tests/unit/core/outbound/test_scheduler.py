@@ -115,15 +115,26 @@ def test_wait_for_first_session_is_bounded_and_skipped_for_local_recipient() -> 
     assert local_id in {msg_id for msg_id, _ in alpha.ledger}
     alpha.wait(11)
     assert not alpha.jobs
-    assert alpha.sent_state(msg_id).startswith("failed(broker-unreachable")
+    assert alpha.sent_state(msg_id) == "queued"
 
 
-def test_failed_scheduled_send_is_kept_as_unreported_failure() -> None:
-    _, alpha, _ = pair()
+def test_scheduled_send_that_falls_due_offline_is_sent_after_reconnecting() -> None:
+    world, alpha, beta = pair()
     msg_id = schedule(alpha, "worker@beta", 600)
     alpha.run(ev.SessionClosed(1, "link lost"))
     alpha.wait(601)
-    assert alpha.sent_state(msg_id).startswith("failed(broker-unreachable")
+    alpha.start()
+    alpha.open()
+    world.settle()
+    assert beta.state(msg_id, "worker") == "waiting"
+
+
+def test_scheduled_send_that_expires_offline_is_kept_as_unreported_failure() -> None:
+    _, alpha, _ = pair()
+    msg_id = schedule(alpha, "worker@beta", 600)
+    alpha.run(ev.SessionClosed(1, "link lost"))
+    alpha.wait(601 + 8 * 3600)
+    assert alpha.sent_state(msg_id) == "expired"
     assert [row.msg_id for row in alpha.gateway.unreported_failures(alpha.gid("human"))] == [msg_id]
 
 

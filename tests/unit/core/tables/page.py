@@ -22,6 +22,7 @@ TABLES: dict[str, Table] = {
         recipient.HOOK,
         recipient.PULL,
         sender.SENT,
+        sender.QUEUED,
         asks.ASKER,
         asks.RESPONDER,
         agents.AGENT,

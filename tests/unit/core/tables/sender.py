@@ -19,7 +19,7 @@ from tests.support.core.builders import TRACE, Host, fleet_of, pair
 from tests.support.core.messages import failed, outcome
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("SENT",)
+__all__ = ("QUEUED", "SENT")
 
 LIFETIME_S = 600.0
 BODY = b"do it"
@@ -56,21 +56,21 @@ def _describe(case: _Case) -> str:
     return text + (", answered" if row.answered_by else f", {row.answer}" if row.answer else "")
 
 
-def _accepted() -> _Case:
+def _accepted(queue: bool) -> _Case:
     world, alpha, beta = pair()
     fleet = fleet_of(("alpha", "beta", "gamma"), reporters=("gamma",), rev=2)
     gamma = Host("gamma", world.clock, fleet)  # used only for signing
     alpha.trust(fleet)
     alpha.pop_publishes()
-    alpha.send("worker@beta", body=BODY, expires_in_ms=int(LIFETIME_S * 1000))
+    alpha.send("worker@beta", body=BODY, expires_in_ms=int(LIFETIME_S * 1000), queue=queue)
     (publish,) = alpha.pop_publishes()
     alpha.outbox.update({(row.msg_id, row.gid): row for row in publish.sent})  # stored before it is published
     return _Case(alpha, beta, gamma, publish)
 
 
-def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
+def _after(*steps: Callable[[_Case], object], queue: bool = False) -> Callable[[], _Case]:
     def reach() -> _Case:
-        case = _accepted()
+        case = _accepted(queue)
         for step in steps:
             step(case)
         case.alpha.pop_publishes()
@@ -193,4 +193,23 @@ SENT = Table(
         "daemon restarts": _restarted,
     },
     describe=_describe,
+)
+
+QUEUED = Table(
+    "queued",
+    states={
+        "accepted": [_after(queue=True)],
+        "written": [_after(_written, queue=True)],
+        "queued": [_after(_link_lost, queue=True)],
+        "outcome-unknown": [_after(_written, _link_lost, queue=True)],
+    },
+    events={
+        "broker connection lost": _link_lost,
+        "broker connected": lambda case: case.alpha.open(),
+        "`expiresAt` + 30 s": _grace_expires,
+        "`cancel`": _cancelled,
+        "daemon restarts": _restarted,
+    },
+    describe=_describe,
+    impossible=frozenset(("broker connected", state) for state in ("accepted", "written")),
 )

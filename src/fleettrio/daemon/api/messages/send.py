@@ -193,6 +193,8 @@ class SendMethods:
         if params.after_s and params.key:
             text = "--key cannot be combined with --after"
             raise CallError(USAGE, "usage", text, "omit --key; `fleettrio cancel ID` removes a scheduled send")
+        if params.queue and params.live:
+            raise CallError(USAGE, "usage", "--queue cannot be combined with --live", "omit one of them")
         expires_s, after_ms = params.expires_s, delay_ms(params.after_s, "--after")
         expires_in_ms = None if expires_s is None else lifetime_ms(expires_s, Kind.SEND, params.when)
         if params.claim:
@@ -217,6 +219,7 @@ class SendMethods:
             expires_in_ms=expires_in_ms,
             wants_reply=params.wants_reply,
             live=params.live,
+            queue=params.queue is True,
             supersedes=supersedes,
             on_stale="drop" if params.on_stale == "drop" else None,
             worktree=snapshot,

@@ -99,6 +99,8 @@ def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
     """Return the state to display and its exit code."""
     if row.answer == ENDED and not row.answered_by and row.reason != HOST_REMOVED:
         return ENDED, FAILED
+    if row.is_queued:
+        return str(SentState.QUEUED), 0
     state = "waiting" if row.state is SentState.CONFIRMED else "answered" if row.answered_by else str(row.state)
     is_unreachable = row.state is SentState.FAILED and row.reason in _NO_BROKER
     return state, NO_BROKER if is_unreachable else _EXIT.get(row.state, 0)

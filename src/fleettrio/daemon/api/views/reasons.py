@@ -133,7 +133,6 @@ UNKNOWN: Mapping[str, str] = {
     # No tool can retry under the same id, and a new broadcast would reach some recipients twice.
     "partly": f"a broker queue was full, so some recipients may have missed it; resend with {_COMMANDS['retry']}",
     "queue-unavailable": "the queue of {who} is on a broker node that is down, so it was probably not stored",
-    "resend-pending": "it has not reached the broker yet, and is sent again after the next reconnection",
 }
 """Reasons why the outcome is not known yet."""
 

@@ -16,8 +16,9 @@ from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.model.rows import ENDED as ENDED_TURN
-from fleettrio.core.state.outbox import RESEND_PENDING, SLOW_LINK
+from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
+from fleettrio.daemon.api.views.queued import queued_text
 from fleettrio.daemon.api.views.reasons import (
     ENDED,
     FAILED,
@@ -54,7 +55,11 @@ def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs
     """Describe the status of a sent message."""
     if row.answered_by:
         return f"{recipient} answered it" + (" automatically, with its final output" if row.answer == AUTO else "")
-    if sentence := _special_case(row, recipient, gateway) or _bridged(row, gateway, now):
+    if (
+        sentence := queued_text(row, recipient, gateway, now)
+        or _special_case(row, recipient, gateway)
+        or _bridged(row, gateway, now)
+    ):
         return sentence
     match row.state:
         case SentState.ACCEPTED | SentState.WRITTEN:
@@ -159,7 +164,7 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
         return f"not cancelled yet: {why}; the recall will be retried, but the message may be delivered first"
     if row.reason == SLOW_LINK and row.state is SentState.OUTCOME_UNKNOWN:
         return "still sending to the broker over a slow link; do not resend it, and keep the daemon running"
-    if row.reason in (OTHER_COPY, RESEND_PENDING) and row.state in WAITING_STATES:
+    if row.reason == OTHER_COPY and row.state in WAITING_STATES:
         return f"unknown: {_reason(UNKNOWN, row, recipient)}"
     if row.expired_in_transit:
         return f"expired: it never arrived at {row.to_host}, so it was not delivered to {recipient}"

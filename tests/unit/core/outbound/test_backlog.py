@@ -1,0 +1,153 @@
+"""Replies and `send --queue` messages outlast a lost link and a restart."""
+
+from __future__ import annotations
+
+import pytest
+
+from fleettrio.core.model import events as ev
+from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.requests import DetachRequested
+from fleettrio.core.outbound import backlog
+from fleettrio.wire.envelope import Kind
+from tests.support.core.builders import Host, fleet_of, pair
+from tests.support.core.turns import start_task
+
+LOST = ev.SessionClosed(1, "link lost")
+
+
+def published(host: Host, kind: Kind = Kind.SEND) -> list:
+    return [publish for publish in host.pop_publishes() if publish.envelope.kind == kind]
+
+
+def last_result(host: Host):
+    return host.results[max(host.results)]
+
+
+def test_reply_written_offline_arrives_once_after_a_restart() -> None:
+    world, alpha, beta = pair()
+    task = start_task(world, alpha, beta)
+    beta.run(LOST)
+    reply = beta.reply(task, "worker")
+    assert [row.state for row in last_result(beta).rows] == ["queued"]
+    assert beta.row(task, "worker").answer == "answered"
+    beta.start()
+    assert beta.sent_state(reply) == "queued"
+    beta.open()
+    world.settle()
+    assert alpha.drain("lead") == [reply]
+    assert not beta.resend_bodies
+    beta.start()
+    beta.open()
+    assert not published(beta, Kind.REPLY)
+
+
+@pytest.mark.parametrize("was_written", [False, True])
+def test_reply_is_stored_before_its_sender_learns_that_the_link_broke(was_written: bool) -> None:
+    world, alpha, beta = pair()
+    task = start_task(world, alpha, beta)
+    reply = beta.reply(task, "worker")
+    (publish,) = published(beta, Kind.REPLY)
+    assert not beta.resend_bodies
+    if was_written:
+        beta.write_publish(publish)
+        alpha.receive(beta.signed(publish))
+    beta.run(LOST)
+    assert [row.is_queued for row in last_result(beta).rows] == [True]
+    beta.start()
+    beta.open()
+    world.settle()
+    assert alpha.drain("lead") == [reply]
+
+
+def test_reply_that_the_broker_refuses_at_once_fails() -> None:
+    world, alpha, beta = pair()
+    reply = beta.reply(start_task(world, alpha, beta), "worker")
+    (publish,) = published(beta, Kind.REPLY)
+    beta.write_publish(publish)
+    beta.settle_publish(publish, "unroutable")
+    assert beta.sent_state(reply) == "failed(unroutable)"
+
+
+def test_queued_sends_keep_their_order_and_plain_sends_fail_fast(monkeypatch) -> None:
+    monkeypatch.setattr(backlog, "WINDOW", 2)
+    world, alpha, beta = pair()
+    beta.run(LOST)
+    ids = [beta.send("lead@alpha", queue=True) for _ in range(5)]
+    assert beta.sent_state(beta.send("lead@alpha")) == "failed(broker-unreachable)"
+    beta.start()
+    beta.open()
+    ids.append(beta.send("lead@alpha", queue=True))
+    assert sum(publish.envelope.kind == Kind.SEND for publish in beta.out) == 2
+    world.settle()
+    assert alpha.drain("lead") == ids
+
+
+def test_cancel_and_expiry_remove_a_queued_message() -> None:
+    _, alpha, _ = pair()
+    alpha.run(LOST)
+    cancelled, expired = (alpha.send("worker@beta", queue=True, expires_in_ms=5_000) for _ in range(2))
+    alpha.cancel(cancelled)
+    alpha.wait(5)
+    assert (alpha.sent_state(cancelled), alpha.sent_state(expired)) == ("recalled", "expired")
+    assert not alpha.resend_bodies
+    alpha.open()
+    assert not published(alpha)
+
+
+def test_message_that_a_full_queue_refused_is_sent_again_later() -> None:
+    world, alpha, beta = pair()
+    alpha.run(LOST)
+    msg_id = alpha.send("worker@beta", queue=True)
+    alpha.open()
+    (publish,) = published(alpha)
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish, "nacked")
+    assert not published(alpha)
+    alpha.wait(backlog.RETRY_S)
+    world.settle()
+    assert beta.state(msg_id, "worker") == "waiting"
+
+
+def test_queued_message_fails_if_its_recipient_was_removed() -> None:
+    world, alpha, beta = pair()
+    alpha.run(ev.LinkBlocked("low on disk"))
+    msg_id = alpha.send("worker@beta", queue=True)
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
+    world.settle()
+    alpha.run(ev.LinkUnblocked())
+    world.settle()
+    assert alpha.sent_state(msg_id) == "failed(unroutable)"
+
+
+def test_queued_message_fails_if_its_host_is_revoked() -> None:
+    _, alpha, _ = pair()
+    alpha.run(LOST)
+    msg_id = alpha.send("worker@beta", queue=True)
+    alpha.trust(fleet_of(["alpha", "beta"], revoked=["beta"], rev=2))
+    assert alpha.sent_state(msg_id) == "failed(host-revoked)"
+    assert not alpha.resend_bodies
+
+
+def test_queue_is_refused_past_its_limit_but_a_reply_is_not(monkeypatch) -> None:
+    monkeypatch.setattr(backlog, "MAX_MESSAGES", 1)
+    world, alpha, beta = pair()
+    task = start_task(world, alpha, beta)
+    beta.run(LOST)
+    beta.send("lead@alpha", queue=True)
+    beta.send("lead@alpha", queue=True)
+    assert last_result(beta).reason == "too-many"
+    assert beta.sent_state(beta.reply(task, "worker")) == "queued"
+
+
+def test_store_failure_neither_sends_a_refused_message_nor_loses_a_stored_one() -> None:
+    _, alpha, _ = pair()
+    alpha.run(LOST)
+    stored = alpha.send("worker@beta", queue=True)
+    for request in (lambda: alpha.send("worker@beta", queue=True), lambda: alpha.cancel(stored)):
+        alpha.store_broken = True
+        request()
+        assert isinstance(last_result(alpha), Fail)
+        alpha.store_broken = False
+        alpha.run(ev.StoreRecovered())
+    alpha.open()
+    assert [publish.envelope.msg_id for publish in published(alpha)] == [stored]
