@@ -65,7 +65,8 @@ def _send(
     to, argument = split_recipients(arguments, has_file=file is not None)
     body = read_body(argument, file)
     with connect_as(LightClient, socket) as client:
-        result = send_message(client, to, body, has_file=file is not None, **options)
+        is_call = wait == "answer" and timeout > 0
+        result = send_message(client, to, body, has_file=file is not None, is_call=is_call, **options)
         return conclude(client, result, wait=wait, timeout=timeout, as_json=as_json)
 
 
@@ -171,6 +172,8 @@ OPTIONS: dict[str, dict[str, tuple[str, Callable[[str], object] | None]]] = {
         "--no-causal": ("no_causal", None),
         "--on-stale": ("on_stale", _choice("note", "drop")),
         "--claim": ("claim", str),
+        "--any": ("any", None),
+        "--queue": ("queue", None),
     },
     "reply": {**_MESSAGE},
     "inbox": {

@@ -21,6 +21,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack
 
+import msgspec
+
 from fleettrio import schema
 from fleettrio.client.effects import Invoke, Operation, Semaphore
 from fleettrio.client.errors import (
@@ -72,6 +74,9 @@ class SendOptions(BroadcastOptions, total=False):
 
     live: bool
     supersedes: str
+    any: bool
+    queue: bool
+    budget: int
 
 
 class _Awaited:
@@ -165,7 +170,7 @@ class Operations(Generic[M, K]):
         def submit(channel: Channel) -> Operation[schema.SendResult]:
             result: schema.SendResult = yield from channel.call(method, params)
             if method != "answer" and any(view.state == "outcome-unknown" for view in result.messages):
-                # The daemon may have crashed before publishing, and does not store the body. Recipients drop a copy.
+                # The daemon may have crashed before publishing, and may not keep the body. Recipients drop a copy.
                 with contextlib.suppress(CallFailed):
                     yield from channel.call("retry", schema.Retry(result.messages[0].msg_id, params.body))
                 result = yield from channel.call(method, params)
@@ -196,7 +201,14 @@ class Operations(Generic[M, K]):
         awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question)
         options.setdefault("wants_reply", True)
         params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **options)
-        awaited.views = (yield from self._submit("send", params, awaited.deadline)).messages
+        params.call = timeout_s != 0
+        try:
+            awaited.views = (yield from self._submit("send", params, awaited.deadline)).messages
+        except CallFailed as problem:
+            if problem.reason != "bad-request":
+                raise
+            params.call = msgspec.UNSET  # a daemon that was started before an upgrade does not know it
+            awaited.views = (yield from self._submit("send", params, awaited.deadline)).messages
         return (yield from self._await_reply(awaited))
 
     def wait(

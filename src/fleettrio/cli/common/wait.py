@@ -32,7 +32,7 @@ _MAX_CALL_S = 50.0
 """The maximum duration of one `wait` call in the socket API."""
 _REFRESH_S = 2.0
 """Interval between status updates on a terminal, and anywhere while a message is queued."""
-_QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown"})
+_QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown", "queued"})
 _INBOX_FULL = frozenset({"partly", "inbox-full"})
 _WORST_FIRST = (FAILED, NO_BROKER, USAGE, EXPIRED, UNKNOWN)
 _CONTROL_KINDS = frozenset({"SPAWN", "STOP"})
@@ -58,6 +58,8 @@ def describe(message: MessageView) -> str:
         due = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(message.at / 1000))
         delay = _duration((message.at - message.ts) / 1000)
         return f"{one_line(message.recipient, 40)}  scheduled for {due} (in {delay})"
+    if message.state == "queued":  # it has not left this host, and the status text says why
+        return f"{one_line(message.recipient, 40)}  {one_line(message.sentence, 300)}"
     return f"{one_line(message.recipient, 40)}  {one_line(state_label(message.state, message.reason), 28)}"
 
 
@@ -73,7 +75,7 @@ def print_retry_hints(messages: Iterable[MessageView]) -> None:
     for short in dict.fromkeys(view.short for view in missed):
         sys.stdout.flush()
         note(f"{short}: a full inbox refused the broadcast; a new one would reach the other recipients twice")
-        note(f"hint: fleettrio send --retry {short}, with the same body, once the inbox has room")
+        note(f"hint: fleettrio send --retry {short}, once the inbox has room")
 
 
 def wait_for(client: Link, sent: Sequence[MessageView], until: str, timeout_s: float, *, as_json: bool) -> int:
@@ -106,8 +108,8 @@ _Key = tuple[str, str]
 
 
 def _key(view: MessageView) -> _Key:
-    """Identify a message to one recipient."""
-    return view.msg_id, view.gid
+    """Identify a message to one recipient. The recipient of a pool's task can change."""
+    return view.msg_id, "" if view.pool else view.gid
 
 
 class Waiter:
@@ -167,7 +169,11 @@ class Waiter:
     def _handle_result(self, waited: Waited) -> None:
         if waited.questions:
             self._show_questions(waited)
-        self._views.update((_key(view), view) for view in waited.messages)
+        for view in waited.messages:
+            if view.pool and view.gid and view.gid != self._views[_key(view)].gid:
+                self.line.clear()
+                note(f"{view.short} to {view.recipient}")
+            self._views[_key(view)] = view
         if waited.answers:
             self.line.clear()
             self._cursor = waited.cursor

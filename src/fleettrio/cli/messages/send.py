@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import sys
 import time
 from typing import Any
@@ -23,9 +24,12 @@ from fleettrio.cli.common.options import (
 )
 from fleettrio.cli.common.times import Reading
 from fleettrio.cli.messages.sending import conclude, report, send_message, split_recipients, submit
-from fleettrio.schema import Coord, Reply, Retry
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.schema import Coord, Reply, Retry, SendResult
 
 __all__ = ("reply", "send")
+
+_INPUT_WAIT_S = 3.0
 
 
 @click.command(
@@ -35,9 +39,9 @@ __all__ = ("reply", "send")
     "  fleettrio send lead worker@beta --file task.md --intent handoff\n"
     "  fleettrio send worker@beta 'rename it' --path src/a.rs --on-stale drop\n"
     "  fleettrio send --coord lead-b 'we take src/ui, you have src/core?'\n"
-    "  fleettrio send role:worker --claim issue-149 'please fix issue 149'\n"
+    "  fleettrio send role:worker --any 'please fix issue 149' --wait\n"
     "  fleettrio send worker@beta --after 14:30 --remind 30m 'run the tests'\n"
-    "  fleettrio send --retry 9f31c2d4 --file task.md\n"
+    "  fleettrio send --retry 9f31c2d4\n"
     "  fleettrio send --lines < messages.ndjson > sent.ndjson",
 )
 @click.argument("arguments", cls=BodyArgument, nargs=-1, metavar="TO... [BODY|-]")
@@ -52,6 +56,14 @@ __all__ = ("reply", "send")
     help="Send after a delay (10m) or at a time (14:30, 'tomorrow 9am').",
 )
 @click.option("--remind", type=DURATION, default="0", help="Remind you if there is no reply within this time (30m).")
+@click.option("--any", is_flag=True, help="Deliver to exactly one of the recipients: the first that is free.")
+@click.option("--queue", is_flag=True, help="If the broker is unreachable, send after reconnecting instead of failing.")
+@click.option(
+    "--budget",
+    type=click.IntRange(1, 100_000),
+    metavar="N",
+    help="Let the conversation change direction N times before it is held (operator only).",
+)
 @click.option("--no-reply", is_flag=True, help="Do not request a reply.")
 @click.option("--live", is_flag=True, help="Fail immediately if the recipient's host is offline.")
 @click.option("--supersedes", default="", metavar="ID", help="Replace this earlier message.")
@@ -74,7 +86,9 @@ __all__ = ("reply", "send")
 )
 @click.option("--coord", default="", metavar="COORDID", help="Send to another fleet's lead through the coordinator.")
 @key_option
-@click.option("--retry", default="", metavar="ID", help="Resend a failed message. Supply the same body.")
+@click.option(
+    "--retry", default="", metavar="ID", help="Resend a failed message. Needs the body only if it was not kept."
+)
 @click.option("--lines", is_flag=True, help="Send one message for each JSON line on standard input.")
 @json_option
 def send(
@@ -97,6 +111,9 @@ def send(
     Prints the message's short id once it has been accepted for delivery. Use --wait to wait for the reply, or read it
     later with `fleettrio inbox --take`. Ctrl-C stops waiting but does not cancel the message.
 
+    With --any, the recipients form a pool, usually role:NAME. The task stays queued on this host until a member is
+    free, and then goes to that member alone.
+
     In a git worktree, the message records the current commit and the hashes of the files it refers to (given with
     --path or named in the body). A recipient in the same repository sees what has changed since, and so do you in
     `fleettrio show ID`.
@@ -105,8 +122,8 @@ def send(
 
     With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
     sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
-    supersedes, cwd, paths, on_stale, claim, key, depth and, in seconds, expires_s, after_s and remind_s. The exit code
-    is that of the worst outcome. One result is printed per line, in order:
+    supersedes, cwd, paths, on_stale, claim, key, depth, any, queue, call, budget and, in seconds, expires_s, after_s and
+    remind_s. The exit code is that of the worst outcome. One result is printed per line, in order:
 
     \b
       {"line": 1, "messages": [{"msg_id", "gid", "state"}]}
@@ -129,21 +146,39 @@ def send(
         _check_coord_usage(arguments)
         arguments = (coord, *arguments)
     to, argument = _split(arguments, has_file=file is not None, is_retry=bool(retry))
-    body = read_body(argument, file)
+    has_body = not retry or argument is not None or file is not None
+    body = read_body(argument, file) if has_body else b""
     with connect() as client:
-        if retry:
+        if not has_body:
+            result = _retry_with_kept_body(client, retry)
+        elif retry:
             result = submit(client, "retry", Retry(retry, body))
         elif coord:
             coord_request = Coord(coord_id=coord, body=body, expires_s=options["expires"], key=options["key"])
             result = submit(client, "coord", coord_request)
         else:
             after_s = max(0.001, after.seconds - time.time()) if after.is_absolute else after.seconds
-            result = send_message(client, to, body, has_file=file is not None, after_s=after_s, **options)
+            is_call = wait == "answer" and timeout > 0
+            result = send_message(
+                client, to, body, has_file=file is not None, is_call=is_call, after_s=after_s, **options
+            )
         return conclude(client, result, wait=wait, timeout=timeout, as_json=as_json)
 
 
 _COORD_PARAMS = frozenset({"arguments", "file", "wait", "timeout", "expires", "coord", "key", "as_json"})
 _LINES_PARAMS = frozenset({"lines", "as_json"})
+
+
+def _retry_with_kept_body(client: Client, message_id: str) -> SendResult:
+    """Resend a message with the body that the daemon kept. Only if it has none, use what standard input supplies."""
+    try:
+        return submit(client, "retry", Retry(message_id))
+    except CallFailed as problem:
+        if problem.reason not in ("no-body", "bad-request") or sys.stdin.isatty():
+            raise
+        if not select.select([sys.stdin], [], [], _INPUT_WAIT_S)[0] or not (body := read_body("-", None)):
+            raise
+    return submit(client, "retry", Retry(message_id, body))
 
 
 def _check_coord_usage(arguments: tuple[str, ...]) -> None:

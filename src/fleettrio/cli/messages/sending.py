@@ -20,6 +20,8 @@ __all__ = ("FILE_HINT", "QUOTING_HINT", "conclude", "report", "send_message", "s
 
 QUOTING_HINT = "all arguments but the last are recipients, so quote a body that contains spaces"
 FILE_HINT = "with --file, all arguments are recipients"
+_NEWER_FIELDS = ("any", "queue", "budget")
+"""Sent only when they are set, because the daemon of an earlier release refuses them."""
 
 
 def split_recipients(arguments: Sequence[str], *, has_file: bool) -> tuple[list[str], str | None]:
@@ -34,6 +36,7 @@ def send_message(
     body: bytes,
     *,
     has_file: bool,
+    is_call: bool,
     no_reply: bool = False,
     no_causal: bool = False,
     expires: float | None = None,
@@ -42,7 +45,8 @@ def send_message(
 ) -> SendResult:
     """Send a message with the options of `send`. `fields` are the options that `schema.Send` has under the same name.
 
-    If one of several recipients is unknown, add a hint that it may be part of the body.
+    `is_call` means that the command will wait for the reply. If one of several recipients is unknown, add a
+    hint that it may be part of the body.
     """
     needs_directory = bool(fields.get("paths")) or fields.get("on_stale") == "drop"
     request = {
@@ -52,15 +56,25 @@ def send_message(
         "wants_reply": False if no_reply else None,
         "cwd": "" if no_causal else reportable_directory(required=needs_directory),
         "remind_s": remind,
-        **fields,
+        **{name: value for name, value in fields.items() if value or name not in _NEWER_FIELDS},
     }
     try:
-        return submit(client, "send", request)
+        return _submit_call(client, request) if is_call else submit(client, "send", request)
     except CallFailed as problem:
         if problem.reason == "no-such-recipient" and len(to) > 1:
             usage = FILE_HINT if has_file else QUOTING_HINT
             problem.hint = f"{problem.hint} ({usage})" if problem.hint else usage
         raise
+
+
+def _submit_call(client: Link, request: dict[str, Any]) -> SendResult:
+    """Send a message whose reply will be awaited. A daemon that was started before an upgrade does not know `call`."""
+    try:
+        return submit(client, "send", {**request, "call": True})
+    except CallFailed as problem:
+        if problem.reason != "bad-request":
+            raise
+    return submit(client, "send", request)
 
 
 def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: float, as_json: bool) -> int:

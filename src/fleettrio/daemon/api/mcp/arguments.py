@@ -44,6 +44,7 @@ class SendArgs(_Args, kw_only=True):
 
     to: Annotated[str | list[str], Meta(description="name, name@host, role:x, or a list")] = ""
     text: Text
+    any: Annotated[bool, Meta(description="give it to just one of `to` (e.g. role:worker), the first free")] = False
     wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="what to wait for; default no")] = "no"
     wait_s: WaitS = 50
     when: When = "idle"
@@ -53,6 +54,7 @@ class SendArgs(_Args, kw_only=True):
     paths: Annotated[list[str], Meta(description="relevant files; the recipient is told if they changed")] = []
     supersedes: Annotated[str, Meta(description="id of an earlier message that this one replaces")] = ""
     remind_s: Annotated[float, Meta(ge=0, description="remind me if unanswered after this many seconds")] = 0
+    queue: Annotated[bool, Meta(description="if this host is offline, send later instead of failing")] = False
     coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's lead")] = ""
 
 

@@ -139,7 +139,9 @@ def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
     for view, entry in zip(views, data["sent"], strict=True):
         if view.exit_code:
             continue
-        if view.kind in (Kind.REPLY, Kind.ANSWER):  # delivery details would invite a retry
+        if view.state == "queued":
+            entry["says"] = f"Do not resend; {entry['says']}"
+        elif view.kind in (Kind.REPLY, Kind.ANSWER):  # delivery details would invite a retry
             entry["says"] = f"{view.kind.capitalize()} sent."
         elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
             entry["says"] = f"Sent; {entry['says']}"

@@ -49,6 +49,9 @@ async def send(call: Call, params: args.SendArgs) -> ToolResult:
             paths=params.paths,
             supersedes=params.supersedes,
             remind_s=params.remind_s,
+            any=params.any,
+            queue=params.queue,
+            call=params.wait == "answer" and params.wait_s > 0,
         )
     if params.wait == "no" or not params.wait_s or all_failed(result.messages):
         return with_warnings(report(call, result.messages), result)

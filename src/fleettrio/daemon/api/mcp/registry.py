@@ -124,7 +124,9 @@ TOOLS = (
         args.SendArgs,
         message_tools.send,
         ignores=(
-            _Ignored("to when wants_reply claim paths supersedes remind_s", "with coord", lambda given: given.coord),
+            _Ignored(
+                "to any when wants_reply claim paths supersedes remind_s queue", "with coord", lambda given: given.coord
+            ),
             _Ignored("wait_s", "without wait", lambda given: given.wait == "no" and given.wait_s),
         ),
     ),
