@@ -52,6 +52,7 @@ class Gateway:
         self.pauses = components.pauses
         self.spawns = components.spawns
         self.scheduler = components.scheduler
+        self.pools = components.pools
         self.clock_guard = components.clock_guard
         self._restored = restored
         self.safe_mode_reason = ""
@@ -81,6 +82,8 @@ class Gateway:
         actions += [*self.components.inbox.start(messages, now), *self.components.trust.start(now)]
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
+        actions += self.pools.start(now)
+        self.components.listeners.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
         self._restored = RestoredState()
@@ -105,6 +108,8 @@ class Gateway:
         actions = [*self.clock_guard.observe(now), *directories, *decided]
         if self.components.backlog.due:
             actions += self.components.backlog.flush(now)
+        if self.pools.queues:
+            actions += self.pools.hand_out(now)
         actions += [
             *self.components.inbox.intake.end_batch(now),
             *self.components.calls.settle(),
@@ -232,7 +237,7 @@ class Gateway:
                 ev.InboxFailed: self._inbox_failed,
                 ev.ClockAccepted: self._clock_accepted,
                 PromptTyped: self._prompt_typed,
-                requests.SendRequested: self._send,
+                requests.SendRequested: self.scheduler.send,
                 requests.AskRequested: self.components.asker.ask,
                 requests.AnswerRequested: self.components.responder.answer,
                 requests.ReplyRequested: self._reply,
@@ -294,6 +299,8 @@ class Gateway:
             self.coordination.timer_handlers,
             self.components.claim_gate.timer_handlers,
             self.scheduler.timer_handlers,
+            self.pools.timer_handlers,
+            self.components.listeners.timer_handlers,
             self.components.backlog.timer_handlers,
             self.components.alerts.timer_handlers,
             self.components.nudges.timer_handlers,
@@ -382,9 +389,6 @@ class Gateway:
 
     # --- client requests
 
-    def _send(self, event: requests.SendRequested, now: Now) -> list[Action]:
-        return self.scheduler.add_reminder(event, self.components.outbound.send(event, now), now)
-
     def _reply(self, event: requests.ReplyRequested, now: Now) -> list[Action]:
         if event.original.kind == Kind.COORD:
             return [self.coordination.reject_reply(event)]
@@ -395,7 +399,7 @@ class Gateway:
             return [self.coordination.reject_cancel(event)]
         if event.row.kind == Kind.ASK:
             return self.components.pending_asks.cancel(event, now)
-        return self.components.outbound.cancel(event, now)
+        return [*self.pools.release(event.row.msg_id), *self.components.outbound.cancel(event, now)]
 
     # --- time
 

@@ -55,6 +55,7 @@ class StoreFailureHandler:
         timers: Timers,
         *,
         undo: Mapping[type, Undo],
+        on_failed: Callable[[], None],
         on_recovered: Sequence[Callable[[Now], list[Action]]],
     ) -> None:
         self.error = ""
@@ -71,6 +72,7 @@ class StoreFailureHandler:
             **undo,
         }
         """For each store action, the function that rolls back its in-memory effect."""
+        self._on_failed = on_failed
         self._on_recovered = on_recovered
         self.handlers: Handlers = {
             StoreFailed: self._failed,
@@ -82,6 +84,7 @@ class StoreFailureHandler:
     def _suspend(self, reason: str, now: Now) -> list[Action]:
         is_first, self.error = not self.error, reason
         self._inbox.push_delivery.suspend("this host cannot write to its store")
+        self._on_failed()
         self._timers.set_if_unset(("probe",), Seconds(now.mono + PROBE_S))
         return [EndSession(f"store: {reason}")] if is_first else []
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from fleettrio.core.agents.listeners import Listeners
 from fleettrio.core.agents.registry import AgentRegistry
 from fleettrio.core.agents.replies import AutoReplier, ReplyTracker
 from fleettrio.core.agents.spawn import Spawns
@@ -54,6 +55,8 @@ from fleettrio.core.notify.nudges import NUDGE, Nudges
 from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
+from fleettrio.core.outbound.pool import TASK, Pools
+from fleettrio.core.outbound.pool_members import Members
 from fleettrio.core.outbound.scheduler import Scheduler
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.receipts.abandoned import AbandonNotifier
@@ -216,6 +219,7 @@ class Components:
             self.agents,
             grants=self.trust.grants,
         )
+        self.listeners = Listeners(self.roster, self.presence, self.calls, self.timers)
         self.backlog = Backlog(me, self.roster, self.links, self.outbox, self.timers)
         self.auto_replier = AutoReplier(
             me, self.roster, self.links, self.outbox, self.inbox, self.backlog, self.depths, settings.body_limit
@@ -267,9 +271,28 @@ class Components:
         )
         self.broadcasts = Broadcasts(me, self.roster, self.links, self.inbox, self.outbox, self.outbound, self.calls)
         self.spawn_client = SpawnClient(me, self.roster, self.control_client, self.outbox, self.outbound)
-        jobs = [job for job in restored.jobs if job.what not in (NUDGE, CANCEL)]
+        self.pools = Pools(
+            me,
+            self.roster,
+            Members(self.roster, self.links),
+            self.outbound,
+            self.outbox,
+            self.calls,
+            self.timers,
+            (job for job in restored.jobs if job.what == TASK),
+        )
+        jobs = [job for job in restored.jobs if job.what not in (NUDGE, CANCEL, TASK)]
         self.scheduler = Scheduler(
-            me, self.roster, self.outbound, self.link, self.inbox, self.loader, self.timers, self.clock_guard, jobs
+            me,
+            self.roster,
+            self.outbound,
+            self.pools,
+            self.link,
+            self.inbox,
+            self.loader,
+            self.timers,
+            self.clock_guard,
+            jobs,
         )
 
     def _build_asks(self, settings: Settings) -> None:
@@ -309,6 +332,7 @@ class Components:
             self.pings,
             self.pending_asks,
             self.responder,
+            on_waiting_pull=self.listeners.on_pull,
             on_call_ended=(self.rpc.call_ended, self.traces.call_ended),
         )
 
@@ -400,14 +424,16 @@ class Components:
                 KeepBody: self.backlog.undo_keep,
                 DropBody: self.backlog.undo_drop,
             },
-            on_recovered=(self.spawns.recovered, self.stops.recovered, self.bridge.start),
+            on_failed=self.pools.suspend,
+            on_recovered=(self.spawns.recovered, self.stops.recovered, self.bridge.start, self.pools.start),
         )
 
     def _undo_job(self, action: RecordJob, now: Now) -> None:
         (self.nudges.undo if action.row.what == NUDGE else self.scheduler.undo_record)(action, now)
 
     def _undo_drop(self, action: DropJob, now: Now) -> None:
-        (self.rpc.undo_drop if action.row.what == CANCEL else self.scheduler.undo_drop)(action, now)
+        owners = {CANCEL: self.rpc.undo_drop, TASK: self.pools.undo_drop}
+        owners.get(action.row.what, self.scheduler.undo_drop)(action, now)
 
     def _peer_online(self, host: HostId, now: Now) -> list[Action]:
         return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now)]
@@ -472,9 +498,14 @@ class Components:
         return self.long_polls.hosts_revoked(now)
 
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
+        if row.pool:
+            return self.pools.on_changed(row, now)
         if row.owes:
             return self.backlog.on_state_changed(row, now)
         return self.spawn_client.on_receipt(row, now) if row.kind == Kind.SPAWN else []
+
+    def reclaim_task(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
+        return self.pools.reclaim(before, row, now)
 
     def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
         return self.store_failure.publish_not_recorded(keys, reason, now)

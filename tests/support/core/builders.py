@@ -306,7 +306,9 @@ class Host:
                 self.ledger[row.msg_id, row.gid], self.bodies[row.msg_id, row.gid] = row, body
             case do.RecordInbox(row=row):
                 self.ledger[row.msg_id, row.gid] = row
-            case do.RecordSent(row=sent):
+            case do.RecordSent(row=sent, before=before):
+                if before and before.gid != sent.gid:
+                    del self.outbox[before.key]
                 self.outbox[sent.msg_id, sent.gid] = sent
             case do.KeepBody(msg_id, gid, body):
                 self.resend_bodies[msg_id, gid] = body
@@ -357,7 +359,7 @@ class Host:
 
         An agent's default body is unique, because repeating a body would trigger the loop guard.
         """
-        ids = tuple(self.new_id() for _ in to)
+        ids = tuple(self.new_id() for _ in (to[:1] if fields.get("any") else to))
         if body is None:
             body = b"do it" if sender == "human" else f"do it {ids[0]}".encode()
         request = ask.SendRequested(

@@ -29,7 +29,7 @@ from fleettrio.core.model.requests import (
     WaitRequested,
 )
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.ids import Now
+from fleettrio.ids import Gid, Now
 
 __all__ = ("LongPolls",)
 
@@ -46,6 +46,7 @@ class LongPolls:
         pending_asks: PendingAsks,
         responder: Responder,
         *,
+        on_waiting_pull: Callable[[Gid, Now], None],
         on_call_ended: Sequence[Callable[[CallEnded, Now], list[Action]]],
     ) -> None:
         self._calls = calls
@@ -54,6 +55,7 @@ class LongPolls:
         self._pings = pings
         self._pending_asks = pending_asks
         self._responder = responder
+        self._on_waiting_pull = on_waiting_pull
         self._on_call_ended = on_call_ended
         self.handlers: Handlers = {
             WaitRequested: self.wait,
@@ -67,7 +69,7 @@ class LongPolls:
 
     def wait(self, event: WaitRequested, now: Now) -> list[Action]:
         """Start waiting for the delivery of sent messages, or for their answers."""
-        rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
+        rows = {row.key: row for row in map(self._outbox.latest, event.rows)}
         wait = WaitCall(
             event.call, rows, event.session, event.gid, event.until, event.takes_questions, event.max_answers
         )
@@ -96,6 +98,7 @@ class LongPolls:
         if event.listen:
             self._responder.listen(event.session, event.gid)
         if pull.wait:
+            self._on_waiting_pull(event.gid, now)
             self._responder.call_began(pull, now)
         return [*self._inbox.pull(pull, now), *self._inbox.selector.resolve_if_nonblocking(pull)]
 

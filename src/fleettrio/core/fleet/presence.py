@@ -25,7 +25,7 @@ from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("ECHO_TIMEOUT_S", "HeartbeatSender", "entry_of", "is_encodable")
+__all__ = ("DEBOUNCE_S", "ECHO_TIMEOUT_S", "HeartbeatSender", "entry_of", "is_encodable")
 
 DEBOUNCE_S = 1.0
 REANNOUNCE_INTERVAL_S = 60.0

@@ -95,7 +95,10 @@ class RecordInbox(msgspec.Struct, frozen=True, gc=False):
 
 @final
 class RecordSent(msgspec.Struct, frozen=True, gc=False):
-    """Insert or replace an outbox row. See `RecordInbox` for `before` and `may_wait`."""
+    """Insert or replace an outbox row. See `RecordInbox` for `before` and `may_wait`.
+
+    A pool task has a single row, which moves if `before` has another gid.
+    """
 
     row: SentRow
     before: SentRow | None = None

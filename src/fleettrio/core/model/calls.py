@@ -293,7 +293,8 @@ class CallRegistry:
 
     def answer_wait(self, gid: Gid, re: MsgId | None, by: Gid) -> WaitCall | None:
         """Return the call in which `gid` awaits an answer to message `re` from its recipient `by`."""
-        return next((wait for wait in self.answer_waits_of(gid) if (re, by) in wait.rows), None)
+        calls = self._by_message.get((re, by), ()) if re else ()
+        return next((c for c in calls if isinstance(c, WaitCall) and c.gid == gid and c.until == "answer"), None)
 
     def answer_waits_of(self, gid: Gid) -> list[WaitCall]:
         """Return the calls in which `gid` awaits answers."""
@@ -344,6 +345,14 @@ class CallRegistry:
         """Resolve a non-blocking pull that found no messages."""
         self.end(call)
         return [Resolve(call, Offered((), 0))]
+
+    def on_moved(self, old: Key, row: SentRow) -> None:
+        """Make the calls that wait on a pool task follow it to another recipient."""
+        for call in self._by_message.pop(old, ()):
+            del call.rows[old]
+            call.pending.discard(old)
+            call.changed(row.key, row)
+            self._by_message.setdefault(row.key, []).append(call)
 
     def on_sent_changed(self, key: Key, row: SentRow) -> list[Action]:
         """Update the calls that wait on an outbound message, and resolve those that are now complete."""

@@ -65,7 +65,10 @@ class CoreCallbacks(Protocol):
         """Report that no delivery to the agent is in flight any more."""
 
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
-        """Report that a sent message changed state."""
+        """Report that a sent message changed state, or that a pool task changed in any way."""
+
+    def reclaim_task(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
+        """Offer a change to a pool task. Unless the result is None, the task is queued again instead."""
 
     def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
         """Report that the store could not write the outbox rows of these messages."""

@@ -76,6 +76,8 @@ class SendRequested(Request, frozen=True, kw_only=True):
     expires_in_ms: int | None = None
     wants_reply: bool | None = None
     live: bool = False
+    any: bool = False
+    """Send one message, to the first free agent that matches `to`. `msg_ids` has a single id."""
     queue: bool = False
     """Store the message if the broker is unreachable, instead of failing."""
     supersedes: MsgId | None = None

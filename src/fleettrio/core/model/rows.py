@@ -280,6 +280,11 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return is_resent or self.state is SentState.QUEUED
 
     @property
+    def is_unassigned(self) -> bool:
+        """Whether this is a pool task that no member has. Its gid and its `to` are then the gateway's gid."""
+        return bool(self.pool) and self.to == self.gid
+
+    @property
     def is_deferred(self) -> bool:
         """Whether the send awaits its recipient's start-up. Nothing has been sent, and the body is only in memory."""
         return self.state is SentState.ACCEPTED and self.reason == DEFERRED

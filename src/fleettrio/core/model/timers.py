@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("EARLIEST", "Timers", "at_wall")
+__all__ = ("EARLIEST", "NEVER", "Timers", "at_wall")
 
 Name = tuple[str, ...]
 _STALE_ALLOWED = 64

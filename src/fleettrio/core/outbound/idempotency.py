@@ -49,10 +49,12 @@ class IdempotencyKeys:
         rows = self._rows(event.sender, event.key, event.known)
         return self._answer(event.call, rows, self._find_conflict(event, rows.values(), to, re)) if rows else None
 
-    def replay_by_address(self, event: BroadcastRequested | CoordRequested, to: str) -> list[Action] | None:
+    def replay_by_address(
+        self, event: BroadcastRequested | CoordRequested | SendRequested, to: str
+    ) -> list[Action] | None:
         """Like `replay`, but compare the address instead of the recipients, since group membership can change."""
         rows = self._rows(event.sender, event.key, event.known)
-        same = all(row.to == to and leaf_of(row.header, event.body) == row.leaf for row in rows.values())
+        same = all(to == (row.pool or row.to) and leaf_of(row.header, event.body) == row.leaf for row in rows.values())
         return self._answer(event.call, rows, None if same else _conflict(event, "another message")) if rows else None
 
     def register(self, key: str, sender: Gid, rows: dict[Key, SentRow]) -> RecordKey | None:
@@ -88,7 +90,7 @@ class IdempotencyKeys:
         """Fail the call with `conflict`, or make it wait for the publish results of the existing messages."""
         if conflict is not None:
             return [conflict]
-        self._calls.add_send(SendCall(call, {name: self._outbox.get(name) or row for name, row in rows.items()}))
+        self._calls.add_send(SendCall(call, {row.key: row for row in map(self._outbox.latest, rows.values())}))
         return []
 
     def _find_conflict(

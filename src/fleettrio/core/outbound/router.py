@@ -96,6 +96,17 @@ class Router:
         self._calls.add_send(SendCall(call, latest))
         return actions
 
+    def hand_out(self, task: SentRow, target: Target, envelope: Envelope, body: bytes, now: Now) -> list[Action]:
+        """Move the row of a queued pool task to `target`, which must be reachable and have room, and send it."""
+        header, is_local = encode_envelope(envelope), target.host == self._me.host
+        state = SentState.CONFIRMED if is_local else SentState.ACCEPTED
+        row = sent_row(envelope, header, body, target.gid, target.host)
+        row = msgspec.structs.replace(row, state=state, pool=task.pool, ts=task.ts)
+        moved = self._outbox.move(task, row, now)
+        if is_local:
+            return [*moved, *self.deliver_locally(row, envelope, header, body, now)[1]]
+        return [*moved, *self.publish(row, envelope, body, None, now)[1]]
+
     def publish(
         self, row: SentRow, envelope: Envelope, body: bytes, keyed: RecordKey | None, now: Now
     ) -> tuple[SentRow, list[Action]]:

@@ -20,48 +20,35 @@ import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-import msgspec
-
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, DropJob, Fail, Publish, RecordJob, RecordSent, Resolve
 from fleettrio.core.model.calls import NO_CALL, UNANSWERABLE_STATES
 from fleettrio.core.model.depth import HopContext
-from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.envelopes import GatewayIdentity, message
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ScheduleCancelled, ScheduleRequested, SendRequested
 from fleettrio.core.model.rows import Entity, InboxRow, ScheduledJob, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
+from fleettrio.core.outbound.pool import Pools
 from fleettrio.core.outbound.send import Sender
+from fleettrio.core.outbound.stored_send import load_request, restore_send, store_send
 from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.errors import FAILED, MalformedEnvelope
 from fleettrio.ids import Gid, MsgId, Now, Seconds, TraceId, WallMs, short_id
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope
 from fleettrio.wire.gids import GATEWAY_SALT, new_msg_id
-from fleettrio.wire.plain import dump_plain, load_plain
+from fleettrio.wire.plain import dump_plain
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("REMIND", "SEND", "Scheduler")
 
 SEND, REMIND = "send", "remind"
 MAX_JOBS = 1_000
-MAX_REQUEST_BYTES = 2 * 1024 * 1024
 UNDO_RETRY_S = 5.0
 FIRST_SESSION_S = 10.0
-_STORED_OPTIONS = (
-    "when",
-    "intent",
-    "priority",
-    "expires_in_ms",
-    "wants_reply",
-    "live",
-    "supersedes",
-    "on_stale",
-    "claim",
-)
 
 
 class Scheduler:
@@ -72,6 +59,7 @@ class Scheduler:
         me: GatewayIdentity,
         roster: Roster,
         outbound: Sender,
+        pools: Pools,
         link: BrokerLink,
         inbox: Inbox,
         loader: RowLoader,
@@ -82,6 +70,7 @@ class Scheduler:
         self._me = me
         self._roster = roster
         self._outbound = outbound
+        self._pools = pools
         self._link = link
         self._first_session_deadline = Seconds(0.0)
         self._inbox = inbox
@@ -102,15 +91,16 @@ class Scheduler:
     def recipients(job: ScheduledJob) -> list[tuple[MsgId, str]]:
         """Return the message id and address of each recipient of a scheduled send."""
         try:
-            request = load_plain(job.request, what="scheduled job", limit=MAX_REQUEST_BYTES, depth=4)
+            request = load_request(job.request)
         except MalformedEnvelope:
             return []
-        return [(MsgId(msg_id), str(to)) for msg_id, to in zip(request["ids"], request["to"], strict=True)]
+        addresses = [",".join(request["to"])] if request.get("any") else request["to"]
+        return [(MsgId(msg_id), str(to)) for msg_id, to in zip(request["ids"], addresses, strict=True)]
 
     @staticmethod
     def body(job: ScheduledJob) -> bytes:
         """Return the body of a scheduled send that has recipients."""
-        return bytes(load_plain(job.request, what="scheduled job", limit=MAX_REQUEST_BYTES, depth=4)["body"])
+        return bytes(load_request(job.request)["body"])
 
     def start(self, now: Now) -> list[Action]:
         self._first_session_deadline = Seconds(now.mono + FIRST_SESSION_S)
@@ -122,7 +112,13 @@ class Scheduler:
             self._arm(job, now)
         return []
 
-    def add_reminder(self, event: SendRequested, actions: list[Action], now: Now) -> list[Action]:
+    def send(self, event: SendRequested, now: Now) -> list[Action]:
+        """Send a message or queue a pool task now, and schedule the reminder that the request asks for."""
+        if event.any:
+            return self._pools.submit(event, now)
+        return self._add_reminder(event, self._outbound.send(event, now), now)
+
+    def _add_reminder(self, event: SendRequested, actions: list[Action], now: Now) -> list[Action]:
         """Return the `actions` of a send, extended by a reminder if one was requested and the send was accepted."""
         if event.remind_ms is None or event.known:
             return actions
@@ -154,27 +150,14 @@ class Scheduler:
 
     def _on_requested(self, event: ScheduleRequested, now: Now) -> list[Action]:
         send = event.send
-        found = self._outbound.recipients.resolve(send)
+        found = (self._pools.check(send) or []) if send.any else self._outbound.recipients.resolve(send)
         if isinstance(found, Fail):
             return [found]
         if len(self._jobs) >= MAX_JOBS:
             text = f"this host has reached its limit of {MAX_JOBS} scheduled messages and reminders"
             return [Fail(send.call, FAILED, "too-many", text, "fleettrio cancel ID")]
         step = send.step or self._outbound.next_hop(self._roster.entities[send.sender])
-        request: dict[str, Any] = {
-            "to": list(send.to),
-            "body": send.body,
-            "ids": list(send.msg_ids),
-            "trace": step.trace_id or send.trace_id,
-            "depth": step.depth,
-            **{name: value for name in _STORED_OPTIONS if (value := getattr(send, name)) is not None},
-        }
-        if send.remind_ms is not None:
-            request["remind_ms"] = send.remind_ms
-        if send.worktree is not None:
-            announced = {target.gid: self._roster.repo_and_head(target.gid) for target in found}
-            request["worktree"] = {**msgspec.structs.asdict(send.worktree), "announced": announced}
-            request["shared"] = sorted(send.shared)
+        request = store_send(send, step, {target.gid: self._roster.repo_and_head(target.gid) for target in found})
         recorded = self._record(send.sender, SEND, send.msg_ids[0], event.after_ms, request, now)
         return [*recorded, Resolve(send.call, self._jobs[send.msg_ids[0]])]
 
@@ -215,7 +198,7 @@ class Scheduler:
         if job.sender not in self._roster.entities:
             return dropped
         try:
-            request = load_plain(job.request, what="scheduled job", limit=MAX_REQUEST_BYTES, depth=4)
+            request = load_request(job.request)
         except MalformedEnvelope:
             return dropped
         return [*dropped, *(self._send_now if job.what == SEND else self._remind)(job, request, now)]
@@ -232,22 +215,9 @@ class Scheduler:
         if job.at < self._clock_guard.store_created_at <= now.wall:
             text = f"scheduled message {short_id(job.id)} was due before the store was restored; not sending it again"
             return self._warn_sender(job, text, HopContext(request["depth"], TraceId(request["trace"])), now)
-        event = SendRequested(
-            call=NO_CALL,
-            sender=job.sender,
-            to=tuple(request["to"]),
-            body=request["body"],
-            msg_ids=tuple(request["ids"]),
-            trace_id=TraceId(request["trace"]),
-            step=HopContext(request["depth"], TraceId(request["trace"])),
-            queue=not request.get("live"),
-            remind_ms=request.get("remind_ms"),
-            worktree=_stored_snapshot(request, age_ms=max(0, now.wall - job.made_at)),
-            shared=frozenset(request.get("shared", ())),
-            **{name: request[name] for name in _STORED_OPTIONS if name in request},
-        )
+        event = restore_send(job, request, now)
         actions: list[Action] = []
-        for action in self.add_reminder(event, self._outbound.send(event, now), now):
+        for action in self.send(event, now):
             if isinstance(action, Publish):  # store its rows in the transaction that deletes the job
                 actions += [*(RecordSent(sent) for sent in action.sent), action]
             elif isinstance(action, Fail) and action.call == NO_CALL:
@@ -296,9 +266,3 @@ class Scheduler:
         body = text.encode()
         header = encode_envelope(envelope)
         return self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), job.sender, now)
-
-
-def _stored_snapshot(request: dict[str, Any], *, age_ms: int) -> WorktreeSnapshot | None:
-    if "worktree" not in request:
-        return None
-    return msgspec.convert({**request["worktree"], "age_ms": age_ms}, WorktreeSnapshot)

@@ -79,9 +79,7 @@ class Recipients:
 
         Only checks that can be made in advance are included, so this also validates scheduled sends.
         """
-        if event.sender not in self._roster.entities:
-            return _not_attached(event.call)
-        if error := self.check_body(event.call, event.body) or self._check_arbiter(event):
+        if error := self._check_sender_and_body(event) or self._check_arbiter(event):
             return error
         targets: list[Target] = []
         for address in event.to:
@@ -92,6 +90,10 @@ class Recipients:
                 return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {target.host}")
             targets.append(target)
         return self._check_lifetime(event, targets) or targets
+
+    def check_request(self, event: SendRequested, target: Target) -> Fail | None:
+        """Return the error that rejects a send whatever its addresses are."""
+        return self._check_sender_and_body(event) or self._check_lifetime(event, [target])
 
     def check_online(self, call: int, targets: list[Target], now: Now) -> Fail | None:
         """Return the error for a `--live` send if a target's host is unresponsive.
@@ -122,6 +124,11 @@ class Recipients:
     def check_body(self, call: int, body: bytes) -> Fail | None:
         """Return an error if `body` cannot be sent, for example because it is empty or too large."""
         return envelopes.check_body(call, body, self._body_limit)
+
+    def _check_sender_and_body(self, event: SendRequested) -> Fail | None:
+        if event.sender not in self._roster.entities:
+            return _not_attached(event.call)
+        return self.check_body(event.call, event.body)
 
     def _check_arbiter(self, event: SendRequested) -> Fail | None:
         arbiter = split_key(event.claim)[0] if event.claim else None
@@ -194,14 +201,14 @@ class Sender:
         keyed = RecordKey(event.key, event.sender, event.msg_ids) if event.key else None
         step = event.step or self.next_hop(sender)
         messages = [
-            (target, self._envelope(event, msg_id, sender, target, step, now))
+            (target, self.envelope(event, msg_id, target, step, now))
             for target, msg_id in zip(targets, event.msg_ids, strict=True)
         ]
         return self.router.dispatch(event.call, messages, event.body, keyed, now, is_durable=event.queue)
 
-    def _envelope(
-        self, event: SendRequested, msg_id: MsgId, sender: Entity, target: Target, step: HopContext, now: Now
-    ) -> Envelope:
+    def envelope(self, event: SendRequested, msg_id: MsgId, target: Target, step: HopContext, now: Now) -> Envelope:
+        """Build the envelope of the request's message to `target`."""
+        sender = self._roster.entities[event.sender]
         lifetime_ms = event.expires_in_ms or default_lifetime_ms(event.kind, event.when, target.takes)
         envelope = Envelope(
             kind=event.kind,
@@ -274,6 +281,13 @@ class Sender:
 
         The caller has already checked the body against the stored leaf hash.
         """
+        if event.row.pool:
+            text = "a pool task cannot be retried: this host hands it out again whenever that is safe"
+            return [Fail(event.call, USAGE, "not-retryable", text, "check its status, then send a new task")]
+        return self.resend(event, now)
+
+    def resend(self, event: RetryRequested, now: Now) -> list[Action]:
+        """Like `retry`, but for any message."""
         envelope = decode_envelope(event.row.header)
         key = event.row.key
         row = self._outbox.get(key) or event.row
@@ -315,13 +329,13 @@ class Sender:
 
     def cancel(self, event: CancelRequested, now: Now) -> list[Action]:
         """Recall a message. A local recall is decided immediately, a remote one by the recipient's host once online."""
-        key = event.row.key
-        row = self._outbox.get(key) or event.row
+        row = self._outbox.latest(event.row)
+        key = row.key
         if not self._outbox.can_recall(row):
             return [Resolve(event.call, Accepted((row,)))]
         if row.is_deferred or row.state is SentState.QUEUED:
             actions = self._outbox.end_queued(row, SentState.RECALLED, now)
-            return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
+            return [*actions, Resolve(event.call, Accepted((self._outbox.latest(row),)))]
         if row.to_host == self._me.host:
             received = self._inbox.rows.get(key)
             if received is None:
@@ -330,9 +344,9 @@ class Sender:
             if not recalled.state.is_open:
                 receipt = Receipt(*key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
                 actions += self._outbox.apply_receipt(row, receipt, "peer", now)
-            return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
+            return [*actions, Resolve(event.call, Accepted((self._outbox.latest(row),)))]
         actions = self._outbox.recall(row, now)
-        latest = self._outbox.get(key) or row
+        latest = self._outbox.latest(row)
         return [*actions, *self._reconciler.recall(row.to_host, now), Resolve(event.call, Accepted((latest,)))]
 
     def not_recorded(self, keys: Iterable[Key], reason: str) -> list[Action]:

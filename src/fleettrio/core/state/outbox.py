@@ -45,7 +45,7 @@ from fleettrio.core.state.outcomes import (
     receipt_changes,
 )
 from fleettrio.core.state.recent import Recent
-from fleettrio.ids import HostId, MsgId, Now, Seconds, WallMs
+from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
 
 __all__ = (
@@ -78,6 +78,8 @@ SLOW_LINK = "slow-link"
 """The reason on a message that is still being sent to the broker, but whose sender could not wait any longer."""
 NO_CONFIRM, NO_RECEIPT = "no-confirm", "no-receipt"
 """The reasons on a message that the broker has not confirmed, and on one that its host has not reported on in time."""
+_ANY = Gid("")
+"""The gid under which a finished pool task is cached, besides its own."""
 _UNKNOWN_CODES = (SLOW_LINK, "queue-unavailable")
 """The details of an `outcome-unknown` publish result that are reason codes. Any other is free text."""
 _UNDECIDED = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN}
@@ -110,6 +112,8 @@ class Outbox:
         self, rows: Iterable[SentRow], roster: Roster, calls: CallRegistry, timers: Timers, *, callbacks: CoreCallbacks
     ) -> None:
         self.rows: dict[Key, SentRow] = {r.key: r for r in rows if is_open(r)}
+        self.tasks: dict[MsgId, SentRow] = {r.msg_id: r for r in self.rows.values() if r.pool}
+        """The open pool tasks, whose keys change."""
         self._recent: Recent[SentRow] = Recent()
         self._calls = calls
         self._timers = timers
@@ -124,6 +128,25 @@ class Outbox:
     def get(self, key: Key) -> SentRow | None:
         """Return an open or recently finished row, which may be newer than the stored one."""
         return self.rows.get(key) or self._recent.get(key)
+
+    def latest(self, row: SentRow) -> SentRow:
+        """Return the newest version of `row` in memory, or else `row`. For a pool task, it may have another key."""
+        if row.pool:
+            return self.tasks.get(row.msg_id) or self._recent.get((row.msg_id, _ANY)) or row
+        return self.get(row.key) or row
+
+    def move(self, before: SentRow, row: SentRow, now: Now, left: SentRow | None = None) -> list[Action]:
+        """Give a pool task to another recipient. `left` is the outcome at the previous one.
+
+        A receipt's outcome is kept in memory, so that a duplicate of it is recognised and changes nothing.
+        """
+        self.forget(before.key)
+        if left is not None and left.said_by == "peer":
+            self._recent.put(left.key, msgspec.structs.replace(left, said_by=TURN))
+        self.accept(row, now)
+        self._calls.on_moved(before.key, row)
+        resolved = self._calls.on_sent_changed(row.key, row)
+        return [RecordSent(row, before), *resolved, *self._callbacks.outcome_recorded(row, now)]
 
     def accept(self, row: SentRow, now: Now) -> None:
         """Track a new or retried message. Its row is stored as part of the publish."""
@@ -149,14 +172,15 @@ class Outbox:
     def not_recorded(self, key: Key) -> None:
         """Drop a row that could not be stored and was never sent, unless it is resent or a copy needs an outcome."""
         row = self.rows.get(key)
-        if row is None or not (row.said_by == COPIES or row.owes):
+        if row is None or not (row.said_by == COPIES or row.owes or row.pool):
             self.forget(key)
         else:
             self._put(msgspec.structs.replace(row, **other_copy_changes(SentState.OUTCOME_UNKNOWN, "store", "")))
 
     def forget(self, key: Key) -> None:
         """Drop a row from memory, for example because it could not be stored and was never sent."""
-        self.rows.pop(key, None)
+        if self.rows.pop(key, None):
+            self.tasks.pop(key[0], None)
         self._recent.drop(key)
         self._drop_open(key)
 
@@ -166,6 +190,8 @@ class Outbox:
         self.forget(key)
         if before is not None:
             self._put(before)
+            if before.gid != row.gid:
+                self._calls.on_moved(key, before)
             self._arm(before, now, not_before=Seconds(now.mono + UNDO_RETRY_S))
 
     def progress_note(self, key: Key) -> str:
@@ -194,11 +220,13 @@ class Outbox:
     def _change(self, row: SentRow, now: Now, may_wait: bool = False, /, **changes: Any) -> list[Action]:
         changes.setdefault("at", now.wall)
         changed = msgspec.structs.replace(row, **changes)
+        if row.pool and (reclaimed := self._callbacks.reclaim_task(row, changed, now)) is not None:
+            return reclaimed
         key = self._put(changed)
         if not is_open(row):  # a finished row has no deadline timer, and needs one if it reopens
             self._arm(changed, now)
         actions: list[Action] = [RecordSent(changed, row, may_wait), *self._calls.on_sent_changed(key, changed)]
-        if changed.state is not row.state:
+        if changed.state is not row.state or row.pool:
             actions += self._callbacks.outcome_recorded(changed, now)
         return actions
 
@@ -210,7 +238,16 @@ class Outbox:
             self.rows.pop(key, None)
             self._recent.put(key, row)
             self._drop_open(key)
+        if row.pool:
+            self._put_task(row)
         return key
+
+    def _put_task(self, row: SentRow) -> None:
+        if is_open(row):
+            self.tasks[row.msg_id] = row
+        else:
+            self.tasks.pop(row.msg_id, None)
+            self._recent.put((row.msg_id, _ANY), row)
 
     def _drop_open(self, key: Key) -> None:
         self._progress.pop(key, None)

@@ -25,14 +25,16 @@ import msgspec
 from fleettrio.core.control import pause
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.notify.failures import REPORTED_PREFIX
-from fleettrio.core.outbound.scheduler import MAX_REQUEST_BYTES, REMIND, SEND
+from fleettrio.core.outbound.pool import TASK
+from fleettrio.core.outbound.scheduler import REMIND, SEND
+from fleettrio.core.outbound.stored_send import load_request
 from fleettrio.daemon.store import former_gids
 from fleettrio.daemon.store.former_gids import FormerGids
 from fleettrio.daemon.store.rollback import read_setting, write_setting
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import FleetId, Gid, HostId
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid, is_gid
-from fleettrio.wire.plain import dump_plain, load_plain
+from fleettrio.wire.plain import dump_plain
 
 __all__ = ("INBOXES_SETTING", "HostIds", "Rekeying", "plan_rekeying", "recorded_ids", "rekey")
 
@@ -167,10 +169,10 @@ def _rekey_columns(connection: sqlite3.Connection, names: _Names) -> None:
 
 
 def _rekey_jobs(connection: sqlite3.Connection, names: _Names) -> None:
-    jobs = connection.execute("SELECT id, request FROM due WHERE what IN (?, ?)", (SEND, REMIND)).fetchall()
+    jobs = connection.execute("SELECT id, request FROM due WHERE what IN (?, ?, ?)", (SEND, REMIND, TASK)).fetchall()
     for job_id, encoded in jobs:
         try:
-            request = load_plain(encoded, what="scheduled job", limit=MAX_REQUEST_BYTES, depth=4)
+            request = load_request(encoded)
         except MalformedEnvelope:
             continue  # the scheduler drops it
         _translate_request(request, names)
@@ -178,15 +180,15 @@ def _rekey_jobs(connection: sqlite3.Connection, names: _Names) -> None:
 
 
 def _translate_request(request: dict[str, Any], names: _Names) -> None:
-    """Translate the stored request of a scheduled send or reminder (`core.outbound.scheduler`) in place."""
+    """Translate the stored request of a scheduled send, a reminder or a pool task in place."""
     if "to" in request:
         request["to"] = [names.address(address) for address in request["to"]]
     if "keys" in request:
         request["keys"] = [[msg_id, names[gid]] for msg_id, gid in request["keys"]]
     if "claim" in request:
         request["claim"] = names.claim(request["claim"])
-    if "shared" in request:
-        request["shared"] = [names[gid] for gid in request["shared"]]
+    for field in request.keys() & {"shared", "tried"}:
+        request[field] = [names[gid] for gid in request[field]]
     if announced := request.get("worktree", {}).get("announced"):
         request["worktree"]["announced"] = {names[gid]: seen for gid, seen in announced.items()}
 

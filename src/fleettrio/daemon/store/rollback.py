@@ -48,6 +48,12 @@ _DOUBT_SENT = (
     " WHERE kind IN ('SEND', 'REPLY', 'BROADCAST') AND to_host <> '' AND owes = '' AND (reason = ?3 OR state = 'failed'"
     " AND (said_by <> 'peer' OR reason LIKE 'refused: %') AND expires_at > ?4)"
 )
+# A pool task may have gone to any member, which would not recognise a copy that went to another.
+_DOUBT_TASKS = (
+    "UPDATE outbox SET state = 'unconfirmed', reason = ?, detail = '', said_by = ?, recalling = 0"
+    " WHERE msg_id IN (SELECT id FROM due WHERE what = 'task')"
+)
+_DROP_TASKS = "DELETE FROM due WHERE what = 'task'"
 _DOUBT_QUEUED = "UPDATE outbox SET state = 'outcome-unknown', reason = ?, detail = '' WHERE state = 'queued'"
 _DOUBT_RETRIED = "UPDATE outbox SET said_by = ? WHERE said_by = ''"
 # A host grants far fewer than one claim per millisecond, so the time exceeds every fencing token that it has forgotten.
@@ -125,6 +131,8 @@ def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
     copied_at = int(read_setting(connection, SETTING) or 0)
     write_setting(connection, CREATED_SETTING, now)
     connection.execute(_DOUBT_SENT, (LEDGER_LOST, COPIES, DEFERRED, copied_at))
+    connection.execute(_DOUBT_TASKS, (LEDGER_LOST, COPIES))
+    connection.execute(_DROP_TASKS)
     connection.execute(_DOUBT_QUEUED, (LEDGER_LOST,))
     connection.execute(_DOUBT_RETRIED, (COPIES,))
     connection.execute(_DOUBT_PUSHED, (LEDGER_LOST, CALL))

@@ -40,6 +40,7 @@ from fleettrio.core.model.actions import (
 )
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.notify.nudges import NUDGE
+from fleettrio.core.outbound.pool import TASK
 from fleettrio.daemon.store.inserts import insert_many
 from fleettrio.daemon.store.journal import encode_step
 from fleettrio.daemon.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable
@@ -102,7 +103,9 @@ class Statements:
     def add(self, transaction: Transaction) -> None:
         at = transaction.at
         for action in transaction.actions:  # message actions dominate, so they bypass the slower `match`
-            if type(action) is RecordSent:
+            if type(action) is RecordSent and action.row.pool and action.before and action.before.gid != action.row.gid:
+                self._sent.move(action.row, action.before, _sent_steps(action.row, action.before, at))
+            elif type(action) is RecordSent:
                 self._sent.put(action.row, action.before, _sent_steps(action.row, action.before, at))
             elif type(action) is RecordInbox:
                 self._inbox.put(action.row, action.before, _inbox_steps(action.row, action.before, at))
@@ -130,6 +133,8 @@ class Statements:
                 self._add("bus", _BUS, (msg_id, gid, b"", b"", b"", body))
             case DropBody(msg_id=msg_id, gid=gid):
                 self._add("bus", _DROP_BODY, (msg_id, gid))
+            case RecordJob(row=job) if job.what == TASK:  # no journal entry: its outbox row has the history
+                self._add("due", _JOB, JOB.values(job))
             case RecordKey(key=key, sender=sender, msg_ids=msg_ids):
                 self._add("idempotency", _KEY, (key, sender, json.dumps(msg_ids), at))
             case RecordSetting(key=key, value=value):
@@ -196,6 +201,14 @@ class _MessageRows(Generic[M]):
         self._table = table
         self._upserts: dict[_Key, tuple[M, str]] = {}
         self._updates: dict[_Key, tuple[M, M, str]] = {}
+        self._moves: dict[MsgId, Gid] = {}
+
+    def move(self, row: M, before: M, steps: str) -> None:
+        """Queue a write of `row`, the only one of its message, which had another gid. Its history moves with it."""
+        key = (before.msg_id, before.gid)
+        pending = self._upserts.pop(key, None) or self._updates.pop(key, None)
+        self._moves[row.msg_id] = row.gid
+        self._upserts[row.msg_id, row.gid] = row, (pending[-1] if pending else "") + steps
 
     def put(self, row: M, before: M | None, steps: str) -> None:
         """Queue a write of `row`. `before` is its previous value, or None if that is unknown."""
@@ -213,6 +226,8 @@ class _MessageRows(Generic[M]):
             self._upserts[key] = row, steps
 
     def write(self, connection: sqlite3.Connection) -> None:
+        if self._moves:
+            connection.executemany(self._table.move, list(self._moves.items()))
         if self._upserts:
             rows = [(*self._table.values(row), steps) for row, steps in self._upserts.values()]
             insert_many(connection, self._table.upsert, rows)

@@ -193,8 +193,8 @@ class SendMethods:
         if params.after_s and params.key:
             text = "--key cannot be combined with --after"
             raise CallError(USAGE, "usage", text, "omit --key; `fleettrio cancel ID` removes a scheduled send")
-        if params.queue and params.live:
-            raise CallError(USAGE, "usage", "--queue cannot be combined with --live", "omit one of them")
+        if params.any or params.queue:
+            _check_queueing(params)
         expires_s, after_ms = params.expires_s, delay_ms(params.after_s, "--after")
         expires_in_ms = None if expires_s is None else lifetime_ms(expires_s, Kind.SEND, params.when)
         if params.claim:
@@ -211,7 +211,7 @@ class SendMethods:
             sender=sender,
             to=to,
             body=params.body,
-            msg_ids=self._executor.new_msg_ids(len(to), wall),
+            msg_ids=self._executor.new_msg_ids(1 if params.any else len(to), wall),
             trace_id=self._executor.new_trace_id(),
             when=params.when,
             intent=params.intent,
@@ -219,6 +219,7 @@ class SendMethods:
             expires_in_ms=expires_in_ms,
             wants_reply=params.wants_reply,
             live=params.live,
+            any=params.any is True,
             queue=params.queue is True,
             supersedes=supersedes,
             on_stale="drop" if params.on_stale == "drop" else None,
@@ -384,7 +385,7 @@ class SendMethods:
 
     def _rows(self, result: object) -> list[SentRow]:
         assert isinstance(result, calls.Accepted)
-        return [self._gateway.outbox.get((row.msg_id, row.gid)) or row for row in result.rows]
+        return list(map(self._gateway.outbox.latest, result.rows))
 
     def _now(self) -> WallMs:
         return self._executor.clock.now().wall
@@ -393,6 +394,16 @@ class SendMethods:
 def _is_plain(params: schema.Send) -> bool:
     """Return whether a send needs neither a store look-up nor a worktree snapshot."""
     return not (params.key or params.supersedes or params.cwd or params.paths or params.on_stale == "drop")
+
+
+def _check_queueing(params: schema.Send) -> None:
+    """Raise `CallError` if an option needs a link now, or a recipient that a pool has yet to choose."""
+    conflicts: dict[str, object] = {"--live": params.live}
+    if params.any:
+        conflicts |= {"--claim": params.claim, "--supersedes": params.supersedes, "--remind": params.remind_s}
+    if other := next((option for option, is_set in conflicts.items() if is_set), None):
+        text = f"{'--any' if params.any else '--queue'} cannot be combined with {other}"
+        raise CallError(USAGE, "usage", text, "omit one of them")
 
 
 def _trace_of(rows: Sequence[SentRow]) -> TraceId:

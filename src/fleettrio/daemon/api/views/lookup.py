@@ -130,6 +130,8 @@ class Lookup:
 
     def _just_sent(self, message_id: str) -> list[SentRow]:
         """Find a direct message among the newest open ones by its full id, as a `wait` after a `send` does."""
+        if task := self._gateway.outbox.tasks.get(MsgId(message_id)):
+            return [task]
         newest = itertools.islice(reversed(self._gateway.outbox.rows.values()), _NEWEST)
         return [row for row in newest if row.msg_id == message_id and row.kind in (Kind.SEND, Kind.REPLY)]
 
@@ -160,5 +162,8 @@ class Lookup:
 
     async def refresh(self, row: SentRow) -> SentRow:
         """Return the current version of `row`, from memory if possible and otherwise from the store."""
+        if row.pool:  # its key may have changed
+            stored = [] if row.msg_id in self._gateway.outbox.tasks else (await self._store.find(row.msg_id))[1]
+            return self._gateway.outbox.latest(next(iter(stored), row))
         latest = self._gateway.outbox.get(row.key)
         return latest or await self._store.sent(row.msg_id, row.gid) or row

@@ -49,7 +49,7 @@ def sent_view(
     recipient = group_name(row.to) if row.is_head else gateway.leads.correspondent(row)
     if row.kind == Kind.SPAWN and row.state is SentState.READY:
         recipient = f"{row.detail}@{row.to_host}"
-    elif (row.gid, row.to_host) == (gateway.settings.me.gid, gateway.settings.me.host):
+    elif (row.gid, row.to_host) == (gateway.settings.me.gid, gateway.settings.me.host) and not row.pool:
         recipient = row.to_host  # a control request to this host: use the name that other hosts see
     sentence = tally(row, members) if row.is_head else sent_status_text(row, recipient, gateway, now, tools=tools)
     state, exit_code = _state_and_exit_code(row)
@@ -64,7 +64,8 @@ def sent_view(
         direction="out",
         sender=gateway.roster.address(row.sender, gateway.settings.me.host),
         recipient=recipient,
-        gid=row.gid,
+        gid="" if row.is_unassigned else row.gid,
+        pool=row.pool,
         state=state,
         reason=reason,
         detail=detail,
@@ -92,7 +93,7 @@ def sent_view(
 def sent_status(row: SentRow) -> SentStatus:
     """Build the compact status of a sent message, as `send_many` returns it."""
     state, exit_code = _state_and_exit_code(row)
-    return SentStatus(row.msg_id, row.gid, state, _reason(row), row.detail, exit_code)
+    return SentStatus(row.msg_id, "" if row.is_unassigned else row.gid, state, _reason(row), row.detail, exit_code)
 
 
 def _state_and_exit_code(row: SentRow) -> tuple[str, int]:

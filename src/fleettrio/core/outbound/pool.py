@@ -1,0 +1,315 @@
+"""Queue the tasks of `send --any` on this host, and hand each to one free member of its pool.
+
+    queued ──a member is free──► sent to that member, like any message ──► its outcome
+      ▲ └──► expired, recalled           │
+      └──it provably did not arrive──────┘   (it was never published, the member is gone, or it was withdrawn)
+
+A task has one id and one outbox row. The row is addressed to this gateway while the task is queued, and moves to the
+member that gets it. A job holds the request for as long as the task may be handed out again.
+
+Invariants:
+1. A task returns to the queue only if no copy of it can be delivered: a timeout never suffices.
+2. A task that has waited in a member's inbox for `OVERDUE_S` is withdrawn with a recall, if a member that is known to
+   be running has nothing to do. The recall fails if a client has fetched the task.
+3. A task never goes again to a member whose host has recorded an outcome for it, since that host would refuse the id.
+4. A task whose publish has no result, or that the broker lost, is resent to the same member.
+"""
+
+from __future__ import annotations
+
+import bisect
+from collections.abc import Iterable
+
+import msgspec
+
+from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
+from fleettrio.core.inbound.loop_guard import LOOP
+from fleettrio.core.model.actions import Action, DropJob, Fail, RecordJob, RecordSent
+from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, CallRegistry, SendCall
+from fleettrio.core.model.envelopes import GatewayIdentity, sent_row
+from fleettrio.core.model.handlers import TimerHandlers
+from fleettrio.core.model.requests import CancelRequested, RetryRequested, SendRequested
+from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState
+from fleettrio.core.model.timers import Timers
+from fleettrio.core.outbound.pool_members import Members
+from fleettrio.core.outbound.send import Sender
+from fleettrio.core.outbound.stored_send import load_request, restore_send, store_send
+from fleettrio.core.state.outbox import SLOW_LINK, Outbox
+from fleettrio.core.state.outcomes import is_open, refusal_reason
+from fleettrio.errors import FAILED, MalformedEnvelope
+from fleettrio.ids import Gid, MsgId, Now, Seconds
+from fleettrio.wire.envelope import encode_envelope
+from fleettrio.wire.plain import dump_plain
+
+__all__ = ("MAX_BYTES", "MAX_TASKS", "OVERDUE_S", "TASK", "Pools")
+
+TASK = "task"
+MAX_TASKS, MAX_BYTES = 10_000, 256 * 1024 * 1024
+TICK_S = 1.0
+OVERDUE_S = 2.0
+_TIMER = ("pools",)
+_DEFAULT_PRIORITY = 4
+_MEMBER_GONE = ("recipient-gone", "stopped")
+
+_Pool = tuple[tuple[str, ...], Gid]
+"""The addresses of a pool, and the sender, which is never a member."""
+_Rank = tuple[int, MsgId]
+
+
+class _Task(msgspec.Struct, frozen=True):
+    job: ScheduledJob
+    pool: _Pool
+    rank: _Rank
+    tried: frozenset[Gid]
+
+
+class Pools:
+    """Holds the queue of each pool, and follows each task until it is delivered."""
+
+    def __init__(
+        self,
+        me: GatewayIdentity,
+        roster: Roster,
+        members: Members,
+        outbound: Sender,
+        outbox: Outbox,
+        calls: CallRegistry,
+        timers: Timers,
+        jobs: Iterable[ScheduledJob],
+    ) -> None:
+        self._me = me
+        self._roster = roster
+        self.members = members
+        self._outbound = outbound
+        self._outbox = outbox
+        self._calls = calls
+        self._timers = timers
+        self._tasks: dict[MsgId, _Task] = {}
+        self._bytes = 0
+        self.queues: dict[_Pool, list[_Rank]] = {}
+        """The queued tasks of each pool, in the order in which they are handed out."""
+        self._handed_out: dict[MsgId, Seconds] = {}
+        """When to check each task that is on its way to a member or in its inbox."""
+        self._seen: tuple[int, int] | None = None
+        """The roster's change counts at the last `hand_out`, or None if something else has changed since."""
+        self._is_suspended = False
+        for job in jobs:
+            self._remember(job)
+        self.timer_handlers: TimerHandlers = {_TIMER[0]: self._on_tick}
+
+    def start(self, now: Now) -> list[Action]:
+        """Rebuild the queues from the jobs and the outbox, at start-up and after a store failure."""
+        self.queues, self._handed_out, self._is_suspended = {}, {}, False
+        self.members.clear()
+        actions = [action for msg_id in list(self._tasks) if not self._row(msg_id) for action in self.release(msg_id)]
+        return [*actions, *(action for row in self._outbox.tasks.values() for action in self.on_changed(row, now))]
+
+    # --- requests
+
+    def submit(self, event: SendRequested, now: Now) -> list[Action]:
+        """Queue a task. It is handed out at the end of this batch if a member is free."""
+        pool = ",".join(event.to)
+        if (replayed := self._outbound.keys.replay_by_address(event, pool)) is not None:
+            return replayed
+        if error := self.check(event):
+            return [error]
+        step = event.step or self._outbound.next_hop(self._roster.entities[event.sender])
+        envelope = self._outbound.envelope(event, event.msg_ids[0], self._gateway, step, now)
+        row = sent_row(envelope, encode_envelope(envelope), event.body, self._me.gid, self._me.host)
+        row = self._unassigned(msgspec.structs.replace(row, pool=pool))
+        members = self.members.of(event.to, event.sender) if event.worktree else ()
+        announced = {member.gid: self._roster.repo_and_head(member.gid) for member in members}
+        request = dump_plain(store_send(event, step, announced))
+        job = ScheduledJob(
+            id=row.msg_id, what=TASK, at=row.expires_at, sender=row.sender, made_at=row.ts, request=request
+        )
+        self._remember(job)
+        self._outbox.accept(row, now)
+        self._calls.add_send(SendCall(event.call, {row.key: row}))
+        keyed = self._outbound.keys.register(event.key, event.sender, {row.key: row})
+        return [RecordSent(row), RecordJob(job), *([keyed] if keyed else []), *self.on_changed(row, now)]
+
+    def check(self, event: SendRequested) -> Fail | None:
+        """Return the error that rejects a task, such as an address that no agent has."""
+        if error := self._outbound.recipients.check_request(event, self._gateway):
+            return error
+        for address in event.to:
+            if not self._roster.matching(address) and isinstance(
+                found := self._roster.resolve(address), UnknownRecipient
+            ):
+                return Fail(event.call, FAILED, "no-such-recipient", found.message, found.hint, found.tool_hint)
+        if not self.members.of(event.to, event.sender):
+            text = (
+                f"{', '.join(event.to)} matches only you or agents on bridged hosts, which cannot take a pool's tasks"
+            )
+            return Fail(event.call, FAILED, "no-such-recipient", text, "send it to one agent, as NAME@HOST")
+        if len(self._tasks) >= MAX_TASKS or self._bytes + len(event.body) > MAX_BYTES:
+            text = f"this host has queued its limit of {MAX_TASKS} pool tasks or {MAX_BYTES >> 20} MiB"
+            return Fail(event.call, FAILED, "too-many", text, "wait for some to finish, or start more workers")
+        return None
+
+    def release(self, msg_id: MsgId) -> list[Action]:
+        """Never hand out a task again, because it has an outcome or its sender has cancelled it."""
+        self._handed_out.pop(msg_id, None)
+        task = self._forget(msg_id)
+        if task is None:
+            return []
+        self._dequeue(task)
+        return [DropJob(task.job)]
+
+    def position(self, row: SentRow) -> int:
+        """Return how many tasks of the same sender and pool are ahead of a queued one."""
+        task = self._tasks.get(row.msg_id)
+        return bisect.bisect_left(self.queues.get(task.pool, ()), task.rank) if task else 0
+
+    # --- outcomes
+
+    def reclaim(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
+        """Return a task to its queue if `row` proves that it did not reach its member. Otherwise return None."""
+        task = self._tasks.get(row.msg_id)
+        if task is None or row.is_unassigned or now.wall >= row.expires_at or not _never_arrived(row):
+            return None
+        self.members.on_task_changed(row, now)
+        actions: list[Action] = []
+        if row.said_by == "peer":
+            request = dump_plain({**load_request(task.job.request), "tried": sorted({*task.tried, row.gid})})
+            self._remember(job := msgspec.structs.replace(task.job, request=request))
+            actions.append(RecordJob(job))
+        why = f"{self._roster.address(row.gid, row.to_host)}: {refusal_reason(row.reason) or 'withdrawn'}"
+        queued = msgspec.structs.replace(self._unassigned(row), reason="", detail=why, recalling=False, at=now.wall)
+        return [*actions, *self._outbox.move(before, queued, now, left=row)]
+
+    def on_changed(self, row: SentRow, now: Now) -> list[Action]:
+        """Follow a change to a task's row."""
+        self._seen = None
+        if self._tasks:
+            self._timers.set_if_unset(_TIMER, Seconds(now.mono + TICK_S))
+        if not row.is_unassigned:
+            self.members.on_task_changed(row, now)
+        task = self._tasks.get(row.msg_id)
+        if task is None or not is_open(row):
+            return self.release(row.msg_id)
+        self._dequeue(task)
+        if row.state is SentState.QUEUED:
+            self._handed_out.pop(row.msg_id, None)
+            bisect.insort(self.queues.setdefault(task.pool, []), task.rank)
+        else:
+            self._handed_out.setdefault(row.msg_id, Seconds(now.mono + OVERDUE_S))
+        return []
+
+    # --- handing out
+
+    def hand_out(self, now: Now) -> list[Action]:
+        """Give each free member the first task that it may take. The pool with the oldest task chooses first."""
+        changes = self._roster.entities.changes, self._roster.remote_entities.changes
+        if changes == self._seen or self._is_suspended:
+            return []
+        actions: list[Action] = []
+        for pool, queue in sorted(self.queues.items(), key=lambda item: item[1][0]):
+            if pool[1] not in self._roster.entities:
+                rows = [row for _, msg_id in queue if (row := self._row(msg_id))]
+                actions += [action for row in rows for action in self._outbox.end_queued(row, SentState.RECALLED, now)]
+            for member in self.members.free(*pool, now) if queue else ():
+                tasks = (self._tasks[msg_id] for _, msg_id in queue)
+                if task := next((task for task in tasks if member.gid not in task.tried), None):
+                    actions += self._send(task, member, now)
+        self._seen = changes
+        return actions
+
+    def _send(self, task: _Task, member: Target, now: Now) -> list[Action]:
+        queued = self._outbox.tasks[task.job.id]
+        if queued.expires_at <= now.wall:
+            return self._outbox.end_queued(queued, SentState.EXPIRED, now)
+        event = restore_send(task.job, load_request(task.job.request), now)
+        # A new timestamp, or a host that joined since would take the task for one that its lost store had seen.
+        event = msgspec.structs.replace(event, expires_in_ms=queued.expires_at - now.wall)
+        assert event.step is not None
+        envelope = self._outbound.envelope(event, queued.msg_id, member, event.step, now)
+        return self._outbound.router.hand_out(queued, member, envelope, event.body, now)
+
+    def _on_tick(self, _: tuple[str, ...], now: Now) -> list[Action]:
+        """Notice the changes that have no event, and look after the tasks that have not been delivered in time."""
+        self._seen = None
+        if self._is_suspended or not self._tasks:
+            return []
+        self._timers.set(_TIMER, Seconds(now.mono + TICK_S))
+        actions: list[Action] = []
+        reserved: set[Gid] = set()
+        for msg_id, check_at in list(self._handed_out.items()):
+            row = self._row(msg_id)
+            if row is None or row.expires_at <= now.wall:
+                actions += self.release(msg_id)
+                continue
+            is_being_sent = row.state in AWAITING_CONFIRM or row.reason == SLOW_LINK
+            if now.mono < check_at or is_being_sent or row.recalling or not self.members.is_reachable(row, now):
+                continue
+            task, self._handed_out[msg_id] = self._tasks[msg_id], Seconds(now.mono + OVERDUE_S)
+            if row.reason != LOOP and self._has_taker(task, reserved, now):
+                actions += self._outbound.cancel(CancelRequested(NO_CALL, row), now)
+            elif row.state is SentState.OUTCOME_UNKNOWN or self._outbox.is_absent(row):
+                resend = RetryRequested(NO_CALL, row, load_request(task.job.request)["body"])
+                actions += self._outbound.resend(resend, now)
+        return actions
+
+    def _has_taker(self, task: _Task, reserved: set[Gid], now: Now) -> bool:
+        """Reserve a running member that has nothing to do and may take the task, if there is one."""
+        for member in () if task.pool in self.queues else self.members.free(*task.pool, now):
+            if member.gid not in reserved and member.gid not in task.tried and self.members.is_running(member, now):
+                reserved.add(member.gid)
+                return True
+        return False
+
+    # --- bookkeeping
+
+    @property
+    def _gateway(self) -> Target:
+        """The recipient of a queued task."""
+        return Target(self._me.gid, self._me.host, "a pool", "push")
+
+    def _unassigned(self, row: SentRow) -> SentRow:
+        gid, host = self._me.gid, self._me.host
+        return msgspec.structs.replace(row, gid=gid, to=gid, to_host=host, state=SentState.QUEUED, said_by="")
+
+    def _row(self, msg_id: MsgId) -> SentRow | None:
+        return self._outbox.tasks.get(msg_id)
+
+    def _remember(self, job: ScheduledJob) -> None:
+        try:
+            request = load_request(job.request)
+        except MalformedEnvelope:
+            return  # its row expires
+        self._forget(job.id)
+        rank = -request.get("priority", _DEFAULT_PRIORITY), job.id
+        self._tasks[job.id] = _Task(job, (tuple(request["to"]), job.sender), rank, frozenset(request.get("tried", ())))
+        self._bytes += len(job.request)
+
+    def _forget(self, msg_id: MsgId) -> _Task | None:
+        task = self._tasks.pop(msg_id, None)
+        self._bytes -= len(task.job.request) if task else 0
+        return task
+
+    def _dequeue(self, task: _Task) -> None:
+        queue = self.queues.get(task.pool, [])
+        index = bisect.bisect_left(queue, task.rank)
+        if queue[index : index + 1] == [task.rank]:
+            del queue[index]
+            if not queue:
+                del self.queues[task.pool]
+
+    # --- store failures
+
+    def suspend(self) -> None:
+        """Hand out nothing until `start` is called again."""
+        self._is_suspended = True
+
+    def undo_drop(self, action: DropJob, _: Now) -> None:
+        """Keep a job that the store failed to delete. `start` deletes the jobs whose tasks were never stored."""
+        self._remember(action.row)
+
+
+def _never_arrived(row: SentRow) -> bool:
+    """Return whether the outcome rules out a delivery, for a reason that need not apply to another member."""
+    if row.state is SentState.RECALLED:
+        return row.said_by == "peer"
+    is_gone = row.said_by == "peer" and refusal_reason(row.reason) in _MEMBER_GONE
+    return row.state is SentState.FAILED and (row.said_by == "own" or is_gone)

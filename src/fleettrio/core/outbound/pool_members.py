@@ -1,0 +1,117 @@
+"""Decide which members of a pool are free for a task, from the roster and from the tasks that this host handed out.
+
+A member is free if its host is reachable, it is idle, and it has no task from this host. A delivered task stops
+counting after `HOLD_S` even without a reply, since not every agent reports the end of its work. The member's status
+then decides, and at worst a second task waits in its inbox, from where it can be withdrawn.
+
+A member whose tasks fail rests for 1 s, and twice as long after each further failure. Otherwise a broken agent would be
+free more often than the others, and fail most of a batch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from fleettrio.core.fleet.links import Links
+from fleettrio.core.fleet.presence import DEBOUNCE_S
+from fleettrio.core.fleet.roster import Roster, Target
+from fleettrio.core.model.rows import DELIVERED_STATES, Entity, PeerEntity, SentRow, SentState
+from fleettrio.core.model.timers import EARLIEST, NEVER
+from fleettrio.core.state.outcomes import is_open
+from fleettrio.ids import Gid, MsgId, Now, Seconds
+from fleettrio.wire.envelope import Kind
+
+__all__ = ("HOLD_S", "Members")
+
+HOLD_S = 10.0
+MAX_REST_S = 60.0
+STATUS_LAG_S = DEBOUNCE_S + 0.5
+"""How long a remote agent may still be announced as working after its turn."""
+_MAX_RECORDS = 4_096
+
+
+class _Record(msgspec.Struct):
+    """What this host's tasks have shown about one member."""
+
+    task: MsgId | None = None
+    busy_until: Seconds = EARLIEST
+    finished_at: Seconds = EARLIEST
+    rest_s: float = 0.0
+
+
+_NO_RECORD = _Record()
+
+
+class Members:
+    """Tracks the availability of the agents that may take pool tasks."""
+
+    def __init__(self, roster: Roster, links: Links) -> None:
+        self._roster = roster
+        self._links = links
+        self._records: dict[Gid, _Record] = {}
+
+    def of(self, addresses: Iterable[str], sender: Gid) -> list[Target]:
+        """Return the agents that match. The sender is left out, and so are bridged agents, whose status is unknown."""
+        found = {target.gid: target for address in addresses for target in self._roster.matching(address)}
+        return [target for target in found.values() if target.gid != sender and target.host not in self._roster.bridged]
+
+    def free(self, addresses: Iterable[str], sender: Gid, now: Now) -> list[Target]:
+        """Return the free members: first those known to be running, and among them the longest without a task."""
+        free = [target for target in self.of(addresses, sender) if self._is_free(target, now)]
+        return sorted(free, key=lambda target: (not self.is_running(target, now), self._record(target).busy_until))
+
+    def is_running(self, target: Target, now: Now) -> bool:
+        """Return whether a free member would take a task now. A pull client is idle whether or not it is running."""
+        entity = self._entity(target)
+        return entity.takes == "push" or entity.wakes or now.mono < self._record(target).finished_at + HOLD_S
+
+    def is_reachable(self, target: Target | SentRow, now: Now) -> bool:
+        """Return whether the host of a member, or of a task that one has, is online."""
+        host = target.host if isinstance(target, Target) else target.to_host
+        if self._roster.is_local(host):
+            return True
+        return not self._roster.is_offline(host, now.wall) and not self._links.link_for(host, Kind.SEND).send_error()
+
+    def on_task_changed(self, row: SentRow, now: Now) -> None:
+        """Update the member that has the task of `row`."""
+        record = self._records.get(row.gid) or self._new_record(row.gid)
+        if is_open(row):
+            record.task, record.busy_until = row.msg_id, NEVER
+            return
+        is_finished = bool(row.answered_by or row.answer)
+        if is_finished:
+            record.finished_at = now.mono
+        if record.task != row.msg_id:
+            return
+        if row.answered_by or (row.state in DELIVERED_STATES and not row.wants_reply):
+            wait_s = record.rest_s = 0.0
+        elif row.state in DELIVERED_STATES and not is_finished:
+            wait_s = HOLD_S
+        elif row.state in (SentState.RECALLED, SentState.EXPIRED) or row.reason == "stale-dropped":
+            wait_s = 0.0
+        else:
+            wait_s = record.rest_s = min(2 * record.rest_s or 1.0, MAX_REST_S)
+        record.busy_until = Seconds(now.mono + wait_s)
+
+    def clear(self) -> None:
+        self._records.clear()
+
+    def _is_free(self, target: Target, now: Now) -> bool:
+        entity, record = self._entity(target), self._record(target)
+        if now.mono < record.busy_until or entity.full or not self.is_reachable(target, now):
+            return False
+        may_lag = isinstance(entity, PeerEntity) and now.mono < record.finished_at + STATUS_LAG_S
+        return entity.status == "idle" or (entity.status == "working" and may_lag)
+
+    def _entity(self, target: Target) -> Entity | PeerEntity:
+        return self._roster.entities.get(target.gid) or self._roster.remote_entities[target.gid]
+
+    def _record(self, target: Target) -> _Record:
+        return self._records.get(target.gid, _NO_RECORD)
+
+    def _new_record(self, gid: Gid) -> _Record:
+        if len(self._records) >= _MAX_RECORDS:
+            self._records = {known: record for known, record in self._records.items() if self._roster.knows(known)}
+        return self._records.setdefault(gid, _Record())

@@ -1,0 +1,310 @@
+"""A task sent with `any` reaches exactly one free member of its pool."""
+
+from __future__ import annotations
+
+import pytest
+
+from fleettrio.core.agents.listeners import LAPSE_S
+from fleettrio.core.model import events as ev
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.calls import WaitResult
+from fleettrio.core.outbound import pool
+from fleettrio.core.outbound.pool_members import HOLD_S
+from fleettrio.wire.envelope import Kind
+from tests.support.core.builders import TRACE, Host, World, agent
+
+LOST = ev.SessionClosed(1, "link lost")
+
+
+class Pool:
+    """Hosts alpha, the sender's, and beta, with agents in the role `worker`."""
+
+    def __init__(self, *members: str, takes: str = "push") -> None:
+        self.world = World("alpha", "beta")
+        self.alpha, self.beta = self.world.hosts
+        self.hosts: dict[str, Host] = {}
+        self.world.open()
+        for address in members:
+            self.join(address, takes=takes)
+
+    def join(self, address: str, takes: str = "push") -> None:
+        name, _, host_name = address.partition("@")
+        host = self.hosts[name] = self.alpha if host_name == "alpha" else self.beta
+        host.run(ask.AttachRequested(host.call(), agent(name, host_name, role="worker", takes=takes)))
+        self.wait(1)
+
+    def wait(self, seconds: int) -> None:
+        for _ in range(seconds):
+            self.world.clock.advance(1)
+            for host in self.world.hosts:
+                if host.gateway.link.is_open:
+                    host.run(ev.HeartbeatDue())
+                host.expire()
+            self.world.settle()
+
+    def send(self, count: int = 1, to: str = "role:worker", **fields) -> list[str]:
+        ids = [self.alpha.send(to, sender="lead", any=True, **fields) for _ in range(count)]
+        self.world.settle()
+        return ids
+
+    def holder(self, task: str) -> str:
+        """Return the member that the sender's only row for the task names, or else its state."""
+        (row,) = [row for row in self.alpha.outbox.values() if row.msg_id == task]
+        return next((name for name, host in self.hosts.items() if host.gid(name) == row.gid), str(row.state))
+
+    def finish(self, task: str) -> None:
+        name = self.holder(task)
+        host = self.hosts[name]
+        if host.entities[host.gid(name)].takes == "push":
+            host.inject(task, name)
+        else:
+            host.drain(name)
+        host.reply(task, name)
+        host.run(ev.AgentSeen(host.gid(name), "idle"))
+        self.world.settle()
+
+    @property
+    def result(self):
+        return self.alpha.results[max(self.alpha.results)]
+
+
+def test_each_member_has_one_task_at_a_time_and_the_rest_wait_in_order() -> None:
+    fleet = Pool("near@alpha", "far@beta")
+    tasks = fleet.send(4)
+    assert list(map(fleet.holder, tasks)) == ["near", "far", "queued", "queued"]
+    fleet.finish(tasks[1])
+    fleet.finish(tasks[2])
+    assert list(map(fleet.holder, tasks)) == ["near", "far", "far", "far"]
+    assert not fleet.alpha.gateway.unreported_failures(fleet.alpha.gid("lead"))
+
+
+def test_higher_priority_goes_first() -> None:
+    fleet = Pool("far@beta")
+    (running, ordinary), (urgent,) = fleet.send(2), fleet.send(priority=9)
+    fleet.finish(running)
+    assert (fleet.holder(ordinary), fleet.holder(urgent)) == ("queued", "far")
+
+
+@pytest.mark.parametrize("member", ["near@alpha", "far@beta"])
+def test_wait_follows_a_queued_task_to_its_member(member: str) -> None:
+    fleet = Pool(member)
+    first, second = fleet.send(2)
+    call = fleet.alpha.await_answer(second, "lead")
+    fleet.finish(first)
+    assert call not in fleet.alpha.results
+    fleet.finish(second)
+    result = fleet.alpha.results[call]
+    assert isinstance(result, WaitResult)
+    assert (len(result.rows), len(result.answers)) == (1, 1)
+    assert not fleet.alpha.jobs
+
+
+def test_queue_survives_a_restart_and_serves_a_member_that_starts_later() -> None:
+    fleet = Pool("far@beta")
+    tasks = fleet.send(2)
+    fleet.alpha.start()
+    fleet.alpha.open()
+    fleet.wait(2)
+    assert list(map(fleet.holder, tasks)) == ["far", "queued"]
+    fleet.join("late@beta")
+    assert list(map(fleet.holder, tasks)) == ["far", "late"]
+
+
+def test_task_waits_while_no_member_is_available_and_then_expires() -> None:
+    fleet = Pool("far@beta")
+    fleet.beta.run(ev.AgentSeen(fleet.beta.gid("far"), "away"))
+    fleet.wait(2)
+    (task,) = fleet.send(expires_in_ms=5_000)
+    assert [row.state for row in fleet.result.rows] == ["queued"]
+    fleet.wait(5)
+    assert fleet.holder(task) == "expired"
+    assert not fleet.alpha.jobs
+
+
+@pytest.mark.parametrize("to", ["role:nobody", "lead"])
+def test_pool_without_members_is_refused(to: str) -> None:
+    fleet = Pool("far@beta")
+    fleet.send(to=to)
+    assert fleet.result.reason == "no-such-recipient"
+
+
+def test_tasks_past_the_limit_are_refused(monkeypatch) -> None:
+    monkeypatch.setattr(pool, "MAX_TASKS", 2)
+    fleet = Pool("far@beta")
+    fleet.send(3)
+    assert fleet.result.reason == "too-many"
+
+
+def test_repeated_key_returns_the_task_wherever_it_is() -> None:
+    fleet = Pool("far@beta")
+    (first,), (task,) = fleet.send(), fleet.send(key="k", body=b"same")
+    fleet.finish(first)
+    fleet.send(key="k", body=b"same")
+    assert [row.key for row in fleet.result.rows] == [(task, fleet.beta.gid("far"))]
+    fleet.send(key="k", body=b"other")
+    assert fleet.result.reason == "key-conflict"
+
+
+def test_cancelled_task_goes_to_nobody_else() -> None:
+    fleet = Pool("far@beta")
+    tasks = fleet.send(2)
+    for task in reversed(tasks):
+        fleet.alpha.cancel(task)
+    fleet.alpha.start()
+    fleet.alpha.open()
+    fleet.join("near@alpha")
+    fleet.wait(3)
+    assert [fleet.alpha.sent_state(task) for task in tasks] == ["recalled", "recalled"]
+
+
+def test_task_that_was_never_published_goes_to_another_member() -> None:
+    fleet = Pool("far@beta")
+    task = fleet.alpha.send("role:worker", sender="lead", any=True)
+    fleet.alpha.pop_publishes()
+    fleet.alpha.run(LOST)
+    assert [row.state for row in fleet.result.rows] == ["queued"]
+    fleet.join("near@alpha")
+    assert fleet.holder(task) == "near"
+
+
+def test_task_that_may_have_arrived_is_resent_only_to_the_same_member() -> None:
+    fleet = Pool("far@beta")
+    task = fleet.alpha.send("role:worker", sender="lead", any=True)
+    (publish,) = fleet.alpha.pop_publishes()
+    fleet.alpha.write_publish(publish)
+    fleet.alpha.run(LOST)
+    fleet.join("near@alpha")
+    fleet.wait(60)
+    assert fleet.holder(task) == "far"
+    fleet.alpha.run(ev.AgentSeen(fleet.alpha.gid("near"), "working"))
+    fleet.alpha.open()
+    fleet.wait(3)
+    assert fleet.beta.state(task, "far") == "waiting"
+
+
+@pytest.mark.parametrize("member", ["gone@alpha", "gone@beta"])
+def test_task_of_a_removed_member_goes_to_another(member: str) -> None:
+    fleet = Pool(member)
+    (task,) = fleet.send()
+    host = fleet.hosts["gone"]
+    host.run(ask.DetachRequested(host.call(), host.gid("gone"), forget=True))
+    fleet.join("other@beta")
+    assert fleet.holder(task) == "other"
+    assert not fleet.alpha.gateway.unreported_failures(fleet.alpha.gid("lead"))
+
+
+@pytest.mark.parametrize("host", ["alpha", "beta"])
+def test_task_is_withdrawn_from_a_stopped_client_only_for_one_that_is_running(host: str) -> None:
+    fleet = Pool(f"stopped@{host}", takes="pull")
+    (task,) = fleet.send()
+    fleet.join("other@beta", takes="pull")
+    fleet.wait(10)
+    assert fleet.holder(task) == "stopped"
+    fleet.beta.pull("other", wait=True)
+    fleet.wait(5)
+    assert (fleet.holder(task), fleet.beta.state(task, "other")) == ("other", "offered")
+    assert fleet.hosts["stopped"].drain("stopped") == []
+
+
+@pytest.mark.parametrize("host", ["alpha", "beta"])
+def test_task_that_a_client_has_fetched_goes_to_nobody_else(host: str) -> None:
+    fleet = Pool(f"slow@{host}", takes="pull")
+    (task,) = fleet.send()
+    fleet.hosts["slow"].pull("slow")
+    fleet.join("other@beta")
+    fleet.wait(30)
+    fleet.hosts["slow"].run(ask.CallEnded(None, "s", gone=True))
+    fleet.wait(5)
+    assert (fleet.holder(task), fleet.alpha.sent_state(task)) == ("slow", "unconfirmed(offered)")
+
+
+def test_task_never_returns_to_a_member_that_it_was_withdrawn_from() -> None:
+    fleet = Pool("first@beta")
+    (task,) = fleet.send()
+    fleet.join("second@beta")
+    fleet.wait(5)
+    fleet.alpha.start()
+    fleet.alpha.open()
+    fleet.wait(10)
+    assert fleet.holder(task) == "second"
+
+
+def test_duplicate_receipt_from_an_earlier_member_changes_nothing() -> None:
+    fleet = Pool("gone@beta")
+    (task,) = fleet.send()
+    fleet.beta.run(ask.DetachRequested(fleet.beta.call(), fleet.beta.gid("gone"), forget=True))
+    (receipt,) = [publish for publish in fleet.beta.out if publish.envelope.kind in (Kind.FAILED, Kind.OUTCOME)]
+    fleet.join("other@beta")
+    fleet.alpha.receive(fleet.beta.signed(receipt))
+    assert fleet.holder(task) == "other"
+    assert not [entry for entry in fleet.alpha.journal if entry.what in ("not-party", "contradiction")]
+
+
+def test_member_that_never_replies_is_free_again_later() -> None:
+    fleet = Pool("mute@beta", takes="pull")
+    _, second = fleet.send(2)
+    fleet.beta.drain("mute")
+    fleet.wait(int(HOLD_S) - 2)
+    assert fleet.holder(second) == "queued"
+    fleet.wait(4)
+    assert fleet.holder(second) == "mute"
+
+
+def test_member_whose_tasks_fail_rests_longer_each_time() -> None:
+    fleet = Pool("broken@alpha")
+    tasks = fleet.send(20)
+    for _ in range(20):
+        for task in tasks:
+            if fleet.holder(task) == "broken" and fleet.alpha.state(task, "broken") == "waiting":
+                fleet.alpha.inject(task, "broken")
+                fleet.alpha.run(ev.TurnEnded(fleet.alpha.gid("broken"), "", "error"))
+                fleet.alpha.run(ev.AgentSeen(fleet.alpha.gid("broken"), "idle"))
+        fleet.wait(1)
+    assert list(map(fleet.holder, tasks)).count("broken") == 5
+
+
+def test_client_is_announced_as_listening_only_while_it_pulls() -> None:
+    fleet = Pool("client@beta", takes="pull")
+    gid = fleet.beta.gid("client")
+    fleet.beta.pull("client", wait=True)
+    fleet.wait(2 * int(LAPSE_S))
+    assert fleet.alpha.gateway.roster.remote_entities[gid].wakes
+    fleet.beta.run(ask.CallEnded(None, "s", gone=True))
+    fleet.wait(int(LAPSE_S) + 2)
+    assert not fleet.alpha.gateway.roster.remote_entities[gid].wakes
+
+
+def test_store_failure_loses_no_task_and_keeps_none_that_was_refused() -> None:
+    fleet = Pool("far@beta")
+    first, second = fleet.send(2)
+    call = fleet.alpha.await_answer(second, "lead")
+    fleet.alpha.store_broken = True
+    fleet.finish(first)  # the receipt frees the member, but nothing can be recorded
+    fleet.alpha.store_broken = False
+    fleet.alpha.run(ev.StoreRecovered())
+    fleet.alpha.store_broken = True
+    fleet.send()
+    fleet.alpha.store_broken = False
+    fleet.alpha.run(ev.StoreRecovered(), LOST)
+    fleet.alpha.open()
+    fleet.wait(int(HOLD_S) + 2)
+    fleet.finish(second)
+    assert len(fleet.alpha.results[call].answers) == 1
+    assert not fleet.alpha.jobs
+
+
+def test_scheduled_task_joins_the_queue_when_it_is_due() -> None:
+    fleet = Pool("far@beta")
+    alpha, task = fleet.alpha, fleet.alpha.new_id()
+    send = ask.SendRequested(
+        call=alpha.call(),
+        sender=alpha.gid("lead"),
+        to=("role:worker", "worker@beta"),
+        body=b"later",
+        msg_ids=(task,),
+        trace_id=TRACE,
+        any=True,
+    )
+    alpha.run(ask.ScheduleRequested(send.call, send, 3_000))
+    fleet.wait(3)
+    assert [msg_id for msg_id, _ in fleet.beta.ledger] == [task]
