@@ -140,6 +140,29 @@ class LimitsSection(msgspec.Struct, frozen=True):
     """The maximum total size of the messages queued on this host for one agent, in bytes."""
 
 
+class LoopsSection(msgspec.Struct, frozen=True):
+    """`[loops]`: when this host holds or delays messages from one agent to another.
+
+    The rates do not apply to calls, to replies, or to recipients that pull or run a command.
+    """
+
+    budget: Annotated[int, msgspec.Meta(ge=1, le=100_000)] = 50
+    """The number of direction changes without operator input at which a conversation between two agents is held.
+
+    A completed call does not count. `send --budget` and `resume --budget` override this for one conversation.
+    """
+    repeats: Annotated[int, msgspec.Meta(ge=2, le=1_000)] = 3
+    """The number of identical bodies between two agents within five minutes at which the last is held."""
+    pair_burst: Annotated[int, msgspec.Meta(ge=1, le=100_000)] = 10
+    """How many messages between two agents are delivered without delay."""
+    pair_interval_s: Annotated[float, msgspec.Meta(ge=0, le=3_600)] = 2.0
+    """The interval between their further messages, in seconds. 0 disables this limit."""
+    recipient_burst: Annotated[int, msgspec.Meta(ge=1, le=100_000)] = 40
+    """How many messages from all agents are delivered to one agent without delay."""
+    recipient_interval_s: Annotated[float, msgspec.Meta(ge=0, le=3_600)] = 0.5
+    """The interval between further messages to that agent, in seconds. 0 disables this limit."""
+
+
 class StoreSection(msgspec.Struct, frozen=True):
     """`[store]`: this host's SQLite database."""
 
@@ -194,6 +217,7 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "bridge": BridgeSection,
     "regions": RegionsSection,
     "limits": LimitsSection,
+    "loops": LoopsSection,
     "store": StoreSection,
     "timers": TimersSection,
     "clients": ClientsSection,
@@ -223,6 +247,7 @@ class Config(msgspec.Struct, frozen=True):
     regions: RegionsSection = RegionsSection()
     store: StoreSection = StoreSection()
     metrics: MetricsSection = MetricsSection()
+    loops: LoopsSection = LoopsSection()
 
     @property
     def bridge_root(self) -> Path:
@@ -281,6 +306,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
     coordinator = decode_section(CoordinatorSection, "coordinator", tables.get("coordinator", {}), problems)
     bridge = decode_section(BridgeSection, "bridge", tables.get("bridge", {}), problems)
     limits = decode_section(LimitsSection, "limits", tables.get("limits", {}), problems)
+    loops = decode_section(LoopsSection, "loops", tables.get("loops", {}), problems)
     store = decode_section(StoreSection, "store", tables.get("store", {}), problems)
     timers = decode_section(TimersSection, "timers", tables.get("timers", {}), problems)
     clients = decode_section(ClientsSection, "clients", tables.get("clients", {}), problems)
@@ -316,6 +342,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
         bridge=bridge,
         regions=msgspec.structs.replace(regions, link=tuple(_resolve_login(paths, link) for link in regions.link)),
         limits=limits,
+        loops=loops,
         store=store,
         timers=timers,
         clients=clients,

@@ -293,8 +293,9 @@ class Coordination:
             now=now,
             depth=step.depth,
         )
-        header = encode_envelope(envelope)
-        row = sent_row(envelope, header, event.body, gateway_of(self._leads.me.fleet_id, host), host)
+        mailbox = gateway_of(self._leads.me.fleet_id, host)
+        envelope = self._inbox.loop_guard.stamp(envelope, host, event.body, now, (lead.gid, mailbox))
+        row = sent_row(envelope, encode_envelope(envelope), event.body, mailbox, host)
         row = msgspec.structs.replace(row, sender=lead.gid)  # local rows use the lead's local gid
         key = row.key
         keyed = self._outbound.keys.register(event.key, event.sender, {key: row})

@@ -142,7 +142,7 @@ class Components:
 
     def _build_inbound(self, settings: Settings, restored: RestoredState) -> None:
         self.depths = Depths(settings.me)
-        self.loop_guard = LoopGuard(settings.me, self.depths, self.ledger, self.roster, self.outbox.get)
+        self.loop_guard = LoopGuard(settings, self.depths, self.ledger, self.roster, self.outbox.get)
         self.inbox = Inbox(
             self.ledger,
             self.roster,
@@ -235,6 +235,9 @@ class Components:
 
     def _build_outbound(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
+        self.hold_reports = HoldReports(
+            self.roster, self.inbox, self.receipts, self.timers, hold_reason=self.pauses.hold_reason
+        )
         self.reconciler = Reconciler(
             me,
             self.links,
@@ -243,7 +246,7 @@ class Components:
             self.outbox,
             self.loader,
             self.timers,
-            HoldReports(self.roster, self.inbox, self.receipts, hold_reason=self.pauses.hold_reason),
+            self.hold_reports,
         )
         self.peer_tracker = PeerTracker(
             me,

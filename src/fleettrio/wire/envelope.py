@@ -29,6 +29,7 @@ from fleettrio.wire.kinds import (
 
 __all__ = (
     "CONTROL_KINDS",
+    "MAX_BUDGET",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
     "RECEIPT_KINDS",
@@ -43,6 +44,7 @@ __all__ = (
 
 VERSION = 1
 """Schema major version."""
+MAX_BUDGET = 100_000
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):
@@ -79,6 +81,12 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
     causal: bytes | None = None
     claim: str | None = None
     supersedes: MsgId | None = None
+    call: bool | None = None
+    after_call: bool | None = None
+    exchange: int | None = None
+    repeats: int | None = None
+    budget: int | None = None
+    budget_at: WallMs | None = None
     extra: Mapping[str, Value] = msgspec.field(default_factory=dict)
     """Fields of a later minor version: covered by the signature, otherwise ignored."""
 
@@ -127,6 +135,12 @@ _FIELDS = (
     Field("causal", "causal", Form.BYTES, "canonical CBOR", minimum=1, maximum=MAX_HEADER),
     Field("claim", "claim", Form.PRINTABLE, "1 to 200 printable characters", minimum=1, maximum=200),
     Field("supersedes", "supersedes", Form.MSG_ID, _MSG_ID),
+    Field("call", "call", Form.FLAG, "true or false"),
+    Field("afterCall", "after_call", Form.FLAG, "true or false"),
+    Field("exchange", "exchange", Form.NUMBER, "0 to 2^53", maximum=2**53),
+    Field("repeats", "repeats", Form.NUMBER, "0 to 65536", maximum=2**16),
+    Field("budget", "budget", Form.NUMBER, f"1 to {MAX_BUDGET}", minimum=1, maximum=MAX_BUDGET),
+    Field("budgetAt", "budget_at", Form.NUMBER, "0 to 2^53", maximum=2**53),
 )
 
 _REQUIRED = ("kind", "msgId", "traceId", "from", "fromSalt", "to", "host", "keyGen", "ts", "expiresAt")

@@ -186,6 +186,7 @@ class Host:
             store_created_at=self.store_created_at,
             highest_wall=WallMs(int(self.settings.get("highest-wall", "0"))),
             paused=self.settings.get("paused", ""),
+            budgets=self.settings.get("budgets", ""),
             limits=self.limits,
             bridged=self.bridged,
             profiles=self.profiles,

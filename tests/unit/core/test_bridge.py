@@ -183,7 +183,7 @@ def test_recall_ends_although_its_answer_is_lost_or_cannot_be_spooled(pair, resu
 @pytest.mark.parametrize(("interval_s", "held"), [(3600, ""), (1, "loop")])
 def test_repeated_bodies_are_judged_by_when_they_were_sent(pair, interval_s, held):
     alpha, beta = pair
-    for number in (1, 2):
+    for number in (1, 2, 3):
         task = alpha.send("worker@beta", sender="lead", body=b"run the check", trace_id=f"{number:032x}")
         alpha.wait(interval_s)
     deliver(alpha.spool(), beta)

@@ -484,7 +484,7 @@ def test_full_disk_fails_the_send_and_ends_both_sessions() -> None:
 def test_loop_between_two_leads_is_held() -> None:
     alpha, beta, _ = two_leads()
     sides = [(alpha, "lead-b", beta), (beta, "lead-a", alpha)]
-    for step in range(20):
+    for step in range(60):
         sender, to, recipient = sides[step % 2]
         sender.coord(to, body=f"and you? {step}".encode())
         route_between(sender, recipient)
@@ -493,4 +493,5 @@ def test_loop_between_two_leads_is_held() -> None:
             break
     else:
         raise AssertionError("the loop was never held")
+    assert step == 50
     assert [row.held for row in recipient.ledger.values() if row.held] == ["loop"]

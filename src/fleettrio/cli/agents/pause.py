@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import click
+import msgspec
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option
@@ -34,29 +35,36 @@ def pause(target: str, all_hosts: bool, as_json: bool) -> int:
     pause`. For --all or a conversation, the output lists the hosts that refused because the
     grant is missing.
     """
-    return _request("pause", target, all_hosts, as_json=as_json)
+    return _request("pause", Pause(target=target, all=all_hosts), as_json=as_json)
 
 
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio resume worker@beta\n"
     "  fleettrio resume 4e736            # a loop, by trace or message id\n"
+    "  fleettrio resume 4e736 --budget 200\n"
     "  fleettrio resume --all",
 )
 @click.argument("target", required=False, default="", metavar="[AGENT|HOST|TRACE|ID]")
 @click.option("--all", "all_hosts", is_flag=True, help="Resume all delivery on every host.")
+@click.option(
+    "--budget",
+    type=click.IntRange(1, 100_000),
+    metavar="N",
+    help="Let the conversation change direction N times from now on before it is held again.",
+)
 @json_option
-def resume(target: str, all_hosts: bool, as_json: bool) -> int:
+def resume(target: str, all_hosts: bool, budget: int | None, as_json: bool) -> int:
     """Resume delivery after a pause or a detected loop.
 
     Only the operator can resume delivery; agents cannot.
     """
-    return _request("resume", target, all_hosts, as_json=as_json)
+    return _request("resume", Pause(target=target, all=all_hosts, budget=budget or msgspec.UNSET), as_json=as_json)
 
 
-def _request(method: str, target: str, all_hosts: bool, *, as_json: bool) -> int:
+def _request(method: str, params: Pause, *, as_json: bool) -> int:
     with connect() as client:
-        result: Paused = client.call(method, Pause(target=target, all=all_hosts), 600.0 if all_hosts else 60.0)
+        result: Paused = client.call(method, params, 600.0 if params.all else 60.0)
     if as_json:
         print_json(result)
     else:

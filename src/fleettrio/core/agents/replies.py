@@ -354,6 +354,7 @@ class AutoReplier:
             depth=self._depths.answer_depth(task.gid, task),
             auto=True,
         )
+        envelope = self._inbox.loop_guard.stamp(envelope, task.from_host, body, now)
         header = encode_envelope(envelope)
         row = sent_row(envelope, header, body, task.sender, task.from_host)
         if is_local:

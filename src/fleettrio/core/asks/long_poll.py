@@ -76,6 +76,7 @@ class LongPolls:
         self._calls.add_wait(wait)
         if event.until != "answer":
             return self._calls.resolve_if_complete(wait)
+        self._inbox.loop_guard.on_wait(event.session, rows.keys())
         self._pending_asks.poll_started(wait, now)
         actions = self._inbox.pull_delivery.offer_queued_replies(wait, now)
         actions += self._outbox.end_replies(event.rows, now)
@@ -124,6 +125,7 @@ class LongPolls:
             self._pings.end(event.call)
         actions: list[Action] = []
         if event.gone:
+            self._inbox.loop_guard.on_session_gone(event.session)
             self._responder.session_gone(event.session)
             actions += self._inbox.session_gone(event.session, now)
         actions += self._inbox.pull_delivery.call_ended(event.call, now) if event.call is not None else []

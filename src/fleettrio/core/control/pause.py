@@ -9,7 +9,8 @@ Rules:
    host holds messages from it, and pausing a trace holds the messages in that trace.
 3. Pauses survive restarts. Only an operator can resume, or pause a host or `all`. The grant that PAUSE requires has
    already been checked during verification.
-4. Resuming a target also releases its messages from the loop guard. Resuming `all` removes every pause.
+4. Resuming a target also releases its messages from the loop guard. Resuming `all` removes every pause. Resuming
+   a trace can set its budget.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.handlers import Handlers, Refused
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.model.rows import InboxRow, InboxState
-from fleettrio.ids import Gid, HostId, Now, WallMs
+from fleettrio.ids import Gid, HostId, Now, TraceId, WallMs
 from fleettrio.wire.bodies import PauseBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_gid, is_name, is_trace_id
@@ -113,7 +114,7 @@ class Pauses:
             kind=Kind.PAUSE,
             host=event.host,
             sender=self._roster.entities[event.sender],
-            body=PauseBody(target=event.target, on=event.on).to_bytes(),
+            body=PauseBody(target=event.target, on=event.on, budget=event.budget).to_bytes(),
             msg_id=event.msg_id,
             trace_id=event.trace_id,
             is_live=False,
@@ -138,6 +139,9 @@ class Pauses:
             actions, count = self._resume(body.target, now)
             released = "1 message released" if count == 1 else f"{count} messages released"
             detail = released if is_held else NOTHING_TO_RESUME
+            if body.budget and is_trace:
+                actions += self._loop_guard.budgets.set(TraceId(body.target), body.budget, row.ts)
+                detail += f"; the budget is {body.budget}"
         step = "pause" if body.on else "resume"
         note = AppendJournal(
             step, row.msg_id, row.gid, row.trace_id, row.from_host, body.target[:64], f"by {by}", alarm=True

@@ -244,6 +244,13 @@ class Roster:
             return ""
         return f"{host} runs fleettrio {peer.version}, which does not support {kind}"
 
+    def unsupported_budget_error(self, host: HostId) -> str:
+        """Return error text if `host` runs a release that would ignore a budget, otherwise an empty string."""
+        peer = self.peers.get(host)
+        if peer is None or not peer.version.startswith(("0.1.", "0.2.")):
+            return ""
+        return f"{host} runs fleettrio {peer.version}, which does not support budgets"
+
     def has_conflict(self, peer: Peer) -> bool:
         """Return whether a peer announces this host's revision of the fleet file, but with other contents."""
         return peer.trust_rev == self.trust_rev and self.peer_digests.get(peer.host, b"") not in (

@@ -41,7 +41,8 @@ def _stop(body: bytes, roster: Roster) -> str:
 def _pause(body: bytes, roster: Roster) -> str:
     request = PauseBody.from_bytes(body)
     target = roster.address(Gid(request.target), HostId("")) if is_gid(request.target) else request.target
-    return f"{'pause' if request.on else 'resume'} {'--all' if request.target == ALL else target}"
+    budget = f" --budget {request.budget}" if request.budget else ""
+    return f"{'pause' if request.on else 'resume'} {'--all' if request.target == ALL else target}{budget}"
 
 
 _FORMATTERS: Mapping[str, Callable[[bytes, Roster], str]] = {

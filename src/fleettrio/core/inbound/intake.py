@@ -84,7 +84,7 @@ class Intake:
         entity = self._roster.entities[gid]
         is_push = entity.takes == "push"
         row, guard_actions = self._loop_guard.on_received(
-            self._row_for(message, gid, now, skip_receipt=is_push, sender=sender), message.body, now
+            self._row_for(message, gid, now, skip_receipt=is_push, sender=sender), message.envelope, message.body, now
         )
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if is_push and row.repeat:

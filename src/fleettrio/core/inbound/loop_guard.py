@@ -1,101 +1,95 @@
-"""Detect agents that message each other endlessly, hold their messages and alert the operator.
+"""Detect agents that wake each other endlessly, hold their messages and alert the operator.
 
     waiting ──loop detected on arrival──► waiting(loop) ──operator runs `resume`──► waiting, counters reset
                                               └── expires or is recalled like any other message
 
-A *flow* is the traffic between one pair of entities within one trace.
+A *flow* is the traffic between one pair of entities within one trace. A *call* is a request whose sender waits for the
+reply. It is completed when that wait returns the reply, whether or not the request was flagged `call`.
 
 Invariants:
-1. The recipient's host checks each message on arrival. It detects a loop if the flow has changed direction 8 times
-   without operator input, if a pair exchanges the same body twice within 5 minutes, or if the hop depth reaches 32.
+1. The recipient's host checks each message on arrival. It detects a loop if the flow has used its budget of direction
+   changes (`core.inbound.exchanges`, `core.inbound.budgets`), if a pair repeats a body too often
+   (`core.inbound.repeats`), or if the hop depth reaches 32.
 2. Detection holds the flow's queued and future messages; other messages overtake them. This host raises one alarm. The
    sender's host gets a `held(loop)` receipt for each message, and another receipt when the message is released.
-3. Messages from or to an operator are never a loop, and a message from an operator resets the count. Only an operator
+3. The first reply to a request is never held. A completed call counts towards nothing, and leaves the caller's depth
+   as it was. A reply is not a request, so waiting for the reply to one changes nothing.
+4. Messages from or to an operator are never a loop, and a message from an operator resets the count. Only an operator
    can release a flow; the released messages then count as the operator's own.
-4. Rate limits (`core.inbound.rate_limit`) only delay messages, based on their signed timestamps. The first reply to a
-   message is solicited, so it is exempt from the rate limits and the repeated-body check.
-5. A question (ASK) cannot be held. If it is too deep, it is not delivered and the asker is notified immediately.
-6. A flow stays held only while one of its held rows is queued, so the number of rows bounds memory use. History is
-   bounded per host, so one host cannot evict another's.
+5. Rate limits (`core.inbound.rate_limit`) only delay messages, based on their signed timestamps. They protect models
+   from being woken, so they exempt calls, replies, and recipients that pull or run a command. A request that is not
+   flagged is exempt if its sender's previous one was a completed call. A restart resets them.
+6. A question (ASK) cannot be held. If it is too deep, it is not delivered and the asker is notified immediately.
+7. A flow stays held only while one of its held rows is queued, so the number of rows bounds memory use.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.budgets import Budgets
+from fleettrio.core.inbound.exchanges import Exchanges
 from fleettrio.core.inbound.gate import Hold
-from fleettrio.core.inbound.rate_limit import PER_PAIR, PER_RECIPIENT, RateLimiter
+from fleettrio.core.inbound.rate_limit import Rate, RateLimiter
+from fleettrio.core.inbound.repeats import WINDOW_MS, Pair, Repeats, pair_of
 from fleettrio.core.model.actions import Action, AppendJournal
 from fleettrio.core.model.depth import MAX_DEPTH, Depths
-from fleettrio.core.model.envelopes import GatewayIdentity
-from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
+from fleettrio.core.model.settings import Settings
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, WallMs
-from fleettrio.wire.envelope import Kind
+from fleettrio.ids import Gid, HostId, Now, TraceId, WallMs
+from fleettrio.wire.envelope import Envelope, Kind
 
 __all__ = ("LOOP", "LoopGuard")
 
 LOOP = "loop"
-MAX_DIRECTION_CHANGES = 8
-SAME_BODY_MS = 5 * 60_000
-FLOWS_PER_HOST, BODIES_PER_HOST = 1_024, 1_024
+MIN_SWEEP = 1_024
+"""The size from which the tables of held flows and of arrivals are searched for finished messages."""
+_COMMANDS = ("process", "stream")
+_COUNTED_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.COORD})
 
-Pair = tuple[Gid, Gid]
 Flow = tuple[Gid, Gid, TraceId]
 
 
-def pair_of(one: Gid, other: Gid) -> Pair:
-    """Return a key for two entities that does not depend on their order."""
-    return (one, other) if one <= other else (other, one)
+class _Arrival(msgspec.Struct, frozen=True, gc=False):
+    """The properties of a queued message that its row does not store."""
+
+    exchange: int | None = None
+    is_call: bool = False
+    is_rate_limited: bool = False
+    is_first_reply: bool = False
 
 
-class _FlowCount(msgspec.Struct):
-    """A flow's last sender, and its direction changes since the operator input numbered `since`."""
-
-    last_sender: Gid
-    changes: int = 0
-    since: int = 0
-
-
-class _HostHistory:
-    """Recent flows and body hashes for one host, least recently used first."""
-
-    def __init__(self) -> None:
-        self.flows: OrderedDict[Flow, _FlowCount] = OrderedDict()
-        self.bodies: OrderedDict[tuple[Pair, bytes], tuple[MsgId, WallMs]] = OrderedDict()
+_UNKNOWN_ARRIVAL = _Arrival()
 
 
 class LoopGuard:
     """The delivery policy that holds message loops and enforces rate limits."""
 
     def __init__(
-        self,
-        me: GatewayIdentity,
-        depths: Depths,
-        ledger: Ledger,
-        roster: Roster,
-        sent: Callable[[Key], SentRow | None],
+        self, settings: Settings, depths: Depths, ledger: Ledger, roster: Roster, sent: Callable[[Key], SentRow | None]
     ) -> None:
-        self._me = me
+        self._me = settings.me
+        self._limits = limits = settings.loops
         self._depths = depths
         self._ledger = ledger
         self._roster = roster
         self._sent = sent
-        self._pairs = RateLimiter(PER_PAIR)
-        self._recipients = RateLimiter(PER_RECIPIENT)
-        self._history: dict[HostId, _HostHistory] = {}
+        self.budgets = Budgets(settings.budgets)
+        self._exchanges = Exchanges()
+        self._repeats = Repeats()
+        self._pairs = RateLimiter(Rate(limits.pair_burst, limits.pair_interval_ms))
+        self._recipients = RateLimiter(Rate(limits.recipient_burst, limits.recipient_interval_ms))
+        self._arrivals: dict[Key, _Arrival] = {}
+        self._after_call: set[Pair] = set()
+        """The senders and recipients whose latest request was a completed call."""
+        self._awaited: dict[str, Iterable[Key]] = {}
+        """The messages of each session's latest wait."""
         self._held: dict[Flow, set[Key]] = {}
-        self._sweep_at = FLOWS_PER_HOST
-        self._input_seq = 0
-        """Sequence number of the latest operator input."""
-        self._last_input: OrderedDict[str, int] = OrderedDict()
-        """Sequence number of the latest operator input for each gid or trace id."""
+        self._sweep_at = self._sweep_arrivals_at = MIN_SWEEP
 
     def start(self, rows: Iterable[InboxRow]) -> None:
         """Restore the holds recorded by the previous process."""
@@ -114,37 +108,66 @@ class LoopGuard:
 
     # --- traffic accounting
 
-    def on_sent(self, row: SentRow, body: bytes, now: Now) -> None:
-        """Count a message from a local entity to another host towards its flow."""
-        if row.sender == self._me.human:
-            return self._note_operator_input(row.gid, row.trace_id)
-        history = self._history.setdefault(row.to_host, _HostHistory())
-        pair = pair_of(row.sender, row.gid)
-        self._count_direction_changes(history, (*pair, row.trace_id), row.sender, row.gid)
-        if row.kind != Kind.REPLY:
-            self._note_body(history, row, body, now)
-        return None
+    def stamp(self, envelope: Envelope, host: HostId, body: bytes, now: Now, gids: Pair | None = None) -> Envelope:
+        """Count a message from a local entity to `host`, and add what that host's guard needs to its header.
 
-    def on_received(self, row: InboxRow, body: bytes, now: Now) -> tuple[InboxRow, list[Action]]:
+        Pass `gids` if this host knows the sender and the recipient by other gids than the header does.
+        """
+        sender, recipient = gids or (envelope.sender, Gid(envelope.to))
+        trace_id = envelope.trace_id
+        if sender == self._me.human:
+            self._exchanges.reset(recipient, trace_id)
+            return envelope
+        depth = (envelope.depth or 1) - 1
+        repeats, is_after_call = 0, False
+        if envelope.kind == Kind.REPLY:
+            depth = min(depth, self._depths.next_hop(sender).depth - 1)
+        else:
+            key = (envelope.msg_id, recipient)
+            repeats = self._repeats.sent(key, sender, host, body, now.wall, is_call=bool(envelope.call))
+            if is_after_call := (sender, recipient) in self._after_call:
+                self._after_call.remove((sender, recipient))
+        budget, budget_at = self.budgets.get(trace_id)
+        return msgspec.structs.replace(
+            envelope,
+            exchange=self._exchanges.sent(sender, recipient, host, trace_id, depth),
+            repeats=repeats or None,
+            after_call=(is_after_call and not envelope.call) or None,
+            budget=budget,
+            budget_at=budget_at,
+        )
+
+    def not_sent(self, key: Key) -> None:
+        """Stop counting the body of a message that failed at once, so that its sender can try again."""
+        self._repeats.discount(key)
+
+    def on_received(self, row: InboxRow, envelope: Envelope, body: bytes, now: Now) -> tuple[InboxRow, list[Action]]:
         """Check a new message for a loop before it is stored.
 
         Return the row to store, which may be marked as held, and the actions that hold its flow and raise the alarm.
         """
+        actions: list[Action] = []
+        if envelope.budget is not None:
+            actions += self.budgets.learn(
+                row.trace_id, envelope.budget, min(envelope.budget_at or row.ts, row.expires_at)
+            )
         if self._depths.is_operator(row.sender, row.from_host):
-            self._note_operator_input(row.gid, row.trace_id)
-            return row, []
+            self._exchanges.reset(row.gid, row.trace_id)
+            return row, actions
         if row.gid == self._me.human:
-            return row, []
-        flow = _flow(row)
-        history = self._history.setdefault(row.from_host, _HostHistory())
-        changes = self._count_direction_changes(history, flow, row.sender, row.gid)
-        is_repeated = self._note_body(history, row, body, now) and not self._is_first_reply(row)
+            return row, actions
+        is_reply = row.kind == Kind.REPLY
+        is_first_reply = is_reply and self._is_first_reply(row, envelope)
+        is_exempt = is_reply or bool(envelope.call or envelope.after_call) or not self._may_wake_model(row.gid)
+        self._remember(row.key, _Arrival(envelope.exchange, bool(envelope.call), not is_exempt, is_first_reply))
+        if is_first_reply:
+            return row, actions
+        flow, reason = _flow(row), self._loop_reason(row, envelope, body, now)
         if self._is_held(flow):
-            return self._hold(row, flow, "an earlier message in this conversation is held"), []
-        reason = _loop_reason(row, changes, is_repeated=is_repeated)
+            return self._hold(row, flow, "an earlier message in this conversation is held"), actions
         if not reason:
-            return row, []
-        actions = [action for other in self._waiting(flow) for action in self._hold_waiting(other, flow, reason, now)]
+            return row, actions
+        actions += [action for other in self._waiting(flow) for action in self._hold_waiting(other, flow, reason, now)]
         sender = self._roster.address(row.sender, row.from_host)
         recipient = self._roster.address(row.gid, self._me.host)
         text = f"message loop between {sender} and {recipient}: {reason}"
@@ -157,17 +180,38 @@ class LoopGuard:
             return []
         sender = self._roster.address(question.sender, question.from_host)
         recipient = self._roster.address(question.gid, self._me.host)
-        text = f"question loop between {sender} and {recipient}: {_loop_reason(question, 0, is_repeated=False)}"
+        text = f"question loop between {sender} and {recipient}: {_too_deep(question)}"
         subject = (question.msg_id, question.gid, question.trace_id, question.from_host)
         return [AppendJournal(LOOP, *subject, "not put", text, alarm=True)]
 
-    def on_delivered(self, *rows: InboxRow) -> None:
-        """Update hop depths and rate limits for messages that were injected or offered together."""
-        self._depths.delivered(*rows)
+    def on_delivered(self, *rows: InboxRow, awaited: Mapping[Key, SentRow] | None = None) -> None:
+        """Update the counts, hop depths and rate limits for messages that were injected or offered together.
+
+        If they go to a waiting call, `awaited` holds the messages that it waits for.
+        """
+        counted, depths = list[InboxRow](), list[int]()
         for row in rows:
-            if self._is_rate_limited(row):
+            arrival = self._arrivals.pop(row.key, _UNKNOWN_ARRIVAL)
+            if row.re is not None and self._complete_call(row, (row.re, row.sender), awaited) and row.depth:
+                continue
+            if arrival.is_rate_limited:
                 self._pairs.consume(pair_of(row.sender, row.gid), row.ts)
                 self._recipients.consume(row.gid, row.ts)
+            is_exchange = row.kind in _COUNTED_KINDS and row.gid != self._me.human
+            counted.append(row)
+            depths.append(
+                self._exchanges.delivered(row, arrival.exchange, is_call=arrival.is_call) if is_exchange else row.depth
+            )
+        self._depths.delivered(*counted, depths=depths)
+
+    def on_wait(self, session: str, keys: Iterable[Key]) -> None:
+        """Note that a client waits for the replies to these messages."""
+        self._awaited[session] = keys
+
+    def on_session_gone(self, session: str) -> None:
+        """Count the calls that a client abandoned as ordinary messages."""
+        for key in self._awaited.pop(session, ()):
+            self._repeats.not_awaited(key)
 
     # --- delivery policy
 
@@ -175,7 +219,7 @@ class LoopGuard:
         """Hold `row` if it is part of a loop or exceeds a rate limit."""
         if row.held == LOOP:
             return Hold(f"message loop detected: {row.detail}", allows_overtaking=True)
-        if not self._is_rate_limited(row):
+        if not self._arrivals.get(row.key, _UNKNOWN_ARRIVAL).is_rate_limited or not self._may_wake_model(row.gid):
             return None
         pair = pair_of(row.sender, row.gid)
         free_at = max(self._pairs.available_at(pair, row.ts), self._recipients.available_at(row.gid, row.ts))
@@ -183,7 +227,11 @@ class LoopGuard:
             return None
         peer = self._roster.peers.get(row.from_host)
         at = WallMs(free_at - (peer.offset_ms if peer else 0))
-        return Hold("delivery rate limit reached", until=at) if at > now.wall else None
+        if at <= now.wall:
+            return None
+        return Hold(
+            "delivery rate limit reached; it clears by itself, and the operator can raise it in [loops]", until=at
+        )
 
     # --- operator input
 
@@ -193,64 +241,75 @@ class LoopGuard:
         `names` are the gids or trace ids whose counters to reset. If none are given, all counters are reset.
         """
         actions: list[Action] = []
-        self._note_operator_input(*names)
+        self._exchanges.reset(*names)
         if not names:
-            self._history.clear()
+            self._repeats.clear()
         for row in rows:
             if row.held != LOOP:
                 continue
             self._held.pop(_flow(row), None)
-            self._note_operator_input(row.gid, row.trace_id)
+            self._exchanges.reset(row.gid, row.trace_id)
             actions += self._ledger.change_and_notify(row, now, held="", detail="", depth=0)
         return actions
 
     def on_prompt_typed(self, gid: Gid) -> None:
         """Reset an agent's counters because the operator typed a prompt into it."""
-        self._note_operator_input(gid)
+        self._exchanges.reset(gid)
 
     # --- internals
 
-    def _note_operator_input(self, *names: str) -> None:
-        self._input_seq += 1
-        for name in names:
-            self._last_input[name] = self._input_seq
-            self._last_input.move_to_end(name)
-        while len(self._last_input) > FLOWS_PER_HOST:
-            self._last_input.popitem(last=False)
+    def _loop_reason(self, row: InboxRow, envelope: Envelope, body: bytes, now: Now) -> str:
+        """Count the message's body, and describe the loop condition that it meets, or return "" if there is none."""
+        copies = self._earlier_copies(row, envelope, body, now) + 1
+        count = self._exchanges.count(row, envelope.exchange) if row.kind in _COUNTED_KINDS else 0
+        if count and count >= self._budget(row):
+            return f"{count} exchanges without operator input"
+        if copies >= self._limits.repeats:
+            return f"the same message {copies} times within {WINDOW_MS // 60_000} minutes"
+        return _too_deep(row) if row.depth >= MAX_DEPTH else ""
 
-    def _count_direction_changes(self, history: _HostHistory, flow: Flow, sender: Gid, recipient: Gid) -> int:
-        """Count a message and return how often its flow has changed direction since the last operator input."""
-        last_input = max(self._last_input.get(name, 0) for name in (sender, recipient, flow[2]))
-        count = history.flows.pop(flow, None)
-        if count is None or count.since < last_input:
-            count = _FlowCount(sender, since=last_input)
-        elif count.last_sender != sender:
-            count.last_sender, count.changes = sender, count.changes + 1
-        history.flows[flow] = count
-        if len(history.flows) > FLOWS_PER_HOST:
-            history.flows.popitem(last=False)
-        return count.changes
+    def _budget(self, row: InboxRow) -> int:
+        return self.budgets.get(row.trace_id)[0] or self._limits.budget
 
-    def _note_body(self, history: _HostHistory, row: InboxRow | SentRow, body: bytes, now: Now) -> bool:
-        """Remember `body` and return whether the pair recently exchanged it in a different message."""
-        name = (pair_of(row.sender, row.gid), leaf_of(b"", body))
+    def _earlier_copies(self, row: InboxRow, envelope: Envelope, body: bytes, now: Now) -> int:
+        claimed = (envelope.repeats or 0) if row.kind != Kind.REPLY and envelope.exchange is not None else None
+        if claimed is not None and row.from_host == self._me.host:
+            return claimed  # `stamp` has counted it
         # The bridge can deliver several days' messages at once.
-        sent_at = row.ts if isinstance(row, InboxRow) and row.from_host in self._roster.bridged else now.wall
-        msg_id, at = history.bodies.pop(name, (row.msg_id, sent_at))
-        history.bodies[name] = (row.msg_id, sent_at)
-        if len(history.bodies) > BODIES_PER_HOST:
-            history.bodies.popitem(last=False)
-        return msg_id != row.msg_id and abs(sent_at - at) < SAME_BODY_MS
+        sent_at = row.ts if row.from_host in self._roster.bridged else now.wall
+        return self._repeats.received(row.msg_id, pair_of(row.sender, row.gid), row.from_host, body, sent_at, claimed)
 
-    def _is_rate_limited(self, row: InboxRow) -> bool:
-        return not self._depths.is_operator(row.sender, row.from_host) and not self._is_first_reply(row)
-
-    def _is_first_reply(self, row: InboxRow) -> bool:
-        """Return whether `row` is the first reply or answer to a message that was not itself a reply."""
-        if row.kind not in ANSWER_KINDS or row.re is None:
+    def _complete_call(self, reply: InboxRow, key: Key, awaited: Mapping[Key, SentRow] | None) -> bool:
+        """Return whether `reply` completes a call, and account for its request `key` accordingly."""
+        request = awaited.get(key) if awaited else None
+        if request is None or request.kind == Kind.REPLY:
+            self._repeats.not_awaited(key)
             return False
-        original = self._sent((row.re, row.sender))
-        return original is not None and original.kind != Kind.REPLY and original.answered_by in (None, row.msg_id)
+        self._repeats.discount(key)
+        if len(self._after_call) >= MIN_SWEEP:
+            self._after_call.clear()
+        self._after_call.add((reply.gid, reply.sender))
+        return True
+
+    def _may_wake_model(self, gid: Gid) -> bool:
+        entity = self._roster.entities.get(gid)
+        return entity is not None and entity.takes == "push" and entity.transport not in _COMMANDS
+
+    def _is_first_reply(self, reply: InboxRow, envelope: Envelope) -> bool:
+        """Return whether `reply` is the first reply to a message that was not itself a reply.
+
+        If that message is no longer in memory, the reply qualifies unless no request could have led to its counts.
+        """
+        request = self._sent((reply.re, reply.sender)) if reply.re else None
+        if request is None:
+            return reply.depth <= MAX_DEPTH and self._exchanges.count(reply, envelope.exchange) <= self._budget(reply)
+        return request.kind != Kind.REPLY and request.answered_by in (None, reply.msg_id)
+
+    def _remember(self, key: Key, arrival: _Arrival) -> None:
+        if len(self._arrivals) > self._sweep_arrivals_at:
+            self._arrivals = {key: kept for key, kept in self._arrivals.items() if key in self._ledger.rows}
+            self._sweep_arrivals_at = max(MIN_SWEEP, 2 * len(self._arrivals))
+        self._arrivals[key] = arrival
 
     def _is_held(self, flow: Flow) -> bool:
         """Return whether `flow` still has a held message queued, and forget the hold if not."""
@@ -264,7 +323,7 @@ class LoopGuard:
 
     def _hold(self, row: InboxRow, flow: Flow, reason: str) -> InboxRow:
         if len(self._held) > self._sweep_at:
-            self._sweep_at = max(FLOWS_PER_HOST, 2 * sum(map(self._is_held, list(self._held))))
+            self._sweep_at = max(MIN_SWEEP, 2 * sum(map(self._is_held, list(self._held))))
         self._held.setdefault(flow, set()).add(row.key)
         needs_receipt = row.from_host != self._me.host
         return msgspec.structs.replace(row, held=LOOP, detail=reason, notified=row.notified and not needs_receipt)
@@ -275,19 +334,16 @@ class LoopGuard:
 
     def _waiting(self, flow: Flow) -> list[InboxRow]:
         queues = [self._ledger.queue(gid) for gid in flow[:2] if gid in self._roster.entities]
-        return [row for queue in queues for row in queue if _flow(row) == flow and row.held != LOOP]
+        rows = (row for queue in queues for row in queue if _flow(row) == flow and row.held != LOOP)
+        restored = _Arrival(is_first_reply=True)
+        return [
+            row for row in rows if row.kind != Kind.REPLY or not self._arrivals.get(row.key, restored).is_first_reply
+        ]
 
 
 def _flow(row: InboxRow) -> Flow:
     return (*pair_of(row.sender, row.gid), row.trace_id)
 
 
-def _loop_reason(row: InboxRow, changes: int, *, is_repeated: bool) -> str:
-    """Describe the loop condition that `row` meets, or return "" if there is none."""
-    if changes >= MAX_DIRECTION_CHANGES:
-        return f"{changes} exchanges without operator input"
-    if is_repeated:
-        return f"the same message twice within {SAME_BODY_MS // 60_000} minutes"
-    if row.depth >= MAX_DEPTH:
-        return f"{row.depth} hops without operator input"
-    return ""
+def _too_deep(row: InboxRow) -> str:
+    return f"{row.depth} hops without operator input"

@@ -20,17 +20,18 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import msgspec
 
 from fleettrio.core.inbound.drift_check import DriftChecks
 from fleettrio.core.inbound.gate import Gate, Hold
+from fleettrio.core.inbound.push import HOLD_REPORT_S, HOLD_TIMER
 from fleettrio.core.inbound.selection import Selection, Selector
 from fleettrio.core.model.actions import Action, RecordInbox, Resolve
 from fleettrio.core.model.calls import CallRegistry, Offered, PullCall, WaitCall, WaitResult
 from fleettrio.core.model.kinds import ANSWER_KINDS
-from fleettrio.core.model.rows import CALL, InboxRow, InboxState, Key
+from fleettrio.core.model.rows import CALL, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now, Seconds
@@ -132,6 +133,7 @@ class PullDelivery:
         """Select the messages to offer, and set a timer to retry any that are held until a fixed time."""
 
         def on_hold(row: InboxRow, hold: Hold) -> None:
+            self._timers.set_if_unset((HOLD_TIMER, gid), Seconds(now.mono + HOLD_REPORT_S))
             if hold.until is not None:
                 self._timers.set_if_earlier(("offer", row.gid), at_wall(hold.until, now))
 
@@ -142,7 +144,7 @@ class PullDelivery:
     def offer_replies(self, wait: WaitCall, rows: list[InboxRow], now: Now) -> list[Action]:
         """Resolve a wait call with the replies in `rows`."""
         self._calls.end(wait.call)
-        cursor, records = self._offer(wait.session, wait.call, rows, now)
+        cursor, records = self._offer(wait.session, wait.call, rows, now, wait.rows)
         keys = tuple(row.key for row in rows)
         reply_ids = {(row.re, row.sender): row.msg_id for row in rows}
         sent = tuple(
@@ -260,9 +262,11 @@ class PullDelivery:
         """Finish `row` when its lease ends instead of offering it again."""
         self._withdrawn.add(row.key)
 
-    def _offer(self, session: str, call: int, rows: list[InboxRow], now: Now) -> tuple[int, list[Action]]:
+    def _offer(
+        self, session: str, call: int, rows: list[InboxRow], now: Now, awaited: Mapping[Key, SentRow] | None = None
+    ) -> tuple[int, list[Action]]:
         self._lease(session, call, tuple(row.key for row in rows), now)
-        self._on_delivered(*rows)
+        self._on_delivered(*rows, awaited=awaited)
         self._fetched_at |= {row.gid: now.mono for row in rows}
         taken = [self._ledger.dequeue(row, now, InboxState.OFFERED, self._drift_checks.note(row)) for row in rows]
         return self._cursor, [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]

@@ -34,10 +34,10 @@ from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger, RecipientQueue, urgency
 from fleettrio.ids import Gid, Now, Seconds, WallMs
 
-__all__ = ("HOLD_TIMER", "SCREEN", "PushDelivery")
+__all__ = ("HOLD_REPORT_S", "HOLD_TIMER", "SCREEN", "PushDelivery")
 
 SCREEN = "screen"
-HOLD_TIMER, HOLD_REPORT_S = "hold-report", 2.0
+HOLD_TIMER, HOLD_REPORT_S = "hold-report", 0.5
 """The timer that makes `core.receipts.hold_reports` check an inbox, and its delay."""
 RETRY_FIRST_S, RETRY_MAX_S = 0.1, 2.0
 UNAVAILABLE_STATUSES = ("away", "stopping", "gone")

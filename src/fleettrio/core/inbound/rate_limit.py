@@ -14,7 +14,7 @@ import msgspec
 
 from fleettrio.ids import WallMs
 
-__all__ = ("PER_PAIR", "PER_RECIPIENT", "Rate", "RateLimiter")
+__all__ = ("Rate", "RateLimiter")
 
 MAX_BUCKETS = 4_096
 """Maximum number of buckets per limiter. The least recently used is evicted, as it has most likely refilled."""
@@ -25,10 +25,6 @@ class Rate(msgspec.Struct, frozen=True):
 
     burst: int
     interval_ms: int
-
-
-PER_PAIR = Rate(burst=10, interval_ms=2_000)
-PER_RECIPIENT = Rate(burst=40, interval_ms=500)
 
 
 class RateLimiter:

@@ -9,17 +9,20 @@ Rules:
    seen working. It ends when the agent is seen idle.
 3. A message or typed prompt from an operator resets the count, and earlier messages no longer matter.
 4. A scheduled message has the depth of the turn in which it was scheduled.
+5. A completed call adds no depth (`core.inbound.loop_guard`), and nor does the back and forth of a conversation
+   (`core.inbound.exchanges`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, HostId, TraceId
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("MAX_DEPTH", "Depths", "HopContext")
 
@@ -77,10 +80,11 @@ class Depths:
 
     def answer_depth(self, sender: Gid, original: InboxRow) -> int:
         """Return the depth of an answer from `sender` to `original`."""
-        return 0 if sender == self._me.human else max(self.next_hop(sender).depth, original.depth + 1)
+        depth = self.next_hop(sender).depth
+        return depth if sender == self._me.human or original.kind == Kind.REPLY else max(depth, original.depth + 1)
 
-    def delivered(self, *rows: InboxRow) -> None:
-        """Record messages that were injected or pulled together."""
+    def delivered(self, *rows: InboxRow, depths: Sequence[int] = ()) -> None:
+        """Record messages that were injected or pulled together. If `depths` is given, it replaces their own."""
         for index, row in enumerate(rows):
             turns = self._turns.setdefault(row.gid, _Turns())
             if row.depth == 0:  # sent or resumed by an operator
@@ -88,7 +92,8 @@ class Depths:
                 continue
             if turns.has_ended or (index == 0 and row.when != "now" and turns.current is not ORIGIN):
                 turns.begin()
-            turns.current = max(HopContext(row.depth, row.trace_id), turns.current, key=lambda step: step.depth)
+            step = HopContext(depths[index] if depths else row.depth, row.trace_id)
+            turns.current = max(step, turns.current, key=lambda step: step.depth)
 
     def prompt_typed(self, gid: Gid) -> None:
         """Reset an agent's depth because the operator typed a prompt into it."""

@@ -89,6 +89,10 @@ class SendRequested(Request, frozen=True, kw_only=True):
     claim: str = ""
     remind_ms: int | None = None
     """Remind the sender if no reply has arrived after this delay."""
+    is_call: bool = False
+    """The sender will wait for the reply."""
+    budget: int | None = None
+    """The budget of direction changes that an operator gives the trace."""
     step: HopContext | None = None
     """The hop depth and trace, if the sender gave them or they are those of the turn that scheduled the send."""
     key: str = ""
@@ -329,6 +333,8 @@ class PauseRequested(Request, frozen=True, kw_only=True):
     on: bool
     msg_id: MsgId
     trace_id: TraceId
+    budget: int = 0
+    """The new budget of the trace that is resumed; 0 leaves it unchanged."""
 
 
 class PingRequested(Request, frozen=True):

@@ -22,7 +22,7 @@ from fleettrio.core.model.rows import (
 from fleettrio.ids import HostId, TraceId, WallMs
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("CoordinatorSettings", "InboxLimits", "RestoredState", "Settings")
+__all__ = ("CoordinatorSettings", "InboxLimits", "LoopLimits", "RestoredState", "Settings")
 
 
 class InboxLimits(msgspec.Struct, frozen=True):
@@ -30,6 +30,17 @@ class InboxLimits(msgspec.Struct, frozen=True):
 
     messages: int = 1_000
     bytes: int = 64 * 1024 * 1024
+
+
+class LoopLimits(msgspec.Struct, frozen=True, kw_only=True):
+    """The limits of `core.inbound.loop_guard`, as `[loops]` describes them."""
+
+    budget: int = 50
+    repeats: int = 3
+    pair_burst: int = 10
+    pair_interval_ms: int = 2_000
+    recipient_burst: int = 40
+    recipient_interval_ms: int = 500
 
 
 class CoordinatorSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,7 +72,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The highest wall time seen by earlier processes (`core.state.clock_guard`)."""
     paused: str = ""
     """The pauses in force when the previous process ended (`core.control.pause`)."""
+    budgets: str = ""
+    """The budgets of single traces when the previous process ended (`core.inbound.budgets`)."""
     limits: InboxLimits = InboxLimits()
+    loops: LoopLimits = LoopLimits()
     body_limit: int = 256 * 1024
     profiles: tuple[Spawnable, ...] = ()
     """The profiles from which this host can spawn agents."""

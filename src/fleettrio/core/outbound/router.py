@@ -72,13 +72,13 @@ class Router:
         actions: list[Action] = []
         rows: dict[Key, SentRow] = {}
         is_single = len(messages) == 1
-        for target, envelope in messages:
+        for target, unstamped in messages:
+            envelope = self._loop_guard.stamp(unstamped, target.host, body, now)
             header = encode_envelope(envelope)
             row = sent_row(envelope, header, body, target.gid, target.host)
             if target.host == self._me.host:
                 row, more = self.deliver_locally(row, envelope, header, body, now)
             elif (is_kept := is_durable and self._backlog.covers(row)) and self._backlog.must_wait(row):
-                self._loop_guard.on_sent(row, body, now)
                 row, more = self._backlog.add(row, body, now)
             else:
                 if is_kept:
@@ -86,6 +86,8 @@ class Router:
                 row, more = self.publish(row, envelope, body, keyed if is_single else None, now)
                 if keyed and not is_single and row.state is SentState.ACCEPTED:
                     more = [RecordSent(row), *more]  # store the key and all its rows in one transaction
+            if row.state is SentState.FAILED:
+                self._loop_guard.not_sent(row.key)
             rows[row.key] = row
             actions += more
         if keyed:
@@ -98,6 +100,7 @@ class Router:
 
     def hand_out(self, task: SentRow, target: Target, envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         """Move the row of a queued pool task to `target`, which must be reachable and have room, and send it."""
+        envelope = self._loop_guard.stamp(envelope, target.host, body, now)
         header, is_local = encode_envelope(envelope), target.host == self._me.host
         state = SentState.CONFIRMED if is_local else SentState.ACCEPTED
         row = sent_row(envelope, header, body, target.gid, target.host)
@@ -115,7 +118,6 @@ class Router:
         if unavailable := link.send_error():
             return _failed(row, unavailable[0], now, unavailable[1])
         self._outbox.accept(row, now)
-        self._loop_guard.on_sent(row, body, now)
         publish = link.publish_sent((row,), envelope, body, keyed)
         return row, [publish]
 

@@ -86,7 +86,10 @@ class Recipients:
             target = self._roster.resolve(address)
             if isinstance(target, UnknownRecipient):
                 return Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint, target.tool_hint)
-            if text := self._roster.unsupported_kind_error(target.host, event.kind):
+            text = self._roster.unsupported_kind_error(target.host, event.kind)
+            if event.budget and not text:
+                text = self._roster.unsupported_budget_error(target.host)
+            if text:
                 return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {target.host}")
             targets.append(target)
         return self._check_lifetime(event, targets) or targets
@@ -228,6 +231,8 @@ class Sender:
             wants_reply=event.wants_reply,
             supersedes=event.supersedes,
             claim=event.claim or None,
+            call=event.is_call or None,
+            budget=event.budget,
         )
         return self._with_snapshot(envelope, event.worktree, event) if event.worktree else envelope
 

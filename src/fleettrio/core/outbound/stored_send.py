@@ -30,6 +30,8 @@ _OPTIONS = (
     "claim",
     "remind_ms",
     "any",
+    "is_call",
+    "budget",
 )
 
 

@@ -3,7 +3,7 @@
 Rules:
 1. A receipt is sent when a message's reason changes, including when it no longer has one. An agent that is working,
    blocked or away needs none, because its presence shows that.
-2. An inbox is checked 2 s after a delivery attempt, so a message that is delivered promptly causes no extra receipt.
+2. An inbox is checked 0.5 s after a delivery attempt, so a message that is delivered promptly causes no extra receipt.
 3. The reasons are not stored. A sender that restarts asks for them again with QUERY.
 """
 
@@ -20,8 +20,9 @@ from fleettrio.core.inbound.push import HOLD_TIMER
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, Key
+from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.receipt_queue import ReceiptQueue
-from fleettrio.ids import Gid, Now
+from fleettrio.ids import Gid, Now, WallMs
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("NOT_READY", "HoldReports")
@@ -36,12 +37,19 @@ class HoldReports:
     """Explains queued messages, in receipts and in answers to QUERY."""
 
     def __init__(
-        self, roster: Roster, inbox: Inbox, receipts: ReceiptQueue, *, hold_reason: Callable[[InboxRow], str]
+        self,
+        roster: Roster,
+        inbox: Inbox,
+        receipts: ReceiptQueue,
+        timers: Timers,
+        *,
+        hold_reason: Callable[[InboxRow], str],
     ) -> None:
         self._roster = roster
         self._inbox = inbox
         self._hold_reason = hold_reason
         self._receipts = receipts
+        self._timers = timers
         self._reported: dict[Gid, dict[Key, tuple[str, str]]] = {}
         """The last reason and detail sent for each message, where they differ from those stored in its row."""
         self.timer_handlers: TimerHandlers = {HOLD_TIMER: lambda name, now: self._report(Gid(name[0]), now)}
@@ -50,7 +58,7 @@ class HoldReports:
         """Return `row` with `held` and `detail` set to why it is queued. The caller must report it to the sender."""
         if row.state is not InboxState.WAITING or row.gid not in self._roster.entities:
             return row
-        reason = self._reason(row, now)
+        reason = self.reason(row, now)
         if reason != (row.held, row.detail):
             self._reported.setdefault(row.gid, {})[row.key] = reason
         return msgspec.structs.replace(row, held=reason[0], detail=reason[1])
@@ -62,9 +70,13 @@ class HoldReports:
                 explained = self.explained(row, now)
                 if (explained.held, explained.detail) != reported.get(row.key, (row.held, row.detail)):
                     actions += self._receipts.enqueue(explained, now)
+        why, since = self._inbox.push_delivery.wait_reason(gid)
+        if why and 0 <= now.wall - since < STEADY_MS:
+            self._timers.set_if_unset((HOLD_TIMER, gid), at_wall(WallMs(since + STEADY_MS), now))
         return actions
 
-    def _reason(self, row: InboxRow, now: Now) -> tuple[str, str]:
+    def reason(self, row: InboxRow, now: Now) -> tuple[str, str]:
+        """Return the reason code and detail of a queued message's hold. The code is empty if it has none."""
         if held := self._hold_reason(row):
             return held, row.detail if held == row.held else ""
         if isinstance(decision := self._inbox.gate.check(row, now), Hold):

@@ -58,6 +58,8 @@ class RecipientQueue:
         """The queues that need sorting because a row was requeued out of order."""
         self._oldest: InboxRow | None = None
         """None if the queue is empty, or if the oldest row was removed and `oldest` has yet to find the next."""
+        self.replies: dict[Key, Key] = {}
+        """The first queued reply to each sent message."""
         self.count = 0
         self.bytes = 0
 
@@ -67,6 +69,8 @@ class RecipientQueue:
         queue = self._queues.setdefault(name, OrderedDict())
         key = row.key
         if key not in queue:
+            if row.re is not None:
+                self.replies.setdefault((row.re, row.sender), key)
             self.count += 1
             self.bytes += row.size
             if self.count == 1 or (self._oldest is not None and row.seq < self._oldest.seq):
@@ -80,6 +84,8 @@ class RecipientQueue:
         queue = self._queues.get(name)
         if queue is None or queue.pop(row.key, None) is None:
             return
+        if row.re is not None and self.replies.get((row.re, row.sender)) == row.key:
+            del self.replies[row.re, row.sender]
         self.count -= 1
         self.bytes -= row.size
         if self._oldest is not None and row.seq == self._oldest.seq:

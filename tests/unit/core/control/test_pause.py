@@ -171,7 +171,7 @@ def test_resuming_trace_releases_loop_and_resets_depth() -> None:
     assert (beta.row(held, "two").held, beta.row(held, "two").depth) == ("", 0)
     assert deliver(world, beta, held, "two")
     assert beta.gateway.components.depths.next_hop(beta.gid("two")).depth == 1
-    assert ping_pong(world, alpha, beta)[0] == 8
+    assert ping_pong(world, alpha, beta)[0] == 50
 
 
 def test_active_pauses_are_limited_to_256() -> None:
@@ -188,7 +188,8 @@ def test_sender_of_queued_message_is_notified_of_loop_hold_and_release() -> None
     first = beta.send("lead@alpha", sender="worker", body=b"same")
     world.settle()
     assert beta.sent_state(first) == "held"
-    again = beta.send("lead@alpha", sender="worker", body=b"same", trace_id=beta.sent(first).trace_id)
+    for _ in range(2):
+        again = beta.send("lead@alpha", sender="worker", body=b"same", trace_id=beta.sent(first).trace_id)
     world.settle()
     assert [beta.sent_state(msg_id) for msg_id in (first, again)] == ["held(loop)", "held(loop)"]
     set_paused(alpha, "all", on=False)

@@ -384,8 +384,9 @@ def test_no_hook_delivery_while_paused(fleet: Fleet) -> None:
 
 def test_message_held_as_loop_is_not_returned_to_hook(fleet: Fleet) -> None:
     _, alpha, beta, client = fleet
-    send_task(alpha, beta, body=b"thanks", sender="lead")
-    client.fetch()
+    for _ in range(2):
+        send_task(alpha, beta, body=b"thanks", sender="lead")
+        client.fetch()
     again, _ = send_task(alpha, beta, body=b"thanks", sender="lead")
     assert (client.fetch(), beta.row(again, "worker").held) == ([], "loop")
 

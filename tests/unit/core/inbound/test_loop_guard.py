@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.events import PromptTyped
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import HostId, MsgId
 from tests.support.core.asks import answer_ids, pulled_ids, send_answer, send_question, start_listening, wait_for_answer
 from tests.support.core.builders import Host, World, agent, gid_of, pair
-from tests.support.core.loops import agent_pair, attach, deliver, ping_pong, row_at_depth
+from tests.support.core.loops import agent_pair, attach, deliver, ping_pong, reply_chain, row_at_depth
 
 
 def alarms(*hosts: Host) -> list[str]:
@@ -78,10 +80,10 @@ def test_non_empty_pull_counts_as_turn() -> None:
 # --- loop detection
 
 
-def test_flow_is_held_after_8_direction_changes_with_one_alarm() -> None:
+def test_flow_is_held_after_50_direction_changes_with_one_alarm() -> None:
     world, alpha, beta = agent_pair()
     delivered, held = ping_pong(world, alpha, beta)
-    assert delivered == 8
+    assert delivered == 50
     row = beta.row(held, "two")
     assert (row.state, row.held) == ("waiting", LOOP)
     assert alarms(alpha, beta) == [LOOP]
@@ -104,9 +106,9 @@ def test_local_sender_sees_message_as_held() -> None:
     (alpha,) = world.hosts
     for name in ("one", "two"):
         attach(alpha, agent(name, "alpha", takes="pull", transport="pull"))
-    ids = [alpha.send("two@alpha", sender="one", body=b"same") for _ in range(2)]
+    ids = [alpha.send("two@alpha", sender="one", body=b"same") for _ in range(3)]
     world.settle()
-    assert alpha.sent_state(ids[1]) == "held(loop)"
+    assert [alpha.sent_state(msg_id) for msg_id in ids] == ["held(loop)"] * 3
 
 
 def test_other_pairs_and_traces_overtake_held_flow() -> None:
@@ -120,15 +122,25 @@ def test_other_pairs_and_traces_overtake_held_flow() -> None:
     assert beta.row(held, "two").held == LOOP
 
 
-def test_repeated_body_is_held_only_within_5_minutes() -> None:
+@pytest.mark.parametrize(("pause_s", "is_delivered"), [(0, False), (301, True)])
+def test_third_identical_body_is_held_only_within_5_minutes(pause_s, is_delivered):
     world, alpha, beta = agent_pair()
-    assert deliver(world, beta, alpha.send("two@beta", sender="one", body=b"go on"), "two")
-    again = alpha.send("two@beta", sender="one", body=b"go on")
-    assert not deliver(world, beta, again, "two")
-    world, alpha, beta = agent_pair()
-    assert deliver(world, beta, alpha.send("two@beta", sender="one", body=b"go on"), "two")
-    world.clock.advance(301)
-    assert deliver(world, beta, alpha.send("two@beta", sender="one", body=b"go on"), "two")
+    for _ in range(2):
+        assert deliver(world, beta, alpha.send("two@beta", sender="one", body=b"go on"), "two")
+    world.clock.advance(pause_s)
+    assert deliver(world, beta, alpha.send("two@beta", sender="one", body=b"go on"), "two") is is_delivered
+
+
+def test_attempts_that_found_the_inbox_full_are_not_repeats():
+    world = World("alpha", standalone=True, limits=InboxLimits(messages=1))
+    (alpha,) = world.hosts
+    for name in ("one", "two"):
+        attach(alpha, agent(name, "alpha", takes="pull", transport="pull"))
+    alpha.send("two@alpha", sender="one")
+    for _ in range(3):
+        assert alpha.sent_state(alpha.send("two@alpha", sender="one", body=b"go on")) == "failed(inbox-full)"
+    alpha.drain("two")
+    assert [alpha.send("two@alpha", sender="one", body=b"go on")] == alpha.drain("two")
 
 
 def test_repeated_body_from_or_to_operator_is_not_a_loop() -> None:
@@ -150,15 +162,9 @@ def test_identical_replies_to_different_messages_are_not_a_loop() -> None:
         assert deliver(world, alpha, beta.reply(task, "two", b"done"), "one")
 
 
-def test_identical_replies_to_replies_are_a_loop() -> None:
+def test_identical_replies_to_replies_are_a_loop():
     world, alpha, beta = agent_pair()
-    message = alpha.send("two@beta", sender="one", body=b"hello")
-    assert deliver(world, beta, message, "two")
-    message = beta.reply(message, "two", b"thanks")
-    assert deliver(world, alpha, message, "one")
-    message = alpha.reply(message, "one", b"thanks")
-    assert deliver(world, beta, message, "two")
-    assert not deliver(world, alpha, beta.reply(message, "two", b"thanks"), "one")
+    assert reply_chain(world, alpha, beta, body=b"thanks")[0] == 6
 
 
 def test_depth_32_is_held() -> None:
@@ -169,14 +175,14 @@ def test_depth_32_is_held() -> None:
     assert not deliver(world, alpha, beta.send("one@alpha", sender="two"), "one")
 
 
-def test_operator_message_resets_direction_count() -> None:
+def test_operator_message_on_either_host_resets_direction_count():
     world, alpha, beta = agent_pair()
-    for number in range(20):
+    for number in range(130):
         sender, name, host, to = (alpha, "one", beta, "two") if number % 2 == 0 else (beta, "two", alpha, "one")
+        world.clock.advance(2)
         assert deliver(world, host, sender.send(f"{to}@{host.name}", sender=name), to)
-        if number % 6 == 5:
-            assert deliver(world, alpha, beta.send("one@alpha"), "one")
-            assert deliver(world, beta, alpha.send("two@beta"), "two")
+        if number in (40, 85):
+            assert deliver(world, host, host.send(f"{to}@{host.name}"), to)
 
 
 def test_local_loop_is_held_without_broker() -> None:
@@ -185,7 +191,7 @@ def test_local_loop_is_held_without_broker() -> None:
     for name in ("one", "two"):
         attach(alpha, agent(name, "alpha"))
     delivered, held = ping_pong(world, alpha, alpha)
-    assert delivered == 8
+    assert delivered == 50
     assert alpha.row(held, "two").held == LOOP
 
 
@@ -201,19 +207,6 @@ def test_held_message_stays_held_after_restart_and_expires() -> None:
     world.settle()
     assert beta.state(held, "two") == "expired"
     assert alpha.sent_state(held) == "expired"
-
-
-def test_held_reply_does_not_resolve_waiting_call() -> None:
-    world, alpha, beta = pair()
-    task = alpha.send("worker@beta", sender="lead")
-    assert deliver(world, beta, task, "worker")
-    beta.gateway.components.depths.delivered(row_at_depth(beta.gid("worker"), 31))
-    call = alpha.await_answer(task, "lead")
-    answer = beta.reply(task, "worker")
-    world.settle()
-    assert alpha.row(answer, "lead").held == LOOP
-    assert beta.sent_state(answer) == "held(loop)"
-    assert call not in alpha.results
 
 
 # --- rate limits
@@ -254,48 +247,48 @@ def test_backlog_written_within_rate_limit_is_delivered_at_once() -> None:
     assert delivered == 30
 
 
-def test_pull_client_receives_rate_limited_messages_after_delay() -> None:
-    world, alpha, beta = pair()
-    for _ in range(12):
-        beta.send("lead@alpha", sender="worker")
+@pytest.mark.parametrize("mode", [{"takes": "pull"}, {"transport": "process"}, {"transport": "stream"}])
+def test_recipient_that_pulls_or_runs_a_command_is_not_rate_limited(mode):
+    world, alpha, beta = agent_pair()
+    attach(beta, agent("two", "beta", **mode))
+    for _ in range(45):
+        msg_id = alpha.send("two@beta", sender="one")
         world.settle()
-        alpha.drain("lead")
-    assert alpha.gateway.ledger.queue(alpha.gid("lead")).count == 2
-    alpha.pull("lead", wait=True)
-    alpha.wait(2.1)
-    assert alpha.gateway.ledger.queue(alpha.gid("lead")).count == 0
+        assert beta.drain("two") if "takes" in mode else deliver(world, beta, msg_id, "two")
 
 
-def test_history_is_bounded_per_host() -> None:
-    _, alpha, _ = agent_pair()
+def test_history_is_bounded_per_host():
+    world, alpha, beta = agent_pair()
+    beta.send("one@alpha", sender="two")
+    envelope = beta.pop_publishes()[-1].envelope
     guard, me = alpha.gateway.components.loop_guard, alpha.gid("one")
     for number in range(3_000):
-        row = msgspec.structs.replace(row_at_depth(me), sender=gid_of(f"x{number}", "beta"), from_host=HostId("beta"))
-        guard.on_received(row, str(number).encode(), alpha.clock.now)
-    history = guard._history[HostId("beta")]
-    assert len(history.flows) <= 1_024
-    assert len(history.bodies) <= 1_024
+        sender = {"msg_id": str(number), "sender": gid_of(f"x{number}", "beta"), "from_host": HostId("beta")}
+        row = msgspec.structs.replace(row_at_depth(me, 1), **sender)
+        guard.on_received(row, msgspec.structs.replace(envelope, exchange=1), str(number).encode(), world.clock.now)
+    assert len(guard._exchanges._sides["beta"]) == 2_048
+    assert len(guard._repeats._bodies["beta"]) == 1_024
+    assert len(guard._arrivals) <= 1_025
 
 
-def test_question_loop_fails_the_ask_and_raises_alarm() -> None:
+def test_series_of_questions_is_not_a_loop():
     world, alpha, beta = pair()
-    rounds = 0
     for _ in range(40):
-        world.clock.advance(3)  # stay below the rate limit
-        for host in world.hosts:
-            host.run(ev.HeartbeatDue())
-        world.settle()
         listener = start_listening(alpha)
         question = send_question(beta)
         world.settle()
-        if not pulled_ids(alpha, listener):
-            break
+        assert pulled_ids(alpha, listener)
         call = wait_for_answer(beta, question)
         send_answer(alpha, question)
         world.settle()
         assert answer_ids(beta, call)
-        rounds += 1
-    assert rounds == 16
+
+
+def test_question_that_is_too_deep_fails_and_raises_alarm():
+    world, alpha, beta = pair()
+    beta.gateway.components.depths.spawned(beta.gid("worker"), 32)
+    start_listening(alpha)
+    question = _send_question(world, beta)
     assert beta.sent_state(question) == "failed(no-waiter)"
     assert beta.sent(question).detail == "loop"
     (note,) = [note for note in alpha.journal if note.what == "loop"]

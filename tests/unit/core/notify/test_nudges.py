@@ -194,6 +194,7 @@ def test_fetch_after_restart_stops_nudges(client: PaneClient) -> None:
 def test_message_held_by_loop_guard_causes_no_nudge(client: PaneClient) -> None:
     client.host.run(ev.AgentSeen(client.host.gid("lead"), "idle"))
     for _ in range(40):
+        client.world.clock.advance(2)  # stay below the rate limit
         client.queue_message()
         client.host.drain("lead")
         if client.host.gateway.ledger.queue(client.host.gid("lead")).count:

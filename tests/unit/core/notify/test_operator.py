@@ -132,7 +132,8 @@ def test_failure_notifies_unless_returned_by_a_call() -> None:
 
 def test_loop_notifies_once() -> None:
     world, alpha, beta = notifying_pair()
-    for _ in range(12):
+    for _ in range(30):
+        world.clock.advance(2)  # stay below the rate limit
         msg = alpha.send("worker@beta", sender="lead")
         world.settle()
         if beta.row(msg, "worker").held:

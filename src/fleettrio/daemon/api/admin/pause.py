@@ -2,7 +2,7 @@
 
 A fleet-wide request (everything, or a trace) succeeds once every host that allows it has applied it. A host that has
 not granted `pause` is listed as refusing, which is not a failure. If the target is a single agent or host, a refusal is
-a failure.
+a failure. A budget reaches a refusing host with the conversation's next message (`core.inbound.budgets`).
 """
 
 from __future__ import annotations
@@ -64,15 +64,35 @@ class PauseMethods:
         if not caller.is_operator and (not on or is_broad):
             text = "only the operator can " + ("pause a host or the whole fleet" if on else "resume delivery")
             raise CallError(FAILED, "not-a-person", text, "ask this host's operator")
+        budget = params.budget or 0
+        if budget and (on or not is_trace_id(target)):
+            text = "a budget can only be set by resuming a conversation, named by its trace or message id"
+            raise CallError(USAGE, "usage", text, "fleettrio resume ID --budget 200")
+        if budget:
+            await self._check_budget_support(target)
         trace_id = self._executor.new_trace_id()
         remote = "" if target == ALL or is_trace_id(target) else label.removeprefix("host ")
         results = [
             await self._send_to(
-                host, target, Gid(caller.gid), trace_id, connection, on=on, remote=remote if host != hosts[-1] else ""
+                host,
+                target,
+                Gid(caller.gid),
+                trace_id,
+                connection,
+                on=on,
+                remote=remote if host != hosts[-1] else "",
+                budget=budget,
             )
             for host in hosts
         ]
         return schema.Paused(label, results)
+
+    async def _check_budget_support(self, trace_id: str) -> None:
+        """Raise `CallError` if a host that takes part in the trace would ignore a budget."""
+        inbox, sent = await self._executor.store.by_trace(trace_id)
+        for host in sorted({row.from_host for row in inbox} | {row.to_host for row in sent}):
+            if text := self._gateway.roster.unsupported_budget_error(host):
+                raise CallError(FAILED, "unknown-kind", text, f"update fleettrio on {host}, or omit --budget")
 
     async def _target(self, params: schema.Pause, gid: Gid) -> tuple[str, str, list[HostId], bool]:
         """Resolve the target of a request.
@@ -128,6 +148,7 @@ class PauseMethods:
         *,
         on: bool,
         remote: str,
+        budget: int,
     ) -> schema.PausedAt:
         """Send the request to `host`.
 
@@ -137,7 +158,16 @@ class PauseMethods:
         msg_id = executor.new_msg_id()
         call = executor.calls.new()
         await executor.handle(
-            PauseRequested(call=call, sender=sender, host=host, target=target, on=on, msg_id=msg_id, trace_id=trace_id)
+            PauseRequested(
+                call=call,
+                sender=sender,
+                host=host,
+                target=target,
+                on=on,
+                msg_id=msg_id,
+                trace_id=trace_id,
+                budget=budget,
+            )
         )
         try:
             result = await executor.calls.result(call)

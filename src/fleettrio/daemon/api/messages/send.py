@@ -33,7 +33,7 @@ from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.errors import USAGE, FleetTrioError
+from fleettrio.errors import FAILED, USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
@@ -195,6 +195,8 @@ class SendMethods:
             raise CallError(USAGE, "usage", text, "omit --key; `fleettrio cancel ID` removes a scheduled send")
         if params.any or params.queue:
             _check_queueing(params)
+        if params.budget and not caller.is_operator:
+            raise CallError(FAILED, "not-a-person", "only the operator can set a budget", "omit --budget")
         expires_s, after_ms = params.expires_s, delay_ms(params.after_s, "--after")
         expires_in_ms = None if expires_s is None else lifetime_ms(expires_s, Kind.SEND, params.when)
         if params.claim:
@@ -227,6 +229,8 @@ class SendMethods:
             shared=shared,
             claim=params.claim,
             remind_ms=delay_ms(params.remind_s, "--remind") or None,
+            is_call=params.call is True and not after_ms,
+            budget=params.budget or None,
             step=self.declared_hop(sender, params.depth),
             key=params.key,
             known=known,

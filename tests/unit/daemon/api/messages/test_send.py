@@ -135,10 +135,10 @@ async def test_send_many_can_schedule_a_message(tmp_path: Path) -> None:
 
 async def test_loop_guard_checks_each_message_of_a_batch(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        same = [schema.Send(to=["worker"], body=b"again and again")] * 3
+        same = [schema.Send(to=["worker"], body=b"again and again")] * 4
         sent = await send_many(shell, schema.Send(to=["worker"], body=b"new"), *same, sender="lead")
         lane = {row.msg_id: row.held for row in shell.gateway.ledger.queue(shell.gid("worker"))}
-        assert [lane[MsgId(status.msg_id)] for each in sent for status in each.messages] == ["", "", "loop", "loop"]
+        assert [lane[MsgId(status.msg_id)] for each in sent for status in each.messages] == [""] * 3 + ["loop"] * 2
 
 
 async def test_unidentified_caller_cannot_use_send_many(tmp_path: Path) -> None:

@@ -1,0 +1,109 @@
+"""Count how often a conversation between two agents has changed direction without operator input.
+
+    one ──0──► two ──1──► one ──2──► two …          one ──0──► two ──1──► one's waiting call ──0──► two …
+
+Rules:
+1. A message's `exchange` is one more than that of the last message delivered to its sender from its recipient in the
+   same trace, or else 0. A reply that completes a call wakes nobody, so it is not recorded as delivered.
+2. Only the sender's host knows which replies were awaited, so the number travels in the header. The recipient's host
+   accepts at most one more than its own agent last sent, and assumes that much if the header has none.
+3. Operator input on either host therefore resets the count on both, and the count survives a restart of either.
+4. A response returns its recipient to the depth at which it last wrote, so the budget limits a conversation and the
+   depth limits a chain. Each step of the count allows only `RETURNS_PER_EXCHANGE` of these. Every loop thus increases
+   either a count or the depth.
+5. Memory is bounded per host, so one host cannot evict another's conversations.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+
+import msgspec
+
+from fleettrio.core.model.rows import InboxRow
+from fleettrio.ids import Gid, HostId, TraceId
+from fleettrio.wire.envelope import MAX_BUDGET
+
+__all__ = ("SIDES_PER_HOST", "Exchanges")
+
+SIDES_PER_HOST = 2_048
+RETURNS_PER_EXCHANGE = 8
+_EVERYTHING = ""
+_NONE = -1
+
+
+class _Side(msgspec.Struct, gc=False):
+    """A local agent's view of its conversation with one other agent in one trace."""
+
+    since: int = 0
+    """The number of the latest operator input that has been applied."""
+    sent: int | None = None
+    """The count of its last message, or None if that is unknown."""
+    received: int = _NONE
+    depth: int | None = None
+    """The agent's own depth when it last wrote."""
+    returns: int = 0
+
+    def count(self, claimed: int | None) -> int:
+        if self.sent is None:
+            return min(claimed or 0, MAX_BUDGET)
+        return self.sent + 1 if claimed is None else min(claimed, self.sent + 1)
+
+
+class Exchanges:
+    """The counts of the local agents' recent conversations."""
+
+    def __init__(self) -> None:
+        self._sides: dict[HostId, OrderedDict[tuple[Gid, Gid, TraceId], _Side]] = {}
+        self._input_seq = 0
+        self._last_input: OrderedDict[str, int] = OrderedDict()
+        """The number of the latest operator input for each gid or trace id."""
+
+    def sent(self, sender: Gid, recipient: Gid, host: HostId, trace_id: TraceId, depth: int) -> int:
+        """Record that `sender`, which is at `depth`, writes to an agent on `host`. Return the message's count."""
+        side = self._side(host, (sender, recipient, trace_id))
+        side.sent, side.depth = side.received + 1, depth
+        return side.sent
+
+    def count(self, row: InboxRow, claimed: int | None) -> int:
+        """Return the count of a received message whose header says `claimed`."""
+        return 0 if claimed == 0 else self._side(row.from_host, (row.gid, row.sender, row.trace_id)).count(claimed)
+
+    def delivered(self, row: InboxRow, claimed: int | None, *, is_call: bool) -> int:
+        """Record a delivery, and return the depth at which it leaves the recipient.
+
+        A call is never a response. Nor is a message without a count, since its host relies on depth to end a loop.
+        """
+        side = self._side(row.from_host, (row.gid, row.sender, row.trace_id))
+        count = side.count(claimed)
+        if count > max(side.received, 0):
+            side.returns = RETURNS_PER_EXCHANGE
+        side.received = count
+        if is_call or claimed is None or side.depth is None or not side.returns:
+            return row.depth
+        side.returns -= 1
+        return min(row.depth, side.depth)
+
+    def reset(self, *names: str) -> None:
+        """Restart the counts of these gids and trace ids, or all counts if none is given."""
+        self._input_seq += 1
+        for name in names or (_EVERYTHING,):
+            self._last_input[name] = self._input_seq
+            self._last_input.move_to_end(name)
+        while len(self._last_input) > SIDES_PER_HOST:
+            self._last_input.popitem(last=False)
+
+    def _side(self, host: HostId, name: tuple[Gid, Gid, TraceId]) -> _Side:
+        if (sides := self._sides.get(host)) is None:
+            sides = self._sides[host] = OrderedDict()
+        if (side := sides.get(name)) is not None:
+            sides.move_to_end(name)
+        else:
+            side = sides[name] = _Side()
+            if len(sides) > SIDES_PER_HOST:
+                sides.popitem(last=False)
+        if side.since < self._input_seq:
+            if any(self._last_input.get(part, 0) > side.since for part in (*name, _EVERYTHING)):
+                side.sent = side.received = _NONE
+            side.since = self._input_seq
+        return side

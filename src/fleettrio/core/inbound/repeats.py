@@ -1,0 +1,87 @@
+"""Count the identical bodies that two agents have exchanged in the last five minutes.
+
+Rules:
+1. A completed call does not count. A message sent as a call counts only once its caller has stopped waiting, and any
+   other counts until a waiting call receives its reply.
+2. Only the sender's host knows this, so a SEND carries that host's count in `repeats`. The recipient's host uses the
+   lower of that and its own, which leaves out attempts that never arrived.
+3. Memory is bounded per host, so one host cannot evict another's bodies.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+
+from fleettrio.core.model.rows import Key
+from fleettrio.ids import Gid, HostId, MsgId, WallMs
+
+__all__ = ("BODIES_PER_HOST", "WINDOW_MS", "Pair", "Repeats", "pair_of")
+
+WINDOW_MS = 5 * 60_000
+BODIES_PER_HOST = 1_024
+MAX_COPIES = 1_000
+
+Pair = tuple[Gid, Gid]
+_Name = tuple[Pair, int]
+_Copies = dict[MsgId, WallMs]
+
+
+def pair_of(one: Gid, other: Gid) -> Pair:
+    """Return a key for two entities that does not depend on their order."""
+    return (one, other) if one <= other else (other, one)
+
+
+class Repeats:
+    """The recent bodies of each pair of agents."""
+
+    def __init__(self) -> None:
+        self._bodies: dict[HostId, OrderedDict[_Name, _Copies]] = {}
+        self._requests: OrderedDict[Key, tuple[_Copies, WallMs]] = OrderedDict()
+        """The latest messages sent, each with the copies among which it may count."""
+
+    def sent(self, key: Key, sender: Gid, host: HostId, body: bytes, at: WallMs, *, is_call: bool) -> int:
+        """Record a message to an agent on `host`, and return the number of earlier copies."""
+        copies = self._earlier(host, (pair_of(sender, key[1]), hash(body)), key[0], at)
+        earlier = len(copies)
+        if not is_call:
+            copies[key[0]] = at
+        self._requests[key] = copies, at
+        if len(self._requests) > BODIES_PER_HOST:
+            self._requests.popitem(last=False)
+        return earlier
+
+    def received(self, msg_id: MsgId, pair: Pair, host: HostId, body: bytes, at: WallMs, claimed: int | None) -> int:
+        """Record a message from `host`, and return the number of earlier copies, which is at most `claimed`."""
+        copies = self._earlier(host, (pair, hash(body)), msg_id, at)
+        while claimed is not None and len(copies) > claimed:
+            del copies[next(iter(copies))]
+        copies[msg_id] = at
+        return len(copies) - 1
+
+    def discount(self, key: Key) -> None:
+        """Stop counting a message that was a completed call, or that was never sent."""
+        if request := self._requests.pop(key, None):
+            request[0].pop(key[0], None)
+
+    def not_awaited(self, key: Key) -> None:
+        """Count a message whose sender is not waiting for the reply."""
+        if request := self._requests.get(key):
+            request[0][key[0]] = request[1]
+
+    def clear(self) -> None:
+        self._bodies.clear()
+        self._requests.clear()
+
+    def _earlier(self, host: HostId, name: _Name, msg_id: MsgId, at: WallMs) -> _Copies:
+        if (bodies := self._bodies.get(host)) is None:
+            bodies = self._bodies[host] = OrderedDict()
+        copies = bodies[name] = bodies.pop(name, {})
+        if len(bodies) > BODIES_PER_HOST:
+            bodies.popitem(last=False)
+        copies.pop(msg_id, None)
+        while copies:
+            oldest = next(iter(copies))
+            if abs(at - copies[oldest]) < WINDOW_MS and len(copies) <= MAX_COPIES:
+                break
+            del copies[oldest]
+        return copies
