@@ -33,10 +33,11 @@ from fleettrio.config.settings import Config, load_config
 from fleettrio.core.control import pause
 from fleettrio.core.fleet import epochs
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
+from fleettrio.core.inbound import budgets
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, Spawnable
-from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, LoopLimits
 from fleettrio.core.notify import operator
 from fleettrio.core.state import clock_guard
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
@@ -305,6 +306,15 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             notify_on=config.notify.on,
             receipt_delay_s=RECEIPT_DELAY_S,
             limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes),
+            budgets=contents.settings.get(budgets.SETTING, ""),
+            loops=LoopLimits(
+                budget=config.loops.budget,
+                repeats=config.loops.repeats,
+                pair_burst=config.loops.pair_burst,
+                pair_interval_ms=round(config.loops.pair_interval_s * 1000),
+                recipient_burst=config.loops.recipient_burst,
+                recipient_interval_ms=round(config.loops.recipient_interval_s * 1000),
+            ),
             body_limit=config.limits.body_bytes,
             bridged=frozenset(HostId(host) for host in config.bridge.hosts if host != me.host),
             coordinator=coordinator,
