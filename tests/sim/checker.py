@@ -109,7 +109,7 @@ def _check_not_lost(message: Message, statuses: list[Status], was_delivered: boo
     """Check that a message accepted by the broker was delivered, if it outlived the faults by long enough."""
     if history.has_clone:
         return []
-    is_due = message.expires_at > history.healed_at + DELIVERY_S and message.send_state in ACCEPTED
+    is_due = message.expires_at > history.healed_at + DELIVERY_S and message.send_state in ACCEPTED | {"queued"}
     is_unwanted = message.was_cancelled or message.was_superseded
     is_exempt = is_unwanted or message.number in history.dropped or history.has_large_skew
     if not is_due or is_exempt or was_delivered or (statuses and statuses[-1].state in ("unconfirmed", "failed")):
@@ -179,9 +179,11 @@ def _check_order(history: History) -> list[str]:
     """Check that messages accepted at the first attempt arrive in order, per sender, recipient, kind and `when`.
 
     Deliveries marked `repeat` are ignored, because the earlier offer determined their position. So are refused
-    messages: a duplicate from the broker may be accepted later, and the sender knows that the original failed.
+    messages: a duplicate from the broker may be accepted later, and the sender knows that the original failed. A
+    queued message that the broker refused is sent again later, and pool tasks have no order.
     """
     refused = {(s.msg_id, s.gid) for s in history.statuses if s.state == "failed" and s.reason.startswith("refused")}
+    refused |= {(s.msg_id, s.gid) for s in history.statuses if s.reason in ("nacked", "unroutable", "other-copy")}
     first_pulls = [h for h in history.pulls if not h.is_repeat]
     delivered = [
         *((t.number, t.agent.gid) for t in history.injections),
@@ -190,11 +192,12 @@ def _check_order(history: History) -> list[str]:
     last: dict[tuple[str, str, str, str], int] = {}
     violations = []
     for message in (history.messages[key] for key in dict.fromkeys(delivered) if key in history.messages):
-        if message.send_state not in ACCEPTED or message.retries or history.has_clone:
+        is_queued = message.route == "queue" and message.send_state == "queued"
+        if not (is_queued or message.send_state in ACCEPTED) or message.retries or history.has_clone:
             continue
-        if (message.msg_id, message.row_gid) in refused:
+        if (message.msg_id, message.row_gid) in refused or message.route == "any":
             continue
-        stream = (message.sender.address, message.to.address, message.kind, message.when)
+        stream = (message.sender.address, message.to.address, message.kind + message.route, message.when)
         if last.get(stream, 0) > message.number:
             violations.append(f"{message.name} was delivered after #{last[stream]}")
         last[stream] = max(last.get(stream, 0), message.number)

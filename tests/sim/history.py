@@ -66,6 +66,8 @@ class Message:
     retries: list[tuple[float, int]] = dataclasses.field(default_factory=list)
     """The time of each retry, and how many statuses had been recorded before it."""
     was_superseded: bool = False
+    route: str = ""
+    """`queue` or `any` if the send had that option."""
 
     @property
     def row_gid(self) -> Gid:

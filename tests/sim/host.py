@@ -157,6 +157,7 @@ class Host:
             remote_entities=contents.peer_entities,
             claims=contents.claims,
             jobs=contents.jobs,
+            resend_bodies=contents.resend_bodies,
             seq=contents.next_seq - 1,
         )
         return settings, restored

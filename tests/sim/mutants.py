@@ -26,6 +26,8 @@ from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.rows import InboxState, SentState
 from fleettrio.core.model.topology import InboxQueue
+from fleettrio.core.outbound import pool
+from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.receipts import incoming
 from fleettrio.core.state import outbox
 from fleettrio.core.state.ledger import Ledger
@@ -37,6 +39,7 @@ from fleettrio.daemon.runtime.tasks.consume import Consumer
 from fleettrio.wire import fleetfile
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.membership.run import run_membership
+from tests.sim.pools import run_pool_seed
 from tests.sim.run import Run, run_seed
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
@@ -242,6 +245,14 @@ def _never_revoked(_: Any) -> Any:
     return lambda *_: None
 
 
+def _reclaim_when_in_doubt(original: Callable[..., bool]) -> Callable[..., bool]:
+    return lambda row: original(row) or row.state in (SentState.OUTCOME_UNKNOWN, SentState.UNCONFIRMED)
+
+
+def _restore_nothing(_: Callable[..., None]) -> Callable[..., None]:
+    return lambda *_: None
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),), seed=37),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),)),
@@ -285,6 +296,8 @@ MUTANTS = (
         seed=3,
     ),
     Mutant("sent to a revoked host", ((Links, "revocation", _never_revoked),), run_membership, seed=3),
+    Mutant("task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed),
+    Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed),
 )
 
 

@@ -10,7 +10,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.rows import SentRow
 from fleettrio.core.model.topology import inbox_name
-from fleettrio.ids import MsgId, TraceId
+from fleettrio.ids import Gid, MsgId, TraceId
 from fleettrio.wire.gids import new_msg_id
 from tests.sim.history import Message, Party
 from tests.support.core.builders import TRACE
@@ -24,6 +24,7 @@ __all__ = ("Sender",)
 
 LIFETIMES_S = (6, 15, 120, 300, 1_800)
 REPLY_LIFETIME_S = 14 * 86_400
+POOL = Party(Gid(""), "pool", "", is_push=True)
 WHENS = ("idle", "idle", "turn")
 
 
@@ -66,6 +67,37 @@ class Sender:
             await process.enter(
                 lambda: self._request(process, self._record(sender, to, "SEND", "idle", lifetime_s), lifetime_s, None)
             )
+
+    async def send_queued(self, sender: Party, to: Party, lifetime_s: int) -> None:
+        """Send a message that waits for the link if necessary."""
+        await self._send_with(sender, to, lifetime_s, "queue", to=(to.gid,), queue=True)
+
+    async def send_task(self, sender: Party, members: list[Party], lifetime_s: int) -> None:
+        """Send a task to a pool. `tests.sim.pools` fills in its recipient afterwards."""
+        await self._send_with(sender, POOL, lifetime_s, "any", to=tuple(party.gid for party in members), any=True)
+
+    async def _send_with(self, sender: Party, recipient: Party, lifetime_s: int, route: str, **fields) -> None:
+        process = self._hosts[sender.host].process
+        if process is None:
+            return
+
+        async def callback(result: object) -> None:
+            message.send_state = str(result.rows[0].state) if isinstance(result, Accepted) else "refused"
+            if self._world.rng.random() < self.cancel_chance:
+                self._later(message, self._cancel)
+
+        message, call = self._record(sender, recipient, "SEND", "idle", lifetime_s), process.calls.new()
+        message.route, process.calls.callbacks[call] = route, callback
+        request = ask.SendRequested(
+            call=call,
+            sender=sender.gid,
+            body=message.body,
+            msg_ids=(message.msg_id,),
+            trace_id=TraceId(TRACE),
+            expires_in_ms=lifetime_s * 1000,
+            **fields,
+        )
+        await process.enter(lambda: process.executor.handle(request))
 
     async def _request(self, process: Process, message: Message, lifetime_s: int, older: Message | None) -> None:
         call = self._new_call(process, [message])
@@ -174,7 +206,10 @@ class Sender:
     async def _with_row(
         self, process: Process, message: Message, callback: Callable[[Process, Message, SentRow], Awaitable[None]]
     ) -> None:
-        row = await process.store.sent(message.msg_id, message.row_gid)
+        if message.route == "any":
+            row = next(iter((await process.store.find(message.msg_id))[1]), None)
+        else:
+            row = await process.store.sent(message.msg_id, message.row_gid)
         if row is not None:
             await callback(process, message, row)
 
