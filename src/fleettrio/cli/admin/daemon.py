@@ -39,7 +39,7 @@ _keep_env_option = click.option(
 
 
 @click.command(
-    epilog="\b\nExamples:\n  fleettrio up\n  fleettrio up --with-broker --advertise desk.example\n"
+    epilog="\b\nExamples:\n  fleettrio up\n  fleettrio up --with-broker --host desk --advertise desk.example\n"
     "  fleettrio up --wait-ready && fleettrio send worker@beta hello\n  fleettrio up --foreground",
 )
 @click.option(
@@ -49,6 +49,12 @@ _keep_env_option = click.option(
 @_keep_env_option
 @click.option("--login-env", is_flag=True, help="With --foreground, add the environment of a login shell.")
 @click.option("--with-broker", is_flag=True, help="Set up and start a managed broker, and found a fleet if needed.")
+@click.option(
+    "--host",
+    "host_id",
+    metavar="ID",
+    help="With --with-broker, the id of this host in the new fleet (default: derived from the host name).",
+)
 @click.option(
     "--advertise",
     metavar="NAME",
@@ -62,6 +68,7 @@ def up(
     keep_env: bool,
     login_env: bool,
     with_broker: bool,
+    host_id: str | None,
     advertise: tuple[str, ...],
     port: int | None,
 ) -> int:
@@ -70,13 +77,13 @@ def up(
     Returns once the daemon accepts local connections, or with --with-broker once it is connected to the broker. If this
     host has a managed broker, starts that too, except with --foreground. Does nothing if they are already running.
     """
-    if not with_broker and (advertise or port):
-        raise click.UsageError("--advertise and --port require --with-broker")
+    if not with_broker and (advertise or port or host_id is not None):
+        raise click.UsageError("--host, --advertise and --port require --with-broker")
     if with_broker and foreground:
         raise click.UsageError("--with-broker cannot be combined with --foreground; use `fleettrio broker run`")
     paths = _prepare_home()
     if with_broker:
-        return _up_with_broker(paths, advertise or None, port, keep_env=keep_env)
+        return _up_with_broker(paths, advertise or None, port, host_id, keep_env=keep_env)
     if not foreground:
         return start_host(paths, wait_ready=wait_ready, keep_env=keep_env)
     if login_env:
@@ -94,11 +101,13 @@ def _prepare_home() -> Paths:
     return paths
 
 
-def _up_with_broker(paths: Paths, advertise: Sequence[str] | None, port: int | None, *, keep_env: bool) -> int:
+def _up_with_broker(
+    paths: Paths, advertise: Sequence[str] | None, port: int | None, host_id: str | None, *, keep_env: bool
+) -> int:
     from fleettrio.cli.admin.managed_broker import set_up_broker
 
     require_operator(paths)
-    set_up_broker(advertise, port)
+    set_up_broker(advertise, port, host_id, stop_daemon)
     start_managed_broker(paths)
     if client := try_connect():
         with client:

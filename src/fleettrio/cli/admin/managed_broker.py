@@ -58,11 +58,17 @@ def run() -> int:
     return 0
 
 
-def set_up_broker(advertise: Sequence[str] | None, port: int | None) -> None:
+def set_up_broker(
+    advertise: Sequence[str] | None,
+    port: int | None,
+    host_id: str | None = None,
+    stop_daemon: Callable[[], object] = lambda: None,
+) -> None:
     """Found a fleet if this host has none, and write the broker's files and the `[broker]` section.
 
     An option that is None or empty keeps its earlier value. A running broker restarts by itself if one changes. All
-    checks precede the first change, and an interrupted set-up can be repeated.
+    checks precede the first change, and an interrupted set-up can be repeated. `host_id` renames a host that is in no
+    fleet yet, after calling `stop_daemon`.
     """
     from fleettrio.cli.common.operator import require_operator
     from fleettrio.deploy.broker.certificates import ensure_certificates
@@ -74,9 +80,13 @@ def set_up_broker(advertise: Sequence[str] | None, port: int | None) -> None:
     _refuse_other_set_up(config, files)
     before = files.read_settings()
     settings = _choose_settings(config, before, advertise, port)
+    if host_id is not None:
+        _check_host_id(config, host_id)
+        settings = msgspec.structs.replace(settings, user=host_id)
     record = running.read_record(files)
     if record is None or record.settings.port != settings.port or not running.live_processes(files, record):
         check_port(settings)
+    _rename_host(paths, settings.user, stop_daemon)
     make_private_folder(files.folder)
     with locked(files.folder):
         if not read_private(files.password_file):
@@ -113,6 +123,35 @@ def _refuse_other_set_up(config: Config, files: BrokerFiles) -> None:
             [f"another broker is already configured in {config.paths.config_file}"],
             hint="run `fleettrio up` without --with-broker, or remove the [broker] section first",
         )
+
+
+def _check_host_id(config: Config, host_id: str) -> None:
+    """Refuse an invalid id, and a change of an id that the settings or other hosts depend on."""
+    from fleettrio.identity.host import load_fleet
+    from fleettrio.identity.keys import read_host_key
+    from fleettrio.wire.gids import NAME_RULE, is_name
+
+    paths, key = config.paths, read_host_key(config.paths)
+    if not is_name(host_id):
+        raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
+    if config.host.id and config.host.id != host_id:
+        raise ConfigError([f"--host {host_id!r} conflicts with host.id = {config.host.id!r} in the configuration"])
+    if key and key.host != host_id and (load_fleet(paths) or config.bridge.hosts or load_fleet(paths.of_coordinator)):
+        raise ConfigError(
+            [f"this host is already in a fleet as {key.host!r}, and its id cannot be changed"],
+            hint=f"omit --host to continue as {key.host!r}, or use another FLEETTRIO_HOME for a new fleet",
+        )
+
+
+def _rename_host(paths: Paths, host_id: str, stop_daemon: Callable[[], object]) -> None:
+    """Give an existing key a new host id. The daemon moves the agents and messages to it when it next starts."""
+    from fleettrio.identity.keys import read_host_key, write_host_key
+
+    key = read_host_key(paths)
+    if key is not None and key.host != host_id:
+        with locked(paths.state_dir):  # `up` takes this lock, so no daemon starts under the old id meanwhile
+            stop_daemon()
+            write_host_key(paths, msgspec.structs.replace(key, host=host_id))
 
 
 def _choose_settings(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import sys
 
 import click
 
@@ -12,9 +13,9 @@ from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connec
 from fleettrio.cli.common.current_pane import qualify_pane
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option, not_blank
-from fleettrio.cli.common.output import echo, note, print_json
+from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.cli.common.paths import expand_home, reportable_directory
-from fleettrio.schema import Attach, Attached, Detach, Done, Token
+from fleettrio.schema import Attach, Attached, Detach, Done, Empty, Fleet, Token
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("attach", "detach", "token")
@@ -201,10 +202,27 @@ def token() -> None:
 
 @token.command(epilog="\b\nExample:\n  fleettrio token create --name ci")
 @click.option("--name", required=True, help="Name of the agent that will use the token.")
+@click.option("--yes", is_flag=True, help="Do not ask before revoking the token of a running agent.")
 @json_option
-def create(name: str, as_json: bool) -> int:
-    """Create a token for an agent, revoking its previous one."""
+def create(name: str, yes: bool, as_json: bool) -> int:
+    """Create a token for an agent, revoking its previous one.
+
+    A new name becomes an agent that fetches its own messages. If the name belongs to a running push agent, messages
+    keep going to that agent, so the command asks first. With --json or without a terminal, it only warns.
+    """
     with connect() as client:
+        if not (yes or as_json) and sys.stdin.isatty() and sys.stderr.isatty():
+            _confirm_if_running(name, client.call("list", Empty()))
         attached: Attached = client.call("token", Token(name))
-    summary = "has a new token, and any previous one is revoked; run the line above in its shell"
-    return _print_token(attached, summary, as_json=as_json)
+    if not attached.is_new:
+        warn(f"{attached.name}@{attached.host} already existed, and its previous token is revoked")
+    return _print_token(attached, "has a new token; run the line above in its shell", as_json=as_json)
+
+
+def _confirm_if_running(name: str, fleet: Fleet) -> None:
+    for agent in fleet.agents:
+        if (agent.name, agent.host, agent.takes) == (name, fleet.host, "push") and agent.status != "away":
+            note(
+                f"{agent.address} is a running agent, and its messages keep going to it; a new agent needs another name"
+            )
+            click.confirm("Revoke its token?", abort=True, err=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pty
 import shlex
 import subprocess
 import sys
@@ -172,6 +173,39 @@ def test_token_create_prints_export(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["token"] = ATTACHED
     assert cli("token", "create", "--name", "ci").text.startswith("export FLEETTRIO_TOKEN=")
     assert daemon.params_of("token") == [schema.Token("ci")]
+
+
+def test_token_create_warns_that_it_revoked_a_token(cli: Cli, daemon: FakeDaemon) -> None:
+    daemon.answers["token"] = schema.Attached("gid", "worker", "alpha", "token", False)
+    for options in ((), ("--json",)):
+        result = cli("token", "create", "--name", "worker", *options)
+        assert (result.code, result.err.startswith("warning:")) == (0, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("changes", "options", "typed", "is_created"),
+    [
+        ({}, (), b"\n", False),
+        ({}, (), b"y\n", True),
+        ({}, ("--yes",), b"n\n", True),
+        ({"takes": "pull"}, (), b"n\n", True),
+        ({"status": "away"}, (), b"n\n", True),
+        ({"host": "beta"}, (), b"n\n", True),
+    ],
+)
+def test_token_create_at_a_terminal_asks_only_about_a_running_push_agent(
+    cli, daemon, changes, options, typed, is_created
+):
+    daemon.answers["list"] = schema.Fleet("alpha", "prod-fleet", [], [agent("worker", **changes)])
+    daemon.answers["token"] = ATTACHED
+    controller, terminal = pty.openpty()
+    os.write(controller, typed)
+    with cli.start("token", "create", "--name", "worker", *options, stdin=terminal, stderr=terminal) as process:
+        printed, _ = process.communicate(timeout=90)
+    os.close(terminal)
+    os.close(controller)
+    assert (process.returncode == 0, b"export" in printed, bool(daemon.params_of("token"))) == (is_created,) * 3
 
 
 def test_token_create_describes_new_token(cli: Cli, daemon: FakeDaemon, snapshot) -> None:

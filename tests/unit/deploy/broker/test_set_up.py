@@ -17,7 +17,7 @@ from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.broker.settings import Settings, advertised_name, files_of
 from fleettrio.errors import BrokerUnavailable, ConfigError
 from fleettrio.identity.host import load_fleet
-from fleettrio.identity.keys import make_host_key
+from fleettrio.identity.keys import make_host_key, read_host_key
 from fleettrio.identity.owner import create_fleet
 from fleettrio.testing.ports import held_port
 
@@ -44,12 +44,32 @@ def contents(paths):
     return {file: file.is_file() and file.read_bytes() for file in paths.config_dir.rglob("*")}
 
 
-def refused(paths, error, advertise, port):
+def refused(paths, error, advertise, port, host_id=None):
     before = contents(paths)
     with pytest.raises(error) as caught:
-        set_up_broker(advertise, port)
+        set_up_broker(advertise, port, host_id)
     assert contents(paths) == before
     return caught.value
+
+
+def test_host_id_renames_a_standalone_host_after_stopping_its_daemon(paths, port):
+    key, ids_at_stop = make_host_key(paths, "thinkpad"), []
+    for _ in range(2):
+        set_up_broker(None, port, "desk", lambda: ids_at_stop.append(read_host_key(paths).host))
+    assert ids_at_stop == ["thinkpad"]
+    assert read_host_key(paths).seed == key.seed
+    assert list(load_fleet(paths).hosts) == [load_config(os.environ).broker_section.user] == ["desk"]
+
+
+def test_host_id_must_be_valid_and_cannot_change_in_a_fleet(paths, port, monkeypatch):
+    for invalid in ("", "Desk", "human"):
+        refused(paths, click.UsageError, None, port, invalid)
+    with monkeypatch.context() as patched:
+        patched.setenv("FLEETTRIO_HOST_ID", "box")
+        refused(paths, ConfigError, None, port, "desk")
+    set_up_broker(None, port, "desk")
+    refused(paths, ConfigError, None, port, "other")
+    assert read_host_key(paths).host == "desk"
 
 
 def test_set_up_founds_a_fleet_and_is_idempotent(paths, port):
