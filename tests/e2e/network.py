@@ -41,8 +41,11 @@ _AS_USER = (
 
 
 @contextlib.contextmanager
-def two_machines() -> Iterator[dict[str, Machine]]:
-    """Yield a shell on `desk` and one on `laptop`. A veth pair links them, and both resolve `NAME.example`."""
+def two_machines(host_name: str = "") -> Iterator[dict[str, Machine]]:
+    """Yield a shell on `desk` and one on `laptop`. A veth pair links them, and both resolve `NAME.example`.
+
+    With `host_name`, both machines call themselves that instead.
+    """
     with tempfile.TemporaryDirectory(prefix="ft-", dir="/tmp") as temporary, contextlib.ExitStack() as stack:
         folder = Path(temporary)
         folder.chmod(0o711)
@@ -54,7 +57,7 @@ def two_machines() -> Iterator[dict[str, Machine]]:
         for name in ADDRESSES:
             machine = machines[name] = Machine(name, folder, _environment(folder / name))
             unshare = ["unshare", "--net", "--uts", "--mount", "--pid", "--fork", "--mount-proc"]
-            parent = stack.enter_context(_hold([*in_outer, *unshare], _boot_script(machine, folder)))
+            parent = stack.enter_context(_hold([*in_outer, *unshare], _boot_script(machine, host_name or name, folder)))
             pids[name] = psutil.Process(parent).children()[0].pid
         _run(in_outer, "ip link add eth0 netns {desk} type veth peer name eth0 netns {laptop}".format(**pids))
         for name, machine in machines.items():
@@ -72,15 +75,15 @@ def _environment(home: Path) -> dict[str, str]:
     return {**inherited, **private, "PATH": path, "USER": USER, "LOGNAME": USER, "SHELL": "/bin/sh"}
 
 
-def _boot_script(machine: Machine, folder: Path) -> str:
+def _boot_script(machine: Machine, host_name: str, folder: Path) -> str:
     """Return the commands that give a machine its name, its user and its hosts file."""
     (machine.home / "run").mkdir(mode=0o700)
     files = {
-        "hosts": f"127.0.0.1 localhost\n127.0.1.1 {machine.name}\n"
+        "hosts": f"127.0.0.1 localhost\n127.0.1.1 {host_name}\n"
         + "".join(f"{address} {name}.example\n" for name, address in ADDRESSES.items()),
         "passwd": f"root:x:0:0::/root:/bin/sh\n{USER}:x:{UID}:{UID}::{machine.home}:/bin/sh\n",
     }
-    lines = [f"hostname {machine.name}"]
+    lines = [f"hostname {host_name}"]
     for name, text in files.items():
         file = folder / f"{machine.name}.{name}"
         file.write_text(text, "utf-8")

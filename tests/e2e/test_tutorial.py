@@ -1,38 +1,37 @@
-"""Run the commands in docs/tutorial.md in order and compare their output with the samples on the page."""
-
-from __future__ import annotations
+"""Run the commands of the README, the tutorial and the recipes as printed, and check their output."""
 
 import re
 from pathlib import Path
 
+import pytest
+
 from fleettrio.testing.agents.room import SOURCE
 from tests.e2e.network import two_machines
-from tests.e2e.tutorial import INVITATION, install_fake_claude, output_matches, parse_blocks
+from tests.e2e.tutorial import install_fake_harness, parse_blocks, run_page
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "tutorial.md"
-
-
-def test_tutorial_commands_print_the_documented_output() -> None:
-    page = parse_blocks(PAGE.read_text("utf-8"))
-    with two_machines() as machines:
-        assert {block.machine for block in page} == set(machines)
-        install_fake_claude(machines["desk"], SOURCE, Path(__file__).with_name("reviewer.py"))
-        printed = ""
-        for block in page:
-            script, machine = block.script, machines[block.machine]
-            if block.paste:
-                (line,) = re.findall(INVITATION, printed)
-                script = script.replace(block.paste, line)
-            printed = machine.run_until(script, block.until) if block.until else machine.run(script)
-            if block.prints:
-                assert output_matches(block.prints, printed), (
-                    f"{block.script}\nprinted:\n{printed}\nexpected:\n{block.prints}"
-                )
+ROOT = Path(__file__).resolve().parents[2]
+README, TUTORIAL = ((ROOT / name).read_text("utf-8") for name in ("README.md", "docs/tutorial.md"))
 
 
-def test_only_the_installation_block_is_skipped() -> None:
-    text = PAGE.read_text("utf-8")
-    scripts = [part.partition("\n")[2] for part in text.split("```sh")[1:] if part]
-    run = {block.script for block in parse_blocks(text)}
-    skipped = [script.partition("```")[0] for script in scripts if script.partition("```")[0] not in run]
-    assert [script.split()[0] for script in skipped] == ["python3"]
+@pytest.fixture
+def machines():
+    with two_machines("Anns-ThinkPad") as found:
+        for harness in ("claude", "codex"):
+            install_fake_harness(found["desk"], harness, SOURCE, Path(__file__).with_name("reviewer.py"))
+        yield found
+
+
+def test_tutorial_commands_print_the_documented_output(machines):
+    assert {block.machine for block in parse_blocks(TUTORIAL)} == set(machines)
+    run_page(TUTORIAL, machines)
+
+
+def test_readme_commands_work_and_the_tutorial_can_follow_them(machines):
+    assert {block.machine for block in parse_blocks(README)} == set(machines)
+    run_page(README, machines)
+    run_page(TUTORIAL, machines, compares=False)
+
+
+@pytest.mark.parametrize(("page", "expected"), [(README, ["python3", "make"]), (TUTORIAL, ["python3"])], ids=range(2))
+def test_every_block_is_run_except_for_the_installation_and_make(page, expected):
+    assert re.findall(r"(?<!-->\n)```(?:sh|console)\n(\S+)", page) == expected

@@ -1,18 +1,25 @@
-"""Parse the tutorial's code blocks and run them in shells that simulate its machines.
+"""Parse the code blocks of the manual's pages and run them in shells that simulate its machines.
 
-An HTML comment before a code block says how to treat it:
+Each block runs in a new terminal. An HTML comment before it says how to treat it:
 
-- `<!-- run: desk -->` runs the block on the machine `desk`. Add `, paste: WORD` to replace WORD with the invitation
-  that the previous block printed, or `, until: TEXT` to repeat the block until its output contains TEXT, for state that
-  takes time to reach another host.
+- `<!-- run: desk -->` runs the block on the machine `desk`, and `<!-- run: prompts -->` runs each line on the machine
+  that its prompt names. These options may follow, separated by commas:
+  - `paste: WORD` replaces WORD with the invitation that the previous command printed.
+  - `until: TEXT` repeats the block until its output contains TEXT, for state that takes time to reach another host.
+  - `leave: TEXT` goes on to the next block once this one has printed TEXT, and leaves it running.
 - `<!-- prints -->` marks the expected output of the previous block. A line with only `…` matches any number of lines,
   and values that differ between runs (`VOLATILE_PATTERNS`) are ignored.
+
+The installation block has no comment, and runs on every machine. The machines reach no package index, so a launcher for
+the working tree takes the place of what `pip` would install.
 """
 
 from __future__ import annotations
 
 import contextlib
+import copy
 import dataclasses
+import itertools
 import os
 import pty
 import re
@@ -28,10 +35,11 @@ from pathlib import Path
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import HostTrouble
 
-__all__ = ("INVITATION", "Block", "Machine", "install_fake_claude", "output_matches", "parse_blocks")
+__all__ = ("INVITATION", "Block", "Machine", "install_fake_harness", "output_matches", "parse_blocks", "run_page")
 
 TIMEOUT_S = 300.0
 _BLOCK = re.compile(r"^<!-- (run: [^>]+|prints) -->\n```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_INSTALLATION = re.compile(r"^python3 -m venv (\S+) && \1/bin/pip install \.\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 INVITATION = r"(?m)^ft-invite-1:\S+$"
 VOLATILE_PATTERNS = (
     (INVITATION, "INVITATION"),
@@ -46,13 +54,14 @@ VOLATILE_PATTERNS = (
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Block:
-    """A shell script from the tutorial, with the machine that runs it and its expected output."""
+    """A shell script from a page, with the machine that runs it and its expected output."""
 
     machine: str
     script: str
     prints: str = ""
     paste: str = ""
     until: str = ""
+    leave: str = ""
 
 
 def parse_blocks(page: str) -> list[Block]:
@@ -64,8 +73,38 @@ def parse_blocks(page: str) -> list[Block]:
             found[-1] = dataclasses.replace(found[-1], prints=text)
             continue
         options = dict(part.split(": ", 1) for part in directive.split(", "))
-        found.append(Block(options.pop("run"), text, **options))
+        machine = options.pop("run")
+        scripts = re.findall(r"(?m)^(\w+)\$ +(.*\n)", text) if machine == "prompts" else [(machine, text)]
+        found += [Block(name, script, **options) for name, script in scripts]
     return found
+
+
+def run_page(page: str, machines: Mapping[str, Machine], *, compares: bool = True) -> None:
+    """Run a page's blocks in order and, if `compares`, check their output against its samples."""
+    if installation := _INSTALLATION.search(page):
+        folder, rest = installation.groups()
+        for machine in machines.values():
+            with machine.new_terminal() as terminal:
+                terminal.run(
+                    f"mkdir -p {folder}/bin; mv ~/bin/fleettrio {folder}/bin || test -x {folder}/bin/fleettrio"
+                )
+                terminal.run(f"{rest}fleettrio --version")
+    printed = ""
+    with contextlib.ExitStack() as left_open:
+        for block in parse_blocks(page):
+            script, machine = block.script, machines[block.machine]
+            if block.paste and block.paste in script:
+                (line,) = re.findall(INVITATION, printed)
+                script = script.replace(block.paste, line)
+            if block.leave:
+                printed = left_open.enter_context(machine.new_terminal(TERM="xterm")).run(script, block.leave)
+                continue
+            with machine.new_terminal() as terminal:
+                printed = terminal.run_until(script, block.until) if block.until else terminal.run(script)
+            if block.prints and compares:
+                assert output_matches(block.prints, printed), (
+                    f"{script}\nprinted:\n{printed}\nexpected:\n{block.prints}"
+                )
 
 
 def output_matches(expected: str, printed: str) -> bool:
@@ -92,10 +131,8 @@ class Machine:
         self.bin = self.home / "bin"
         self.bin.mkdir()
         self.install("fleettrio", f'exec {shlex.join(COMMAND)} "$@"')
-        git = {f"GIT_{role}_{key}": "ann@example.org" for role in ("AUTHOR", "COMMITTER") for key in ("NAME", "EMAIL")}
         self.env = {
             **env,
-            **git,
             "GIT_CONFIG_NOSYSTEM": "1",
             "HOME": str(self.home),
             "PATH": f"{self.bin}{os.pathsep}{env['PATH']}",
@@ -105,7 +142,8 @@ class Machine:
             "COLUMNS": "80",
         }
         self._terminal = -1
-        self._count = 0
+        self._prefix: Sequence[str] = ()
+        self._numbers = itertools.count()
 
     def install(self, name: str, script: str) -> None:
         """Install a shell script as the command `name`, first on this machine's PATH."""
@@ -115,15 +153,17 @@ class Machine:
     @contextlib.contextmanager
     def log_in(self, prefix: Sequence[str]) -> Iterator[None]:
         """Run the shell for the duration of the block. `prefix` is the command that enters the machine."""
+        self._prefix = prefix
+        shell = ["bash", "--rcfile", str(self.home / ".bashrc"), "--noediting", "-i"]
         pid, self._terminal = pty.fork()
         if not pid:
             try:
-                os.execvpe(prefix[0], [*prefix, "bash", "--norc", "--noprofile", "--noediting", "-i"], self.env)  # noqa: S606
+                os.execvpe(prefix[0], [*prefix, *shell], self.env)  # noqa: S606
             finally:
                 os._exit(127)
         try:
             termios.tcsetwinsize(self._terminal, (40, 80))
-            self._type("stty -echo; set +m; cd")
+            self._type("stty -echo; set +m; PS1=; cd")
             self.run("true")
             yield
         finally:
@@ -132,15 +172,23 @@ class Machine:
             os.waitpid(pid, 0)
             os.close(self._terminal)
 
-    def run(self, script: str) -> str:
-        """Run a script and return its output. Raises `HostTrouble` if any command fails."""
-        self._count += 1
-        file, end = self.home / f".block-{self._count}", f"@end-{self._count}@"
+    @contextlib.contextmanager
+    def new_terminal(self, **env: str) -> Iterator[Machine]:
+        """Open another shell on this machine, which knows only what `~/.bashrc` tells it."""
+        other = copy.copy(self)
+        other.env = self.env | env
+        with other.log_in(self._prefix):
+            yield other
+
+    def run(self, script: str, leave: str = "") -> str:
+        """Return a script's output, once it ends or prints `leave`. Raises `HostTrouble` if any command fails."""
+        number = next(self._numbers)
+        file, end = self.home / f".block-{number}", f"@end-{number}@"
         file.write_text(script, "utf-8")
         file.chmod(0o644)
         self._type(f'trap \'echo @fail""ed@\' ERR; . {file}; trap - ERR; echo {end[:4]}""{end[4:]}')
-        printed = self._read(end)
-        if "@failed@" in printed:
+        printed = self._read(end, leave)
+        if "@failed@" in printed or leave not in printed:
             raise HostTrouble(f"{self.name}$ {script}\n{printed}")
         return printed
 
@@ -163,10 +211,12 @@ class Machine:
     def _type(self, line: str) -> None:
         os.write(self._terminal, line.encode() + b"\n")
 
-    def _read(self, end: str) -> str:
-        """Read output up to the marker `end`, omitting progress lines that were overwritten."""
+    def _read(self, end: str, leave: str) -> str:
+        """Read output up to the marker `end` or the text `leave`, omitting progress lines that were overwritten."""
         data, deadline = b"", time.monotonic() + TIMEOUT_S
         while f"{end}\r\n".encode() not in data:
+            if leave and leave.encode() in data:
+                return data.decode("utf-8", "replace")
             if time.monotonic() > deadline:
                 raise HostTrouble(
                     f"{self.name}: script did not finish within {TIMEOUT_S:g} s\n{data.decode('utf-8', 'replace')}"
@@ -177,12 +227,12 @@ class Machine:
         return re.sub(r"[^\n\r]*\r(?:\x1b\[[0-9;]*[A-Za-z])*", "", text)
 
 
-def install_fake_claude(machine: Machine, source: str, reviewer: Path) -> None:
-    """Install a fake `claude` command that runs the `reviewer` script on each turn."""
+def install_fake_harness(machine: Machine, name: str, source: str, reviewer: Path) -> None:
+    """Install a fake `claude` or `codex` command that runs the `reviewer` script on each turn."""
     on_turn = shlex.join([sys.executable, str(reviewer)])
     machine.install(
-        "claude",
+        name,
         '[ "$1" = --help ] && exec echo "  --settings"\n'
         f"export PYTHONPATH={source} STANDIN_OPTIONS={shlex.quote(f'--on-turn {shlex.quote(on_turn)}')}\n"
-        f'exec {sys.executable} -m fleettrio.testing.agents.harness claude --log "{machine.home}/reviewer.jsonl" "$@"',
+        f'exec {sys.executable} -m fleettrio.testing.agents.harness {name} --log "{machine.home}/agent-$$.jsonl" "$@"',
     )
