@@ -12,7 +12,7 @@ import trustme
 from fleettrio.daemon.broker.login import tls_context, tls_fix
 from fleettrio.testing.certificates import make_certificates
 
-MANUAL = Path(__file__).parents[4] / "docs" / "how-to" / "add-hosts.md"
+MANUAL = Path(__file__).parents[4] / "docs" / "how-to" / "broker.md"
 
 
 def handshake(folder, name="broker.example"):
