@@ -66,6 +66,7 @@ from fleettrio.daemon.runtime.supervisor import run_supervisor
 from fleettrio.daemon.runtime.tasks.agent import AgentTask
 from fleettrio.daemon.runtime.tasks.agent_watch import watch_program, watch_session_files
 from fleettrio.daemon.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks, run_root_walks
+from fleettrio.daemon.runtime.tasks.indexing import run_indexing
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
@@ -128,7 +129,9 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
     clock = SystemClock(env)
     identity = load_identity(config.paths, config)
     async with (
-        open_store(config.paths.store, at=clock.wall(), crash_limit=config.limits.deaths) as store,
+        open_store(
+            config.paths.store, at=clock.wall(), crash_limit=config.limits.deaths, keep_sent=config.store.keep_sent
+        ) as store,
         open_listeners(config.metrics) as metrics_listeners,
     ):
         await adopt_identity(store, identity, config.paths)
@@ -177,7 +180,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             launcher = Launcher(config.paths, env)
             launches = LaunchRunner(launcher, {each.name: each for each in config.profiles}, executor, env, token)
             local.start_soon(_run_launches, launch_recv, launches)
-            local.start_soon(run_pruning, store, clock, config)
+            _start_store_upkeep(local, store, clock, config)
             local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
@@ -210,6 +213,11 @@ async def _start_drift(
 ) -> None:
     nursery.start_soon(run_root_walks, executor)
     await nursery.start(run_drift_checks, checks, executor)
+
+
+def _start_store_upkeep(nursery: trio.Nursery, store: Store, clock: SystemClock, config: Config) -> None:
+    nursery.start_soon(run_pruning, store, clock, config)
+    nursery.start_soon(run_indexing, store.history)
 
 
 def _apply_problems(identity: Identity, gateway: Gateway, store: Store) -> None:

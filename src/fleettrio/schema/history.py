@@ -60,8 +60,10 @@ class HistoryMessage(msgspec.Struct, kw_only=True):
     """The message type, such as `SEND`, `REPLY` or `ASK`."""
     state: str
     """The delivery state, as for `show`."""
+    reason: str = ""
+    """A machine-readable reason for the state, if any."""
     framed: str = ""
-    """The message, framed for an agent to read, if that was requested."""
+    """The message, quoted as a record for an agent to read, if that was requested."""
 
 
 class HistoryResult(msgspec.Struct):

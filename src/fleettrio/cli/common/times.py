@@ -11,7 +11,7 @@ import re
 import time
 from typing import NamedTuple
 
-__all__ = ("Reading", "parse_due", "parse_duration")
+__all__ = ("Reading", "parse_due", "parse_duration", "parse_since")
 
 _UNITS = {
     name: seconds
@@ -30,7 +30,7 @@ _TERM = re.compile(rf"({_NUMBER}) ?([a-z]+)")
 _TERMS = re.compile(rf"(?:in |\+)?{_TERM.pattern}(?:,? ?(?:and )?{_TERM.pattern})*")
 _THOUSANDS = re.compile(r"(?<![\d.])[1-9]\d{0,2},\d{3}(?!\d)")
 _CLOCK_LIKE = re.compile(r"([01]?\d|2[0-3])([.,]?)([0-5]\d)")
-_DAY = r"today|tomorrow|\d{4}-\d\d-\d\d"
+_DAY = r"yesterday|today|tomorrow|\d{4}-\d\d-\d\d"
 _TIME = re.compile(
     rf"(?:(?P<day>{_DAY})(?:t|,? ))?(?P<at>at )?"
     r"(?P<hour>\d{1,2})(?:(?P<separator>[:.])(?P<minute>\d\d)(?::(?P<second>\d\d)(?:[.,]\d+)?)?)?"
@@ -39,6 +39,8 @@ _TIME = re.compile(
 )
 _DURATION_EXAMPLES = "a number of seconds or a duration such as 30s, 10m, 1h30m or 2d"
 _DUE_EXAMPLES = "a delay (10m, 1h30m) or a time (14:30, 2:30pm, 'tomorrow 9:00', '2031-05-17 09:00')"
+_SINCE_EXAMPLES = "a duration (2h, 3d) or a time (9:00, yesterday, 2031-05-17, '2031-05-17 09:00')"
+_DAY_OFFSETS = {"yesterday": -1, "today": 0, "tomorrow": 1}
 
 
 class Reading(NamedTuple):
@@ -75,6 +77,22 @@ def parse_due(text: str, now: float) -> Reading:
     return found._replace(warning=f"{text!r} was read as {found.seconds:g} seconds; {advice}")
 
 
+def parse_since(text: str, now: float) -> Reading:
+    """Parse an age, or a time up to the Unix time `now`, into a Unix time. Raise `ValueError` if it is neither.
+
+    A day without a time means its start. A time without a day is the last time that the clock showed it.
+    """
+    plain = _normalise(text)
+    if age := _duration(text.strip().removesuffix(" ago")):
+        is_bare = re.fullmatch(_NUMBER, plain) is not None and age.seconds >= 1000  # perhaps a year or a Unix time
+        warning = f"{text!r} was read as that many seconds ago" if is_bare else age.warning
+        return Reading(now - age.seconds, is_absolute=True, warning=warning)
+    found = _time(f"{plain} 0:00" if re.fullmatch(_DAY, plain) else text, now, is_past=True)
+    if found is None:
+        raise ValueError(f"{text!r} is not a valid time; use {_SINCE_EXAMPLES}")
+    return found
+
+
 def _normalise(text: str) -> str:
     return " ".join(text.lower().split())
 
@@ -96,7 +114,7 @@ def _duration(text: str) -> Reading | None:
     return Reading(sum(number * unit for number, unit in terms), warning=warning)
 
 
-def _time(text: str, now: float) -> Reading | None:
+def _time(text: str, now: float, *, is_past: bool = False) -> Reading | None:
     found = _TIME.fullmatch(_normalise(text).replace("noon", "12pm").replace("midnight", "12am"))
     if found is None or (found["day"] and found["day_after"]):
         return None
@@ -110,24 +128,26 @@ def _time(text: str, now: float) -> Reading | None:
     try:
         zone = dt.datetime.strptime(found["zone"].replace("utc", "z").upper(), "%z").tzinfo if found["zone"] else None
         clock = dt.time(hour, int(found["minute"] or 0), int(found["second"] or 0), tzinfo=zone)
-        days = _days(day, dt.datetime.fromtimestamp(now, zone).date())
+        days = _days(day, dt.datetime.fromtimestamp(now, zone).date(), is_past=is_past)
         readings = [reading for date in days for reading in _occurrences(dt.datetime.combine(date, clock))]
     except (ValueError, OverflowError):  # a field is out of range
         return None
-    due = next((reading for reading in readings if reading.seconds > now), None)
-    if due is None:
-        raise ValueError(f"{text!r} is in the past; give a later time")
+    possible = [reading for reading in readings if (reading.seconds <= now) == is_past]
+    if not possible:
+        problem = "in the future; give an earlier time" if is_past else "in the past; give a later time"
+        raise ValueError(f"{text!r} is {problem}")
+    due = possible[-1 if is_past else 0]
     if day and found["half"] and clock.hour == clock.minute == 0:
         return due._replace(warning=f"{text!r} was read as the start of that day, not its end")
     return due
 
 
-def _days(day: str | None, today: dt.date) -> list[dt.date]:
+def _days(day: str | None, today: dt.date, *, is_past: bool) -> list[dt.date]:
     """Return the dates that `day` can mean, earliest first."""
-    tomorrow = today + dt.timedelta(days=1)
-    if day is None:
-        return [today, tomorrow]
-    return [today if day == "today" else tomorrow if day == "tomorrow" else dt.date.fromisoformat(day)]
+    if day is not None and day not in _DAY_OFFSETS:
+        return [dt.date.fromisoformat(day)]
+    offsets = [_DAY_OFFSETS[day]] if day else [-1, 0] if is_past else [0, 1]
+    return [today + dt.timedelta(days=offset) for offset in offsets]
 
 
 def _occurrences(moment: dt.datetime) -> list[Reading]:

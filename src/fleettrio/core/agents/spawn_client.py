@@ -94,7 +94,7 @@ class SpawnClient:
             del self._prompts[key]
             self._outbox.forget(row.key)
             return actions
-        return [RecordSent(row), *actions]
+        return [RecordSent(row, body=event.brief), *actions]
 
     def _stop(self, event: StopRequested, now: Now) -> list[Action]:
         sender = self._sender(event.call, event.sender, Kind.STOP)

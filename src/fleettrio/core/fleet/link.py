@@ -66,6 +66,8 @@ class ForSent(msgspec.Struct, frozen=True, gc=False):
     """Marks the publish of a local entity's message. A broadcast has one key per recipient."""
 
     keys: tuple[Key, ...]
+    body: bytes = b""
+    """For the sender's history, in case the message fails before the publisher records it."""
 
 
 class ForReceipt(msgspec.Struct, frozen=True, gc=False):
@@ -252,7 +254,7 @@ class BrokerLink:
         self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, key_record: RecordKey | None = None
     ) -> Publish | AtCoordinator:
         """Return the action that publishes a message and applies the result to its outbox rows."""
-        purpose = ForSent(tuple([row.key for row in rows]))
+        purpose = ForSent(tuple([row.key for row in rows]), body)
         return self.publish(purpose, envelope, body, sent=rows, key_record=key_record)
 
     def register(self, purpose: Purpose, lane: Lane = Lane.DATA) -> int:

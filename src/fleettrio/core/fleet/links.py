@@ -124,7 +124,7 @@ class _BridgeRoute(msgspec.Struct, frozen=True):
     def publish_sent(
         self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, key_record: RecordKey | None = None
     ) -> Publish:
-        purpose = ForSent(tuple(row.key for row in rows))
+        purpose = ForSent(tuple(row.key for row in rows), body)
         return self.bridge.publish(self.host, purpose, envelope, body, rows, key_record)
 
 

@@ -63,6 +63,7 @@ __all__ = (
     "WatchEntity",
     "may_wait",
     "split_actions",
+    "with_body",
 )
 
 
@@ -98,15 +99,19 @@ class RecordSent(msgspec.Struct, frozen=True, gc=False):
     """Insert or replace an outbox row. See `RecordInbox` for `before` and `may_wait`.
 
     A pool task has a single row, which moves if `before` has another gid.
+
+    `body` is the message's text, for the sender's history. The publisher adds it to the rows that it records, and the
+    recipient's copy serves for a local message, so the core sets it only for other messages.
     """
 
     row: SentRow
     before: SentRow | None = None
     may_wait: bool = False
+    body: bytes = b""
 
 
 class KeepBody(msgspec.Struct, frozen=True):
-    """Store the body of an outbound message so that it can be resent."""
+    """Store the body of an outbound message so that it can be resent. It also enters the sender's history."""
 
     msg_id: MsgId
     gid: Gid
@@ -447,6 +452,14 @@ Action = (
     | EndSession
     | ProbeStore
 )
+
+
+def with_body(actions: list[Action], body: bytes) -> list[Action]:
+    """Add a message's text to the first `RecordSent` among `actions`, which must be that message's."""
+    for number, action in enumerate(actions):
+        if type(action) is RecordSent:
+            return [*actions[:number], msgspec.structs.replace(action, body=body), *actions[number + 1 :]]
+    return actions
 
 
 def split_actions(actions: Iterable[Action]) -> tuple[list[StoreAction], list[Action]]:

@@ -199,7 +199,7 @@ class BridgeStage(enum.StrEnum):
 
 
 class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The sender's record of one message to one recipient. It holds only a preview of the body."""
+    """The sender's record of one message to one recipient. The body is stored apart from it."""
 
     msg_id: MsgId
     gid: Gid

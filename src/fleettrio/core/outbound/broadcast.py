@@ -26,7 +26,7 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, Fail, RecordSent
+from fleettrio.core.model.actions import Action, Fail, RecordSent, with_body
 from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry, SendCall
 from fleettrio.core.model.envelopes import GatewayIdentity, body_preview, message
 from fleettrio.core.model.handlers import Handlers
@@ -109,7 +109,7 @@ class Broadcasts:
         local = [self._member_row(parent, target) for target in members if target.host == self._me.host]
         remote = [parent, *(self._member_row(parent, target) for target in members if target.host != self._me.host)]
         actions = [action for row in local for action in self._deliver_locally(row, envelope, header, event.body, now)]
-        actions += self._publish(tuple(remote), envelope, event.body, now)
+        actions += with_body(self._publish(tuple(remote), envelope, event.body, now), event.body)
         rows: dict[Key, SentRow] = {}
         for row in [*remote, *local]:
             key = row.key

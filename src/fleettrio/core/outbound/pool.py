@@ -127,7 +127,8 @@ class Pools:
         self._outbox.accept(row, now)
         self._calls.add_send(SendCall(event.call, {row.key: row}))
         keyed = self._outbound.keys.register(event.key, event.sender, {row.key: row})
-        return [RecordSent(row), RecordJob(job), *([keyed] if keyed else []), *self.on_changed(row, now)]
+        records: list[Action] = [RecordSent(row, body=event.body), RecordJob(job), *([keyed] if keyed else [])]
+        return [*records, *self.on_changed(row, now)]
 
     def check(self, event: SendRequested) -> Fail | None:
         """Return the error that rejects a task, such as an address that no agent has."""

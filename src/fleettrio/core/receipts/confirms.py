@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S, BrokerLink, ForAbandon, ForCall, ForReceipt, ForSent, Purpose
-from fleettrio.core.model.actions import Action, Resolve
+from fleettrio.core.model.actions import Action, Resolve, with_body
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten, SessionClosed
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import Key
@@ -65,7 +65,7 @@ class ConfirmHandler:
             actions = [*self._before_result(keys, STORE, now), *self._callbacks.publish_not_recorded(keys, detail, now)]
             return actions if keys else [*actions, *self.apply_result(purpose, reason, "", now)]
         if isinstance(purpose, ForSent):
-            return self._fail(purpose, reason, detail, now)
+            return with_body(self._fail(purpose, reason, detail, now), purpose.body)
         return self.apply_result(purpose, reason, "", now)
 
     def on_settled(self, event: PublishSettled, now: Now) -> list[Action]:
@@ -90,7 +90,7 @@ class ConfirmHandler:
         actions: list[Action] = []
         for purpose, was_written in self._link.closed(event.reason, event.cause, event.fix):
             if isinstance(purpose, ForSent) and not was_written:
-                actions += self._fail(purpose, "broker-unreachable", "the session ended", now)
+                actions += self.not_written(purpose, "broker-unreachable", "the session ended", now)
             else:
                 actions += self.apply_result(purpose, UNKNOWN, f"the link was lost: {event.reason}", now)
         return actions

@@ -31,6 +31,7 @@ from fleettrio.daemon.api.hooks.handler import HookMethods
 from fleettrio.daemon.api.mcp.context import McpContext
 from fleettrio.daemon.api.mcp.endpoint import McpEndpoint
 from fleettrio.daemon.api.messages.ask import AskMethods
+from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.server.listener import serve
@@ -79,6 +80,7 @@ async def run_local_socket(
         HostMethods(executor),
         RotationMethods(rotator),
         TraceMethods(executor),
+        HistoryMethods(executor),
         ClaimMethods(executor),
         AskMethods(executor, messages),
         SpawnMethods(executor),

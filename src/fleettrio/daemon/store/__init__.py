@@ -5,6 +5,7 @@
 - `schema` and `tables` define the tables, migrations and row codecs.
 - `writer` and `statements` commit changes in groups; `retention` deletes old rows.
 - `reader`, `queries`, `snapshot` and `journal` read; `cache` avoids reading recent writes.
+- `history` lists and searches the text of messages.
 - `rekey` moves local rows to a new fleet id or host id, and `former_gids` remembers their earlier gids.
 - `lock` keeps out a second daemon, `crash_guard` detects poison messages, and `errors` translates SQLite errors.
 """

@@ -25,7 +25,7 @@ from fleettrio.daemon.store.integrity import open_read_only, verify
 from fleettrio.daemon.store.lock import hold_lock
 from fleettrio.daemon.store.rekey import recorded_ids
 from fleettrio.daemon.store.rollback import BACKUP_SETTING, read_setting, write_setting
-from fleettrio.daemon.store.schema import MIGRATIONS, schema_version
+from fleettrio.daemon.store.schema import MIGRATIONS, clear_index, schema_version
 from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 
@@ -80,6 +80,7 @@ def _copy(
         verify(copy, path)
         write_setting(copy, BACKUP_SETTING, host)
         if is_restore:
+            clear_index(copy)  # VACUUM may renumber rows
             secure_restored(copy, len(MIGRATIONS), SystemClock().wall())
     sync_files([draft])
 

@@ -18,7 +18,7 @@ import msgspec
 from fleettrio._accel import leaf_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.daemon.store.errors import is_corrupt
-from fleettrio.daemon.store.schema import DELIVERED, OF_AGENT, OF_SENDER, OPEN
+from fleettrio.daemon.store.schema import DELIVERED, OF_AGENT, OF_SENDER, OPEN, SENT_TEXT
 from fleettrio.daemon.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage
 from fleettrio.ids import Gid, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
@@ -79,7 +79,11 @@ _SAME_KEY = "ledger.msg_id = bus.msg_id AND ledger.gid = bus.gid"
 _RECEIVED = _by_keys_sql("ledger", LEDGER.columns)
 _SENT = _by_keys_sql("outbox", OUTBOX.columns)
 _MESSAGES = _by_keys_sql("bus", f"{BUS.columns}, (SELECT leaf FROM ledger WHERE {_SAME_KEY})")
-BODIES_WITH_LEAVES = f"SELECT bus.msg_id, bus.gid, header, body, leaf FROM bus CROSS JOIN ledger ON {_SAME_KEY}"
+BODIES_WITH_LEAVES = (
+    f"SELECT bus.msg_id, bus.gid, header, body, leaf FROM bus CROSS JOIN ledger ON {_SAME_KEY} UNION ALL"
+    " SELECT bus.msg_id, bus.gid, outbox.header, body, leaf FROM bus CROSS JOIN outbox ON outbox.msg_id = bus.msg_id"
+    f" WHERE bus.gid = '{SENT_TEXT}' AND (kind <> '{Kind.BROADCAST}' OR to_host = '')"
+)
 """Selects each stored message's key, followed by the arguments of `is_intact`."""
 
 
@@ -99,7 +103,7 @@ def sent(connection: sqlite3.Connection, keys: Sequence[Key]) -> list[SentRow | 
 
 
 def is_intact(header: object, body: object, leaf: bytes | None) -> bool:
-    """Return whether a stored message matches the hash in its ledger row. An outgoing body has neither."""
+    """Return whether a stored message matches the hash in its row. One without a header or a hash passes."""
     return (
         type(header) is bytes and type(body) is bytes and (leaf is None or not header or leaf_of(header, body) == leaf)
     )

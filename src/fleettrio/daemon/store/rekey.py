@@ -4,8 +4,8 @@ A gid derives from both ids, so every local gid changes when a standalone host j
 
 Invariants:
 1. The store records the ids that its rows use. It changes them in the same transaction as the rows.
-2. Headers, signatures and leaves never change. The outbox has no bodies from which to compute new leaves, and receipts
-   and idempotency keys compare the old ones. Delivery reads a message's sender and recipient from its row.
+2. Headers, signatures and leaves never change. A sent message's body may not be stored, and receipts and idempotency
+   keys compare the old leaves. Delivery reads a message's sender and recipient from its row.
 3. Release 0.1.0 did not migrate, so an entity may exist under both gids. The two are merged, and where both have a row
    with the same key, that of the current gid is kept.
 4. A removed agent has no salt any more, so it keeps its old gid in the history.
@@ -31,6 +31,7 @@ from fleettrio.core.outbound.stored_send import load_request
 from fleettrio.daemon.store import former_gids
 from fleettrio.daemon.store.former_gids import FormerGids
 from fleettrio.daemon.store.rollback import read_setting, write_setting
+from fleettrio.daemon.store.schema import clear_index
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import FleetId, Gid, HostId
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid, is_gid
@@ -129,6 +130,7 @@ def rekey(connection: sqlite3.Connection, plan: Rekeying) -> None:
     if plan.gids:
         names = _Names([*plan.gids.items(), *plan.hosts.items()])
         _rekey_columns(connection, names)
+        clear_index(connection)
         _rekey_jobs(connection, names)
         _rekey_settings(connection, names)
         former = FormerGids.decode(read_setting(connection, former_gids.SETTING)).extended(plan.gids)

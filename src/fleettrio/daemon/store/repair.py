@@ -18,13 +18,16 @@ from fleettrio.daemon.store.integrity import open_read_only, verify
 from fleettrio.daemon.store.lock import hold_lock
 from fleettrio.daemon.store.queries import BODIES_WITH_LEAVES, is_intact
 from fleettrio.daemon.store.rollback import BACKUP_SETTING, write_setting
-from fleettrio.daemon.store.schema import MIGRATIONS, migrate, schema_version
+from fleettrio.daemon.store.schema import MIGRATIONS, SENT_TEXT, migrate, schema_version
 from fleettrio.ids import WallMs
 
 __all__ = ("Repaired", "repair")
 
-_NO_DELIVERY_STATE = frozenset({"bus", "journal", "peer", "peer_entity"})
+_NO_DELIVERY_STATE = frozenset({"bus", "former_agent", "journal", "peer", "peer_entity"})
 """Tables whose loss cannot cause a second delivery."""
+_MISSING_BODIES = (
+    f"SELECT msg_id, gid FROM ledger UNION SELECT msg_id, '{SENT_TEXT}' FROM outbox EXCEPT SELECT msg_id, gid FROM bus"
+)
 
 
 class Repaired(msgspec.Struct, frozen=True):
@@ -42,6 +45,7 @@ def repair(store: Path, host: str, now: WallMs) -> Repaired:
             migrate(copy, draft, MIGRATIONS[: _readable_version(source, store)], now)
             copy.execute("BEGIN")
             tables = [name for (name,) in copy.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
+            tables = [table for table in tables if table != "search"]  # the daemon builds the index again
             incomplete = {table for table in tables if not _copy_table(source, copy, table)}
             _recover_bodies(source, copy, is_complete="bus" not in incomplete)
             if lost_state := bool(incomplete - _NO_DELIVERY_STATE):
@@ -83,7 +87,7 @@ def _matches_indexes(source: sqlite3.Connection, table: str) -> bool:
 def _recover_bodies(source: sqlite3.Connection, copy: sqlite3.Connection, *, is_complete: bool) -> None:
     """Fetch the bodies that the table scans missed one by one, and delete those that do not match their hash."""
     if not is_complete:
-        for key in copy.execute("SELECT msg_id, gid FROM ledger EXCEPT SELECT msg_id, gid FROM bus").fetchall():
+        for key in copy.execute(_MISSING_BODIES).fetchall():
             _copy_rows(source, copy, "bus", "WHERE msg_id = ? AND gid = ?", key)
     altered = [row[:2] for row in copy.execute(BODIES_WITH_LEAVES) if not is_intact(*row[2:])]
     copy.executemany("DELETE FROM bus WHERE msg_id = ? AND gid = ?", altered)

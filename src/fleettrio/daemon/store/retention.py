@@ -2,14 +2,17 @@
 
 The *retention time* is `[store] retention_days`.
 
-- A ledger row prevents duplicate delivery until `expiresAt` + 60 s, and for at least 48 h. It is then deleted with its
-  body, and its history moves to the journal. An open row is never deleted, and a row with a pending receipt is kept 31
-  days longer. So is a row from a bridged host, whose copies and recalls can arrive for as long as it tracks a message.
-- The body of a finished message is deleted after the retention time, even if its ledger row is still needed.
+- A ledger row prevents duplicate delivery until `expiresAt` + 60 s, and for at least 48 h. It is deleted with its body
+  once that time and the retention time have both passed, and its states move to the journal. An open row is never
+  deleted, and a row with a pending receipt prevents duplicates for 31 more days. So does a row from a bridged host,
+  whose copies and recalls can arrive for as long as it tracks a message.
+- The text of a finished or expired message, sent or received, is deleted after the retention time, even if its row is
+  still needed. Its words leave the search index with it.
 - An outbox row is kept for the retention time after its terminal status, and for at least 31 days without one. It is
   never deleted before it expires.
 - An idempotency key is deleted the retention time after its use, but never before its messages.
 - A released claim is deleted 31 days after its release.
+- The name of a removed agent is kept 31 days longer than the retention time, for at most `NAMES_LIMIT` agents.
 - The journal keeps the retention time and at most `JOURNAL_LIMIT` rows.
 """
 
@@ -25,7 +28,7 @@ from collections.abc import Collection
 import msgspec
 
 from fleettrio.daemon.store.journal import STEPS
-from fleettrio.daemon.store.schema import KEEP_UNTIL, OPEN
+from fleettrio.daemon.store.schema import KEEP_UNTIL, OPEN, SENT_TEXT
 from fleettrio.ids import WallMs
 from fleettrio.wire.gids import new_msg_id
 
@@ -35,6 +38,7 @@ DAY_MS = 86_400_000
 UNKNOWN_MS = 31 * DAY_MS
 JOURNAL_LIMIT = 500_000
 """Maximum number of journal rows."""
+NAMES_LIMIT = 100_000
 BATCH = 256
 """Rows deleted per table in one transaction. Small, so that pruning never delays a delivery for long."""
 
@@ -47,7 +51,7 @@ class Pruned(msgspec.Struct, frozen=True):
     keys: int = 0
     journal: int = 0
     bodies: int = 0
-    """Bodies deleted before their ledger rows."""
+    """Bodies deleted before their ledger rows, and the texts of sent messages."""
 
     def __add__(self, other: Pruned) -> Pruned:
         return Pruned(*map(operator.add, msgspec.structs.astuple(self), msgspec.structs.astuple(other)))
@@ -57,8 +61,12 @@ class Pruned(msgspec.Struct, frozen=True):
         return self == Pruned()
 
 
+_FINISHED = "state IN ('injected','unconfirmed','drained','expired','recalled','superseded','failed','ready','done')"
+# Ids start with the time of sending, so the index alone skips the recent rows. The alternative covers an id from a fast
+# clock.
 _OLD_INBOX = (
-    f"SELECT msg_id, gid FROM ledger WHERE {KEEP_UNTIL} < ?1 AND NOT ({OPEN})"
+    f"SELECT msg_id, gid FROM ledger WHERE {KEEP_UNTIL} < ?1 AND (msg_id < ?4 OR {KEEP_UNTIL} < ?3)"
+    f" AND arrived_at < ?3 AND NOT ({OPEN})"
     " AND (notified = 1 AND from_host NOT IN (SELECT value FROM json_each(?2))"
     f" OR {KEEP_UNTIL} < ?1 - {UNKNOWN_MS}) LIMIT {BATCH}"
 )
@@ -74,10 +82,14 @@ _DROP_OLD_BODIES = (
     "DELETE FROM bus WHERE rowid IN (SELECT bus.rowid FROM bus CROSS JOIN ledger USING (msg_id, gid)"
     f" WHERE bus.msg_id < ?2 AND at < ?1 AND NOT ({OPEN}) LIMIT {BATCH})"
 )
+_DROP_SENT_TEXTS = (
+    f"DELETE FROM bus WHERE rowid IN (SELECT rowid FROM bus WHERE msg_id < ?3 AND gid = '{SENT_TEXT}' AND NOT EXISTS"
+    " (SELECT 1 FROM outbox WHERE outbox.msg_id = bus.msg_id"
+    f" AND (at >= ?2 OR expires_at >= ?1 AND NOT {_FINISHED})) LIMIT {BATCH})"
+)
 _DROP_SENT = (
     "DELETE FROM outbox WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM outbox"
-    f" WHERE ts < ?2 AND expires_at < ?1 AND at < ?2 AND (at < ?1 - {UNKNOWN_MS} OR state IN"
-    f" ('injected','unconfirmed','drained','expired','recalled','superseded','failed','ready','done')) LIMIT {BATCH})"
+    f" WHERE ts < ?2 AND expires_at < ?1 AND at < ?2 AND (at < ?1 - {UNKNOWN_MS} OR {_FINISHED}) LIMIT {BATCH})"
 )
 _DROP_KEYS = (
     "DELETE FROM idempotency WHERE (key, sender) IN (SELECT key, sender FROM idempotency AS old"
@@ -87,6 +99,10 @@ _DROP_KEYS = (
 # Keep the claim with the highest fencing token, so that tokens keep increasing.
 _DROP_CLAIMS = (
     f"DELETE FROM claim WHERE holder = '' AND at < ?1 - {UNKNOWN_MS} AND fence < (SELECT max(fence) FROM claim)"
+)
+_DROP_NAMES = (
+    f"DELETE FROM former_agent WHERE at < ?1 - {UNKNOWN_MS}"
+    f" OR gid IN (SELECT gid FROM former_agent ORDER BY at DESC LIMIT -1 OFFSET {NAMES_LIMIT})"
 )
 # Ids follow insertion order, so every row before the first recent one is old.
 _DROP_JOURNAL = (
@@ -100,15 +116,18 @@ _DROP_JOURNAL = (
 def prune_batch(connection: sqlite3.Connection, now: WallMs, bridged: Collection[str], days: int) -> Pruned:
     """Delete up to `BATCH` rows from each table. An empty result means that pruning is complete."""
     cutoff = max(0, now - days * DAY_MS)
-    old = connection.execute(_OLD_INBOX, (now, json.dumps(list(bridged)))).fetchall()
+    cutoff_id = new_msg_id(cutoff, bytes(10))
+    old = connection.execute(_OLD_INBOX, (now, json.dumps(list(bridged)), cutoff, cutoff_id)).fetchall()
     connection.executemany(_KEEP_STEPS, [(now, *key) for key in old])
     connection.executemany(_DROP_INBOX, old)
     connection.executemany(_DROP_BODY, old)
     connection.execute(_DROP_CLAIMS, (now,))
+    connection.execute(_DROP_NAMES, (cutoff,))
+    texts = connection.execute(_DROP_SENT_TEXTS, (now, cutoff, cutoff_id)).rowcount
     return Pruned(
         inbox=len(old),
         sent=connection.execute(_DROP_SENT, (now, cutoff)).rowcount,
         keys=connection.execute(_DROP_KEYS, (cutoff,)).rowcount,
         journal=connection.execute(_DROP_JOURNAL, (cutoff,)).rowcount,
-        bodies=connection.execute(_DROP_OLD_BODIES, (cutoff, new_msg_id(cutoff, bytes(10)))).rowcount,
+        bodies=texts + connection.execute(_DROP_OLD_BODIES, (cutoff, cutoff_id)).rowcount,
     )

@@ -19,16 +19,19 @@ from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 
 __all__ = (
+    "BLOCK",
     "DELIVERED",
     "KEEP_UNTIL",
     "MIGRATIONS",
     "OF_AGENT",
     "OF_SENDER",
     "OPEN",
+    "SENT_TEXT",
     "UNANSWERED",
     "UNFINISHED",
     "Migration",
     "backup_path",
+    "clear_index",
     "migrate",
     "schema_version",
 )
@@ -47,6 +50,10 @@ UNFINISHED = " AND ".join(f"state <> '{state}'" for state in ("drained", "expire
 """Outbox states that may still change, and the rare `ready` and `done`."""
 KEEP_UNTIL = "max(expires_at + 60000, arrived_at + 172800000)"
 """How long a ledger row prevents duplicate delivery: until `expiresAt` + 60 s, and for at least 48 h."""
+SENT_TEXT = "sent"
+"""Stands for the gid in the `bus` row that holds the text of a sent message, whoever its recipients are."""
+BLOCK = 128
+"""The number of `bus` rowids that one row of `search` covers (`store.history.index`)."""
 
 _V1: Migration = (
     "CREATE TABLE setting(key TEXT PRIMARY KEY, value) WITHOUT ROWID",
@@ -205,7 +212,17 @@ _V7: Migration = (
         AND outbox.gid = got.gid AND outbox.state IN ('confirmed', 'held', 'unknown')""",
 )
 
-_V8: Migration = ("ALTER TABLE outbox ADD COLUMN pool TEXT NOT NULL DEFAULT ''",)
+_V8: Migration = (
+    "ALTER TABLE outbox ADD COLUMN pool TEXT NOT NULL DEFAULT ''",
+    "CREATE TABLE search(block INTEGER PRIMARY KEY, newest INTEGER NOT NULL, words BLOB NOT NULL)",
+    # SQLite reuses the rowids above the highest one, so the block that has become the newest goes too.
+    f"""CREATE TRIGGER bus_deleted AFTER DELETE ON bus BEGIN
+        DELETE FROM search WHERE block = old.rowid / {BLOCK};
+        DELETE FROM search WHERE block >= coalesce((SELECT max(rowid) FROM bus), 0) / {BLOCK};
+        END""",  # noqa: S608
+    """CREATE TABLE former_agent(
+        gid TEXT PRIMARY KEY, name TEXT NOT NULL, host TEXT NOT NULL, at INTEGER NOT NULL) WITHOUT ROWID""",
+)
 
 MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8)
 
@@ -263,6 +280,12 @@ def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Mig
         if connection.in_transaction:
             connection.execute("ROLLBACK")
     return version
+
+
+def clear_index(connection: sqlite3.Connection) -> None:
+    """Empty the search index, if the file's schema has one. The daemon builds it again."""
+    if connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'search'").fetchall():
+        connection.execute("DELETE FROM search")
 
 
 def _back_up(connection: sqlite3.Connection, target: Path) -> None:

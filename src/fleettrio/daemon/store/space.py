@@ -7,6 +7,8 @@ import shutil
 import sqlite3
 from pathlib import Path
 
+from fleettrio.daemon.store.schema import clear_index
+
 __all__ = ("enable_incremental_vacuum", "reclaim_batch")
 
 BATCH_PAGES = 512
@@ -20,6 +22,7 @@ def enable_incremental_vacuum(connection: sqlite3.Connection, path: Path) -> Non
         return
     if shutil.disk_usage(path).free > 3 * path.stat().st_size:  # for a temporary copy and the WAL
         with contextlib.suppress(sqlite3.Error):
+            clear_index(connection)  # VACUUM may renumber rows
             connection.executescript(f"PRAGMA temp_store = FILE; PRAGMA auto_vacuum = {_INCREMENTAL}; VACUUM")
             connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
         connection.execute("PRAGMA temp_store = MEMORY")

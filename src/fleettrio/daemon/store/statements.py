@@ -4,8 +4,8 @@ Invariants:
 1. A row that changes several times in one commit is written once, in its final state and with all its history lines.
 2. An existing row is updated only in the columns that changed. A new row, or one whose leaf hash changed, is written in
    full.
-3. Statements on one table keep their order. Tables are independent, because there are no triggers or foreign keys, so
-   statements are grouped by table and consecutive identical statements run in one `executemany`.
+3. Statements on one table keep their order. No statement depends on a table other than its own, so statements are
+   grouped by table and consecutive identical statements run in one `executemany`.
 """
 
 from __future__ import annotations
@@ -43,8 +43,10 @@ from fleettrio.core.notify.nudges import NUDGE
 from fleettrio.core.outbound.pool import TASK
 from fleettrio.daemon.store.inserts import insert_many
 from fleettrio.daemon.store.journal import encode_step
+from fleettrio.daemon.store.schema import SENT_TEXT
 from fleettrio.daemon.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = ("Statements", "Transaction")
 
@@ -67,10 +69,15 @@ _MIN_SET = 6
 """Number of rows from which one UPDATE with a list of ids is cheaper than one for each."""
 
 _BUS = "INSERT OR REPLACE INTO bus(msg_id, gid, header, sig, proof, body) VALUES (?, ?, ?, ?, ?, ?)"
+_SENT_TEXT = "INSERT OR IGNORE INTO bus(msg_id, gid, header, sig, proof, body) {}"
 _DROP_BODY = "DELETE FROM bus WHERE msg_id = ? AND gid = ?"
 _KEY = "INSERT INTO idempotency(key, sender, msg_ids, at) VALUES (?, ?, ?, ?) ON CONFLICT(key, sender) DO NOTHING"
 _ENTITY = ENTITY.replace_sql()
 _DROP_ENTITY = "DELETE FROM entity WHERE gid = ?"
+_KEEP_NAMES = "INSERT OR REPLACE INTO former_agent(gid, name, host, at) SELECT gid, name, "
+_KEEP_NAME = _KEEP_NAMES + "'', ?2 FROM entity WHERE gid = ?1"
+_KEEP_PEER_NAMES = _KEEP_NAMES + "host, ?2 FROM peer_entity WHERE host = ?1 AND gid "
+_KEEP_PEER_NAMES += "NOT IN (SELECT value FROM json_each(?3))"
 _SPAWN = SPAWN.replace_sql()
 _CLAIM = CLAIM.replace_sql()
 _JOB = JOB.replace_sql()
@@ -90,6 +97,8 @@ class Transaction(NamedTuple):
 
     actions: Sequence[StoreAction]
     at: WallMs
+    keep_sent: bool = True
+    """Whether to keep the text of sent messages."""
 
 
 class Statements:
@@ -98,15 +107,18 @@ class Statements:
     def __init__(self) -> None:
         self._inbox = _MessageRows(LEDGER)
         self._sent = _MessageRows(OUTBOX)
+        self._texts: dict[MsgId, bytes] = {}
         self._others: dict[str, list[tuple[str, _Values]]] = {}
 
     def add(self, transaction: Transaction) -> None:
-        at = transaction.at
+        at, texts = transaction.at, self._texts if transaction.keep_sent else {}
         for action in transaction.actions:  # message actions dominate, so they bypass the slower `match`
             if type(action) is RecordSent and action.row.pool and action.before and action.before.gid != action.row.gid:
                 self._sent.move(action.row, action.before, _sent_steps(action.row, action.before, at))
             elif type(action) is RecordSent:
                 self._sent.put(action.row, action.before, _sent_steps(action.row, action.before, at))
+                if action.body and action.row.kind in MESSAGE_KINDS:
+                    texts[action.row.msg_id] = action.body
             elif type(action) is RecordInbox:
                 self._inbox.put(action.row, action.before, _inbox_steps(action.row, action.before, at))
             elif type(action) is StoreMessage:
@@ -118,12 +130,17 @@ class Statements:
                 self._add_journal(at, action.what, subject, action.peer, action.reason, action.detail)
             else:
                 self._add_other(action, at)
+                if type(action) is KeepBody:
+                    texts[action.msg_id] = action.body
 
     def run(self, connection: sqlite3.Connection) -> None:
         self._inbox.write(connection)
         self._sent.write(connection)
         for statements in self._others.values():
             _run_in_order(connection, statements)
+        if self._texts:
+            rows = [(msg_id, SENT_TEXT, b"", b"", b"", body) for msg_id, body in self._texts.items()]
+            insert_many(connection, _SENT_TEXT, rows)
 
     # --- other tables
 
@@ -148,6 +165,7 @@ class Statements:
                 self._add("entity", _ENTITY, ENTITY.values(entity))
                 self._add_journal(at, f"agent {entity.status}", (None, entity.gid, None), detail=entity.name)
             case DropEntity(gid=gid):
+                self._add("entity", _KEEP_NAME, (gid, at))
                 self._add("entity", _DROP_ENTITY, (gid,))
                 self._add_journal(at, "agent gone", (None, gid, None))
             case RecordSpawn(row=spawn):
@@ -169,14 +187,19 @@ class Statements:
                 self._add("peer", _PEER, PEER.values(peer))
             case RecordPeerEntities(host=host, entities=entities, replace=replace):
                 if replace:
-                    self._add("peer_entity", _CLEAR_PEER_ENTITIES, (host,))
+                    self._clear_peer_entities(host, at, [each.gid for each in entities])
                 for peer_entity in entities:
                     self._add("peer_entity", _PEER_ENTITY, PEER_ENTITY.values(peer_entity))
             case ForgetPeer(host=host):
                 self._add("peer", _FORGET_PEER, (host,))
-                self._add("peer_entity", _CLEAR_PEER_ENTITIES, (host,))
+                self._clear_peer_entities(host, at, [])
             case _:
                 assert_never(action)
+
+    def _clear_peer_entities(self, host: str, at: WallMs, remaining: list[Gid]) -> None:
+        """Delete a host's entities, and keep for the history the names of those that will not be written again."""
+        self._add("peer_entity", _KEEP_PEER_NAMES, (host, at, json.dumps(remaining)))
+        self._add("peer_entity", _CLEAR_PEER_ENTITIES, (host,))
 
     def _add_journal(
         self,

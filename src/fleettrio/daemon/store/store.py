@@ -29,13 +29,14 @@ from fleettrio.daemon.store.downgrade import secure_copies
 from fleettrio.daemon.store.errors import damaged, store_error
 from fleettrio.daemon.store.former_gids import FormerGids
 from fleettrio.daemon.store.health import StoreHealth
+from fleettrio.daemon.store.history.archive import Archive
 from fleettrio.daemon.store.lock import hold_lock, open_store_file
 from fleettrio.daemon.store.queries import ActivitySummary
 from fleettrio.daemon.store.reader import Reader
 from fleettrio.daemon.store.rekey import HostIds, Rekeying, plan_rekeying, rekey
 from fleettrio.daemon.store.retention import Pruned, prune_batch
 from fleettrio.daemon.store.rollback import CommitCounter, open_counter, read_setting
-from fleettrio.daemon.store.schema import MIGRATIONS, Migration, migrate
+from fleettrio.daemon.store.schema import MIGRATIONS, SENT_TEXT, Migration, migrate
 from fleettrio.daemon.store.snapshot import PROBE, StoreContents, load_contents
 from fleettrio.daemon.store.space import enable_incremental_vacuum, reclaim_batch
 from fleettrio.daemon.store.statements import Transaction
@@ -71,12 +72,23 @@ class Store:
     Every coroutine can raise `StoreError`. Cancelling a caller does not cancel its write.
     """
 
-    def __init__(self, path: Path, writer: Writer, reader: Reader, crash_guard: CrashGuard | None = None) -> None:
+    def __init__(
+        self,
+        path: Path,
+        writer: Writer,
+        reader: Reader,
+        crash_guard: CrashGuard | None = None,
+        *,
+        history_reader: Reader | None = None,
+        keep_sent: bool = True,
+    ) -> None:
         self.path = path
         self._writer = writer
         self._reader = reader
         self._crash_guard = crash_guard
         self._cache = WriteCache()
+        self.keep_sent = keep_sent
+        self.history = Archive(history_reader or reader, writer, self._flush)
         self.health = writer.health
         self.former_gids = FormerGids()
         """The earlier gids of local entities. Set by `load`."""
@@ -96,8 +108,9 @@ class Store:
         `may_wait` to defer the write to the next commit. Raise `StoreError` (`closed` or `backlog`) if the transaction
         was not queued.
         """
-        ticket = self._writer.submit(Transaction(actions, at), may_wait=may_wait)
+        ticket = self._writer.submit(Transaction(actions, at, self.keep_sent), may_wait=may_wait)
         self._cache.add(actions)
+        self.history.note_changes(len(actions))
         return ticket
 
     async def probe(self) -> None:
@@ -116,6 +129,7 @@ class Store:
             if not isinstance(pruned, Pruned) or pruned.is_empty:
                 break
             self._cache.forget_messages()
+            self.history.note_changes()
             total += pruned
         while await self._writer.submit(reclaim_batch).done():
             pass
@@ -131,10 +145,15 @@ class Store:
 
     # --- reading --------------------------------------------------------------------------------
 
-    async def _read(self, query: Callable[[sqlite3.Connection], T], *, allow_stale: bool = False) -> T:
-        if self._writer.has_deferred and not allow_stale:
+    async def _flush(self) -> None:
+        """Commit the deferred transactions."""
+        if self._writer.has_deferred:
             with contextlib.suppress(StoreError):  # a failed write leaves nothing to read
                 await self.submit((), WallMs(0)).done()
+
+    async def _read(self, query: Callable[[sqlite3.Connection], T], *, allow_stale: bool = False) -> T:
+        if not allow_stale:
+            await self._flush()
         try:
             return await self._reader.read(query)
         except StoreError as error:
@@ -218,6 +237,14 @@ class Store:
             self.health.on_error(damaged(f"message {short_id(unreadable[0][0])} is damaged in the store"))
         return found
 
+    async def sent_body(self, row: SentRow) -> bytes | None:
+        """Return the body of a sent message, or None if it was not kept, is pruned or is damaged.
+
+        A local recipient's copy, or one that awaits a resend, serves too.
+        """
+        stored = await self.messages([(row.msg_id, Gid(SENT_TEXT)), row.key])
+        return next((each.body for each in stored if each and queries.is_intact(row.header, each.body, row.leaf)), None)
+
     async def last_delivered(self, gid: Gid) -> InboxRow | None:
         """Return the message most recently injected into or offered to `gid`."""
         return await self._read(partial(queries.last_delivered, gid=gid))
@@ -276,12 +303,18 @@ class Store:
 
 @contextlib.asynccontextmanager
 async def open_store(
-    path: Path, *, at: WallMs | None = None, migrations: Sequence[Migration] = MIGRATIONS, crash_limit: int = 0
+    path: Path,
+    *,
+    at: WallMs | None = None,
+    migrations: Sequence[Migration] = MIGRATIONS,
+    crash_limit: int = 0,
+    keep_sent: bool = True,
 ) -> AsyncIterator[Store]:
     """Open the store at `path`, creating the file (mode 0600) and its directory if necessary.
 
     `at` is the current time, which becomes the creation time of a new store. `crash_limit` crashes within a minute turn
-    on safe mode (`CrashGuard.safe_mode_reason`); 0 disables this.
+    on safe mode (`CrashGuard.safe_mode_reason`); 0 disables this. Without `keep_sent`, the text of sent messages is
+    not added to the history.
 
     A store that is older than this host's history is made safe first (`store.rollback`).
 
@@ -293,13 +326,14 @@ async def open_store(
     now = clock.wall() if at is None else at
     offset_ms = now - clock.wall()
     with hold_lock(path), open_crash_guard(path, now, crash_limit) as crash_guard, open_counter(path) as counter:
-        writing, reading = await trio.to_thread.run_sync(_connect, path, migrations, now, counter)
+        writing, *reading = await trio.to_thread.run_sync(_connect, path, migrations, now, counter)
         writer = Writer(writing, path, trio.lowlevel.current_trio_token(), counter)
-        reader = Reader(reading)
+        reader, history_reader = map(Reader, reading)
         writer.start()
         try:
-            yield Store(path, writer, reader, crash_guard)
+            yield Store(path, writer, reader, crash_guard, history_reader=history_reader, keep_sent=keep_sent)
         finally:
+            await history_reader.close()
             await reader.close()
             await writer.close()
             secure = partial(secure_copies, path, len(migrations), WallMs(clock.wall() + offset_ms), is_closed=True)
@@ -309,11 +343,12 @@ async def open_store(
 
 def _connect(
     path: Path, migrations: Sequence[Migration], now: WallMs, counter: CommitCounter
-) -> tuple[sqlite3.Connection, sqlite3.Connection]:
+) -> list[sqlite3.Connection]:
+    """Return the write connection and two read connections."""
     opened: list[sqlite3.Connection] = []
     try:
         os.close(open_store_file(path))
-        for pragmas, mode in ((_WRITER_PRAGMAS, "rw"), (_READER_PRAGMAS, "ro")):
+        for pragmas, mode in ((_WRITER_PRAGMAS, "rw"), (_READER_PRAGMAS, "ro"), (_READER_PRAGMAS, "ro")):
             connection = sqlite3.connect(
                 f"{path.absolute().as_uri()}?mode={mode}", uri=True, isolation_level=None, check_same_thread=False
             )
@@ -325,7 +360,7 @@ def _connect(
                 counter.check(connection, StoreHealth(path), now, is_new=is_new)
                 secure_copies(path, len(migrations), now, is_closed=False)
                 enable_incremental_vacuum(connection, path)
-        return opened[0], opened[1]
+        return opened
     except (sqlite3.Error, OSError, StoreError) as error:
         for connection in opened:
             connection.close()

@@ -22,7 +22,7 @@ from fleettrio.transports.text.sanitise import BODY_MARK as MARK
 from fleettrio.transports.text.sanitise import clean, clean_with_changes, escape, one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("MARK", "FrameInfo", "frame", "reminder", "unframe")
+__all__ = ("MARK", "FrameInfo", "frame", "quote", "reminder", "unframe")
 
 NAME_LIMIT = 140
 NOTE_LIMIT = 400
@@ -116,6 +116,14 @@ def _alteration_note(changed: list[str], short_id: str, interface: Interface) ->
     """Say what the sanitiser changed and how to get the original."""
     tool = interface.qualify(f'fleet_read(id="{short_id}", escaped=true) or ') if interface.tools else ""
     return f"altered for display: {', '.join(changed)} · exact bytes: {tool}fleettrio show {short_id} --body > FILE"
+
+
+def quote(short_id: str, sender: str, recipient: str, body: bytes, nonce: str) -> str:
+    """Frame an earlier message for reference. Unlike `frame`, this does not ask the reader to act on it."""
+    short, source, target = (one_line(text, NAME_LIMIT) for text in (short_id, sender, recipient))
+    tag = f"[fleettrio {one_line(nonce, NAME_LIMIT)}]"
+    lines = MARK + clean(body).replace("\n", "\n" + MARK)
+    return f"{tag} record of {short} from {source} to {target}\n{lines}\n{tag} end of {short} · not a new request"
 
 
 def reminder(short_id: str, sender: str, nonce: str, interface: Interface = SHELL) -> str:

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from fleettrio.cli.common.times import parse_due, parse_duration
+from fleettrio.cli.common.times import parse_due, parse_duration, parse_since
 from tests.support.cli.canned import NOW, sent, view
 
 
@@ -138,3 +138,26 @@ def test_unquoted_second_word_causes_a_warning(cli, daemon, words):
     daemon.answers["send"] = sent()
     result = cli("send", "w", *words.split())
     assert (result.code, result.err.startswith("warning: ")) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("text", "since"),
+    [
+        ("2h", "2031-01-15T08:00"),
+        ("3 days ago", "2031-01-12T10:00"),
+        ("9:00", "2031-01-15T09:00"),
+        ("2:30pm", "2031-01-14T14:30"),
+        ("today", "2031-01-15T00:00"),
+        ("Yesterday 18:00", "2031-01-14T18:00"),
+        ("2030-12-24", "2030-12-24T00:00"),
+        ("2031-01-15T08:00:00Z", "2031-01-15T09:00"),
+    ],
+)
+def test_since_spellings(text, since):
+    assert parse_since(text, MORNING).seconds == at(f"{since}+01:00")
+
+
+@pytest.mark.parametrize("text", ["", "soon", "tomorrow", "today 11:00", "2030-02-30", "-2h"])
+def test_invalid_or_future_since_is_refused(text):
+    with pytest.raises(ValueError, match=r"not a valid time|in the future"):
+        parse_since(text, MORNING)

@@ -298,7 +298,8 @@ async def test_message_history_survives_pruning_of_its_row(store: Store) -> None
         (arrived, "failed", 'no "tab"', "a\nb", 0),
         (reported, "told", "failed", "", 40),
     ]
-    assert (await store.prune(NOW)).inbox == 1
+    assert (await store.prune(NOW)).inbox == 0
+    assert (await store.prune(NOW, days=2)).inbox == 1
     assert await store.lookup_inbox([(msg_id(1), WORKER)]) == [None]
     assert await store.journal([msg_id(1)]) == lines
     assert await store.journal(trace_id=TRACE) == lines
@@ -374,15 +375,16 @@ async def test_prune_respects_retention_periods(store: Store) -> None:
     ).done()
     await store.submit([RecordKey("young", LEAD, (msg_id(99),))], recent).done()
     pruned = await store.prune(NOW)
-    assert (pruned.inbox, pruned.sent, pruned.keys) == (2, 2, 1)
-    assert sorted(row.seq for row in await store.inbox_rows(None)) == [2, 3, 4, 5]
-    assert await store.message(msg_id(1), WORKER) is None
+    assert (pruned.inbox, pruned.sent, pruned.keys) == (1, 2, 1)
     assert await store.message(msg_id(2), WORKER) is not None
     assert sorted(row.msg_id for row in await store.sent_rows(None)) == [msg_id(2), msg_id(3), msg_id(5)]
     assert await store.key("alone", LEAD) is None
     assert await store.key("young", LEAD) is not None
     assert await store.key("with its message", LEAD) is not None
     assert (await store.prune(NOW)).is_empty
+    assert (await store.prune(NOW, days=1)).inbox == 1
+    assert sorted(row.seq for row in await store.inbox_rows(None)) == [2, 3, 4, 5]
+    assert await store.message(msg_id(1), WORKER) is None
 
 
 async def test_prune_deletes_old_journal_entries(store: Store) -> None:

@@ -7,7 +7,7 @@ import trio
 from fleettrio import schema
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.kinds import RECALLABLE_KINDS
-from fleettrio.core.model.rows import InboxRow, ScheduledJob
+from fleettrio.core.model.rows import InboxRow, ScheduledJob, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.scheduled import ScheduledSends
 from fleettrio.daemon.api.messages.send import SendMethods
@@ -16,11 +16,13 @@ from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import result_of
 from fleettrio.daemon.api.views.lookup import FIND_RECEIVED_ID, Lookup
-from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.api.views.messages import Viewer, sent_view
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import frame_for_display
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.transports.nonces import new_nonce
+from fleettrio.transports.text.frame import quote
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.envelope import Kind
 
@@ -110,12 +112,16 @@ class InspectMethods:
         return schema.Shown(views, await self._viewer.journal([MsgId(i) for i in ids]))
 
     async def body(self, params: schema.BodyOf, caller: Caller, connection: Connection) -> schema.Body:
-        row, body = await self._received(params.id, caller)
-        return schema.Body(row.msg_id, body, row.about or clean(body))
+        row, body = await self._read(params.id, caller)
+        summary = row.about if isinstance(row, InboxRow) else ""
+        return schema.Body(row.msg_id, body, summary or clean(body))
 
     async def framed(self, params: schema.BodyOf, caller: Caller, connection: Connection) -> schema.Framed:
-        row, body = await self._received(params.id, caller)
-        return schema.Framed(row.msg_id, frame_for_display(row, body, self._executor).framed)
+        row, body = await self._read(params.id, caller)
+        if isinstance(row, InboxRow):
+            return schema.Framed(row.msg_id, frame_for_display(row, body, self._executor).framed)
+        view = sent_view(row, self._gateway, self._now())
+        return schema.Framed(row.msg_id, quote(view.short, view.sender, view.recipient, body, new_nonce()))
 
     # --- helpers
 
@@ -137,9 +143,11 @@ class InspectMethods:
         newer = (sent and (sent.ts, sent.msg_id) > (job.made_at, job.id)) or (received and received.at > job.made_at)
         return None if newer else job
 
-    async def _received(self, message_id: str, caller: Caller) -> tuple[InboxRow, bytes]:
-        """Return a message that the caller received, and its body."""
-        row = await self._lookup.to_read(message_id, identity_of(caller))
+    async def _read(self, message_id: str, caller: Caller) -> tuple[InboxRow | SentRow, bytes]:
+        """Return a message that the caller sent or received, and its body."""
+        row = await self._lookup.readable(message_id, identity_of(caller))
+        if isinstance(row, SentRow):
+            return row, await self._lookup.sent_body(row)
         stored = await self._store.message(row.msg_id, row.gid)
         if stored is None:
             text = f"the body of {short_id(row.msg_id)} is no longer stored"

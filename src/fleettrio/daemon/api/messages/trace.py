@@ -38,10 +38,10 @@ from fleettrio.daemon.api.views.broadcast import group_name
 from fleettrio.daemon.api.views.lookup import FIND_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, inbox_view, sent_view
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.errors import FAILED, USAGE
+from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 from fleettrio.schema import JournalLine, MessageView
-from fleettrio.wire.gids import is_gid, is_msg_id, is_name, is_trace_id
+from fleettrio.wire.gids import is_gid, is_msg_id, is_name
 from fleettrio.wire.kinds import Kind
 
 __all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_rows", "to_local_clock")
@@ -314,7 +314,7 @@ class TraceMethods:
 
     async def trace(self, params: schema.Trace, caller: Caller, connection: Connection) -> schema.Traced:
         gid = identity_of(caller)
-        trace_id = await self._trace_id(params.id, gid)
+        trace_id = await self._lookup.trace_id(params.id, gid)
         trace = await self._load_local(trace_id, caller.uses_tools)
         if not params.local:
             await self._add_remote(trace_id, connection, trace, caller.uses_tools)
@@ -326,20 +326,6 @@ class TraceMethods:
         lines = ordered_lines(trace.journal, messages)
         bridged = [host for host in trace.silent if host in self._gateway.roster.bridged]
         return schema.Traced(trace_id, messages, lines, trace.silent, others, trace.cut, bridged)
-
-    async def _trace_id(self, given: str, gid: Gid) -> TraceId:
-        """Resolve a full or partial trace or message id. A full trace id need not be known locally."""
-        if is_trace_id(given.lower()):
-            return TraceId(given.lower())
-        inbox, sent = await self._store.by_trace(given) if given != "@last" else ([], [])
-        if not inbox and not sent:
-            inbox, sent = await self._lookup.both(given, gid)
-        traces = {row.trace_id for row in inbox} | {row.trace_id for row in sent}
-        if len(traces) > 1:
-            candidates = ", ".join(sorted(trace[-8:] for trace in traces)[:6])
-            text = f"{given!r} matches several traces: {candidates}"
-            raise CallError(USAGE, "ambiguous", text, "use one of these ids")
-        return traces.pop()
 
     async def _load_local(self, trace_id: TraceId, tools: bool) -> _Trace:
         inbox, sent = await self._store.by_trace(trace_id)

@@ -12,8 +12,9 @@ from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.queries import MIN_ID_CHARS
 from fleettrio.errors import FAILED, USAGE
-from fleettrio.ids import Gid, MsgId, short_id
-from fleettrio.wire.kinds import Kind
+from fleettrio.ids import Gid, MsgId, TraceId, short_id
+from fleettrio.wire.gids import is_trace_id
+from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
 __all__ = ("FIND_ID", "FIND_RECEIVED_ID", "FIND_SENT_ID", "Lookup")
 
@@ -59,24 +60,59 @@ class Lookup:
             raise CallError(USAGE, "ambiguous", text, "use one of these ids")
         return inbox, sent_rows
 
+    async def trace_id(self, given: str, gid: Gid) -> TraceId:
+        """Resolve a full or partial trace or message id. A full trace id need not be known locally."""
+        if is_trace_id(given.lower()):
+            return TraceId(given.lower())
+        inbox, sent = await self._store.by_trace(given) if given != "@last" else ([], [])
+        if not inbox and not sent:
+            inbox, sent = await self.both(given, gid)
+        traces = {row.trace_id for row in inbox} | {row.trace_id for row in sent}
+        if len(traces) > 1:
+            candidates = ", ".join(sorted(trace[-8:] for trace in traces)[:6])
+            text = f"{given!r} matches several traces: {candidates}"
+            raise CallError(USAGE, "ambiguous", text, "use one of these ids")
+        return traces.pop()
+
     async def received(self, message_id: str, gid: Gid) -> InboxRow:
         """Return a received message that `gid` may access. `@last` is the newest one that it received."""
         if message_id == "@last":
             return await self._last(await self._store.last_delivered(gid), gid)
         return await self.to_read(message_id, gid)
 
+    async def readable(self, message_id: str, gid: Gid) -> InboxRow | SentRow:
+        """Return a message whose body `gid` may read: the recipient's row if it may access that, or the sender's."""
+        inbox, sent = await self.both(message_id, gid)
+        if received := [row for row in inbox if gid in (row.gid, self._human)]:
+            return next((row for row in received if row.gid == gid), received[0])
+        if own := [row for row in sent if gid in (row.sender, self._human)]:
+            return in_order(own)[0]
+        raise CallError(FAILED, "not-yours", f"you did not send or receive {message_id}", *FIND_RECEIVED_ID)
+
+    async def sent_body(self, row: SentRow) -> bytes:
+        """Return the body of a sent message. Raises `CallError` if it is not stored."""
+        body = await self._store.sent_body(row)
+        if body is not None:
+            return body
+        text = f"the body of the sent message {short_id(row.msg_id)} is not stored"
+        if row.kind not in MESSAGE_KINDS:
+            raise CallError(FAILED, "not-kept", f"{text}, because it is a {row.kind} request", *FIND_SENT_ID)
+        hint = "it is older than `[store] retention_days`, or was sent while sent text was not kept"
+        if not self._store.keep_sent:
+            hint = "set `[store] keep_sent = true` and restart the daemon to keep the text of future messages"
+        raise CallError(FAILED, "not-kept", text, hint)
+
     async def to_read(self, message_id: str, gid: Gid) -> InboxRow:
         """Return a received message whose body is to be read.
 
-        As in `both`, `@last` may refer to a sent message. That raises `CallError`, because sent bodies are not stored.
+        As in `both`, `@last` may refer to a sent message. That raises `CallError`.
         """
-        inbox, sent = await self.both(message_id, gid)
-        accessible = [row for row in inbox if gid in (row.gid, self._human)]
-        if accessible:
-            return next((row for row in accessible if row.gid == gid), accessible[0])
-        if not any(row.sender == gid for row in sent):
+        row = await self.readable(message_id, gid)
+        if isinstance(row, InboxRow):
+            return row
+        if row.sender != gid:
             raise CallError(FAILED, "not-yours", f"message {message_id} was not sent to you", *FIND_RECEIVED_ID)
-        text = f"you sent {short_id(sent[0].msg_id)}, and the bodies of sent messages are not stored"
+        text = f"{short_id(row.msg_id)} is a message that you sent, not one that you received"
         hint, tool_hint = FIND_RECEIVED_ID
         if last := await self._store.last_delivered(gid):
             short = short_id(last.msg_id)

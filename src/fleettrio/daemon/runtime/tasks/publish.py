@@ -150,14 +150,15 @@ async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Real
 
 
 async def sign_and_record(batch: list[Publish], store: Store, signer: Signer, now: Now) -> list[Signed]:
-    """Sign a batch and commit its outbox rows, or raise `StoreError`."""
+    """Sign a batch and commit its outbox rows and their text, or raise `StoreError`."""
     batch = [publish if publish.sent else _with_msg_id(publish, now) for publish in batch]
     headers = [publish.sent[0].header if publish.sent else encode_envelope(publish.envelope) for publish in batch]
     leaves = [p.sent[0].leaf if p.sent else leaf_of(header, p.body) for p, header in zip(batch, headers, strict=True)]
     signed = _sign(signer, leaves, [publish.envelope.key_gen for publish in batch])
     records: list[StoreAction] = []
     for publish, (sig, proof) in zip(batch, signed, strict=True):
-        records += [RecordSent(msgspec.structs.replace(row, sig=sig, proof=proof)) for row in publish.sent]
+        body = publish.body
+        records += [RecordSent(msgspec.structs.replace(row, sig=sig, proof=proof), body=body) for row in publish.sent]
         if publish.key_record:
             records.append(publish.key_record)
     if records:

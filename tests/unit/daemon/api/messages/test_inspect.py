@@ -143,8 +143,7 @@ async def test_last_means_the_same_message_for_show_body_and_framed(tmp_path: Pa
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, lead, worker = InspectMethods(shell.executor), caller_of(shell, "lead"), caller_of(shell, "worker")
         await messages.sending.send(schema.Send(to=["worker"], body=b"do it"), lead, CONNECTION)
-        with fails_with("not-kept"):
-            await messages.body(schema.BodyOf("@last"), lead, CONNECTION)
+        assert (await messages.body(schema.BodyOf("@last"), lead, CONNECTION)).body == b"do it"
         await messages.sending.send(schema.Send(to=["lead"], body=b"which one?"), worker, CONNECTION)
         await messages.waiting.pull(schema.Pull(), lead, CONNECTION)
         shown = (await messages.show(schema.Show("@last"), lead, CONNECTION)).messages[0]
@@ -155,8 +154,9 @@ async def test_last_means_the_same_message_for_show_body_and_framed(tmp_path: Pa
         assert (await messages.show(schema.Show("@last"), lead, CONNECTION)).messages[0].msg_id == sent.messages[
             0
         ].msg_id
+        assert unframe((await messages.framed(schema.BodyOf("@last"), lead, CONNECTION)).text) == "the blue one"
         with fails_with("not-kept", match=shown.short) as refused:
-            await messages.framed(schema.BodyOf("@last"), lead, CONNECTION)
+            await Lookup(shell.executor).to_read("@last", shell.gid("lead"))
         assert refused.value.hint == f"fleettrio show {shown.short} --framed"
 
 

@@ -1,0 +1,96 @@
+"""The `history` method: list and search the text of sent and received messages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from fleettrio import schema
+from fleettrio.core.fleet.roster import UnknownRecipient
+from fleettrio.core.model.rows import InboxRow
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.views.broadcast import group_name
+from fleettrio.daemon.api.views.lookup import Lookup
+from fleettrio.daemon.api.views.messages import inbox_view, sent_view
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.store.history.search import Entry, Filter
+from fleettrio.errors import FAILED
+from fleettrio.ids import Gid
+from fleettrio.transports.nonces import new_nonce
+from fleettrio.transports.text.frame import quote
+from fleettrio.transports.text.sanitise import clean
+from fleettrio.wire.gids import is_gid
+from fleettrio.wire.kinds import Kind
+
+__all__ = ("HistoryMethods",)
+
+
+class HistoryMethods:
+    """The handler for `history`."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._archive = executor.store.history
+        self._lookup = Lookup(executor)
+
+    def methods(self) -> dict[str, Handler]:
+        return {"history": self.history}
+
+    async def history(self, params: schema.History, caller: Caller, connection: Connection) -> schema.HistoryResult:
+        gid = identity_of(caller)
+        viewer = None if gid == self._gateway.settings.me.human else gid
+        wanted = Filter(
+            viewer=viewer,
+            agents=await self._agents(params.agent) if params.agent else frozenset(),
+            words=params.search,
+            trace_id=await self._lookup.trace_id(params.trace, gid) if params.trace else "",
+            since=params.since,
+            before=params.before,
+        )
+        page = await self._archive.search(wanted, params.limit)
+        parties = {party for row, _ in page.entries for party in (row.sender, row.gid)}
+        former = await self._archive.former_names([gid for gid in parties if not self._gateway.roster.knows(gid)])
+        messages = [self._message(entry, former, viewer if params.framed else None) for entry in page.entries]
+        return schema.HistoryResult(messages, bool(page.before), page.before)
+
+    async def _agents(self, address: str) -> frozenset[Gid]:
+        """Return the agents that have or had this address. Raises `CallError` if there is none."""
+        if is_gid(address):
+            return frozenset({Gid(address)})
+        roster, (name, _, host) = self._gateway.roster, address.partition("@")
+        gids = await self._archive.former_agents(name, host, is_local=host == self._gateway.settings.me.host)
+        gids += [target.gid for target in roster.matching(address)]
+        gids += [entity.gid for entity in roster.remote_entities.named(name) if host in ("", entity.host)]
+        if not gids and isinstance(unknown := roster.resolve(address), UnknownRecipient):
+            raise CallError(FAILED, "no-such-recipient", unknown.message, unknown.hint, unknown.tool_hint)
+        return frozenset(gids)
+
+    def _message(self, entry: Entry, former: Mapping[Gid, str], reader: Gid | None) -> schema.HistoryMessage:
+        """Build the result for one message. It is quoted for the agent `reader`, unless that is its sender."""
+        row, gateway, now = entry.row, self._gateway, self._executor.clock.now().wall
+        me = gateway.settings.me.host
+        if isinstance(row, InboxRow):
+            view, from_host, to_host = inbox_view(row, gateway, now), row.from_host, me
+        else:
+            view, from_host, to_host = sent_view(row, gateway, now), me, row.to_host
+        sender = f"{former[row.sender]}@{from_host}" if row.sender in former else view.sender
+        to = f"{former[row.gid]}@{to_host}" if row.gid in former else view.recipient
+        if row.kind == Kind.BROADCAST:
+            to = group_name(row.to)
+        is_quoted = reader not in (None, row.sender)
+        return schema.HistoryMessage(
+            msg_id=row.msg_id,
+            short=view.short,
+            sender=sender,
+            to=to,
+            text=clean(entry.body),
+            ts=row.ts,
+            trace_id=row.trace_id,
+            re=row.re,
+            kind=row.kind,
+            state=view.state,
+            reason=view.reason,
+            framed=quote(view.short, sender, to, entry.body, new_nonce()) if is_quoted else "",
+        )

@@ -1,0 +1,140 @@
+"""Find the newest messages that match a filter."""
+
+# ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sqlite3
+from collections.abc import Collection, Generator
+from typing import NamedTuple
+
+import msgspec
+
+from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.daemon.store import queries
+from fleettrio.daemon.store.history import index
+from fleettrio.daemon.store.history.texts import Text, fold, read_texts
+from fleettrio.daemon.store.schema import SENT_TEXT
+from fleettrio.daemon.store.tables import OUTBOX
+from fleettrio.ids import Gid, MsgId
+
+__all__ = ("Entry", "Filter", "Page", "former_agents", "former_names", "search")
+
+MAX_PAGE_BYTES = 2 * 1024 * 1024
+"""A page ends once its bodies have reached this size."""
+
+_BLOCKS = index.BLOCKS_BEFORE.format("words") + " AND coalesce(newest >= ?2, true)"
+# A broadcast is represented by its parent row, which has no host, and a pool's task by its latest row.
+_SENT = f"SELECT {OUTBOX.columns} FROM outbox WHERE msg_id = ? ORDER BY to_host <> '', at DESC LIMIT 1"
+_COPIES = "SELECT rowid FROM bus WHERE msg_id = ? AND +rowid >= ?"
+_NAMED = "SELECT gid FROM former_agent WHERE name = ?1 AND (?2 IN (host, '') OR host = '' AND ?3)"
+_NAMES = "SELECT gid, name FROM former_agent WHERE gid IN (SELECT value FROM json_each(?))"
+
+
+class Filter(msgspec.Struct, frozen=True, kw_only=True):
+    """The conditions of a search. A message must meet all that are set."""
+
+    viewer: Gid | None = None
+    """Only what this agent has sent or received."""
+    agents: frozenset[Gid] = frozenset()
+    """Only messages from or to one of these."""
+    words: str = ""
+    trace_id: str = ""
+    since: int = 0
+    before: int = 0
+    """Only messages below this position."""
+
+
+class Entry(NamedTuple):
+    """A message, with the recipient's row if this host received it and otherwise the sender's."""
+
+    row: InboxRow | SentRow
+    body: bytes
+
+
+class Page(NamedTuple):
+    """The newest matches, oldest first."""
+
+    entries: list[Entry]
+    before: int
+    """The `Filter.before` that selects the older matches, or 0 if there is none."""
+    damaged: list[MsgId]
+    """Matches that were left out because they no longer have their hash."""
+
+
+def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
+    """Return up to `limit` messages from one snapshot. Of a message's copies, the newest that matches stands for it."""
+    words = sorted(set(fold(wanted.words.encode()).split()), key=len, reverse=True)  # long words are rare
+    found: dict[tuple[MsgId, Gid], Entry] = {}
+    size, before, damaged = 0, 0, []
+    with contextlib.closing(_candidates(connection, wanted, words)) as candidates:
+        for text in candidates:
+            key = text.msg_id, text.sender
+            if key in found or not _is_match(text, wanted, words):
+                continue
+            if any(_is_match(copy, wanted, words) for copy in _copies_from(connection, text, wanted.before)):
+                continue  # it was on an earlier page
+            if len(found) == limit or size >= MAX_PAGE_BYTES:
+                before = text.position + 1
+                break
+            if row := _intact_row(connection, text):
+                found[key] = Entry(row, text.body)
+                size += len(text.body)
+            else:
+                damaged.append(text.msg_id)
+    return Page([*reversed(found.values())], before, damaged)
+
+
+def _candidates(connection: sqlite3.Connection, wanted: Filter, words: Collection[bytes]) -> Generator[Text]:
+    """Yield the texts that the index does not rule out, newest first. All reads share a transaction meanwhile."""
+    terms: list[Collection[bytes]] = [(index.tag(each),) for each in (wanted.trace_id, wanted.viewer) if each]
+    terms += [(*map(index.tag, wanted.agents), index.MOVING)] if wanted.agents else []
+    terms += [(word, index.LONG) for word in words]
+    before = wanted.before or index.LAST_POSITION
+    connection.execute("BEGIN")
+    try:
+        with contextlib.closing(connection.execute(_BLOCKS, (before, wanted.since))) as blocks:
+            for number, lines in blocks:
+                positions = index.positions_of(number) if lines is None else index.positions_with(number, lines, terms)
+                if positions:
+                    yield from read_texts(connection, (position for position in positions if position < before))
+    finally:
+        connection.rollback()
+
+
+def _is_match(text: Text, wanted: Filter, words: Collection[bytes]) -> bool:
+    return (
+        wanted.viewer in (None, text.sender, text.gid)
+        and text.ts >= wanted.since
+        and wanted.trace_id in ("", text.trace_id)
+        and not (wanted.agents and wanted.agents.isdisjoint((text.sender, *text.recipients.split())))
+        and (not words or all(map(fold(text.body).__contains__, words)))
+    )
+
+
+def _copies_from(connection: sqlite3.Connection, text: Text, position: int) -> list[Text]:
+    """Return the copies of a message at `position` or above. There are none for position 0."""
+    later = [rowid for (rowid,) in connection.execute(_COPIES, (text.msg_id, position))] if position else []
+    return [copy for copy in read_texts(connection, later) if copy.sender == text.sender] if later else []
+
+
+def _intact_row(connection: sqlite3.Connection, text: Text) -> InboxRow | SentRow | None:
+    """Return the row of a text, or None if the text does not have that row's hash."""
+    if text.gid == SENT_TEXT:
+        row = OUTBOX.row(connection.execute(_SENT, (text.msg_id,)).fetchone())
+        return row if queries.is_intact(row.header, text.body, row.leaf) else None
+    keys = [(text.msg_id, text.gid)]
+    _, damaged = queries.messages(connection, keys)
+    return None if damaged else queries.received(connection, keys)[0]
+
+
+def former_agents(connection: sqlite3.Connection, name: str, host: str, is_local: bool) -> list[Gid]:
+    """Return the gids of the removed agents that had this name on `host`, or on any host if that is empty."""
+    return [gid for (gid,) in connection.execute(_NAMED, (name, host, is_local))]
+
+
+def former_names(connection: sqlite3.Connection, gids: Collection[Gid]) -> dict[Gid, str]:
+    """Return the last name of each removed agent among `gids`."""
+    return dict(connection.execute(_NAMES, (json.dumps([*gids]),)))
