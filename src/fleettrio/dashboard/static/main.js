@@ -9,6 +9,7 @@ import { patch } from "./dom.js";
 import { banner, header, outage } from "./header.js";
 import { hosts } from "./hosts.js";
 import { regions } from "./regions.js";
+import { searchResults } from "./search.js";
 import { changed, forgetLoaded, state } from "./state.js";
 import { conversationUrl } from "./widgets.js";
 
@@ -23,10 +24,10 @@ function render() {
     document.title = `${total ? `(${total}) ` : ""}${state.daemon.host} · fleettrio`;
     patch(element("attention"), nodes);
     patch(element("hosts"), hosts());
-    patch(element("conversations"), state.trace ? timeline() : conversations());
+    patch(element("conversations"), state.trace ? timeline() : state.search ? searchResults() : conversations());
     patch(element("detail"), DETAIL_VIEWS.get(state.view)?.());
   }
-  element("conversations-heading").hidden = Boolean(state.trace);
+  element("conversations-heading").hidden = element("search").hidden = Boolean(state.trace);
   document.querySelector("main").hidden = !state.daemon;
   document.body.dataset.view = state.view;
   document.body.dataset.state = outage()?.reason ?? (state.daemon ? "live" : "connecting");
@@ -71,6 +72,16 @@ window.addEventListener("hashchange", () => {
 });
 element("filter").addEventListener("input", (event) => {
   state.filter = event.target.value;
+  changed();
+});
+element("search").addEventListener("submit", (event) => {
+  event.preventDefault();
+  state.search = new FormData(event.target).get("words").trim();
+  forgetLoaded();
+  changed();
+});
+element("search").addEventListener("input", (event) => {
+  if (!event.target.value.trim()) state.search = "";
   changed();
 });
 element("find").addEventListener("submit", (event) => {

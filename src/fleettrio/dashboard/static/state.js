@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 
-export const state = { view: "fleet", trace: "", filter: "", expanded: new Set(), busy: new Set() };
+export const state = { view: "fleet", trace: "", filter: "", search: "", expanded: new Set(), busy: new Set() };
 
 /** Redraw the page before the next frame. */
 export function changed() {
