@@ -29,6 +29,7 @@ OTHERS = {
     "relay": ("relay.rate", "Between regions"),
     "bridge": ("bridge.rate", "Without a broker"),
     "monitoring": ("monitoring.scrape", "Scrape, 100,000 messages"),
+    "history": ("history.search", "Search, 100,000 messages"),
     "micro": ("receive", "Decode and verify"),
     "wire": ("wire.bytes", "Traffic per message"),
 }

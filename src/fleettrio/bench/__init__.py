@@ -32,6 +32,7 @@ BENCHMARKS = {
     "local": "fleettrio.bench.benchmarks.local",
     "scale": "fleettrio.bench.benchmarks.scale",
     "monitoring": "fleettrio.bench.benchmarks.monitoring",
+    "history": "fleettrio.bench.benchmarks.history",
     "failover": "fleettrio.bench.benchmarks.failover",
     "curve": "fleettrio.bench.benchmarks.curve",
     "relay": "fleettrio.bench.benchmarks.relay",

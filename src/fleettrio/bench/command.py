@@ -73,6 +73,7 @@ def bench(
     local      messages between agents on one host, without a broker
     scale      a thousand agents, many hosts and broker recovery
     monitoring scrape time, the dashboard's first view and the cost of metrics
+    history    search of 100,000 messages, and the cost of keeping sent text
     failover   recovery after a node of a three-node cluster is killed
     curve      hop with varying concurrency, body size and inbox count
     relay      throughput and memory of the relays between two regions

@@ -12,7 +12,7 @@ import secrets
 
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("SWITCHED_METRICS", "WITHOUT_QOS", "patched")
+__all__ = ("SWITCHED_METRICS", "SWITCHED_SENT_TEXT", "WITHOUT_QOS", "patched")
 
 WITHOUT_QOS = """\
 import contextlib
@@ -42,6 +42,18 @@ signal.signal(signal.SIGUSR1, lambda *_: setattr(OutcomeStats, "record", record)
 signal.signal(signal.SIGUSR2, lambda *_: setattr(OutcomeStats, "record", lambda self, records, wall: None))
 """
 """Switch the recording of metrics on with SIGUSR1, and off with SIGUSR2."""
+
+SWITCHED_SENT_TEXT = """\
+import signal
+from fleettrio.daemon.store.store import Store
+
+def switch(is_on):
+    Store.keep_sent = property(lambda self: is_on, lambda self, value: None)
+
+signal.signal(signal.SIGUSR1, lambda *_: switch(True))
+signal.signal(signal.SIGUSR2, lambda *_: switch(False))
+"""
+"""Keep the text of sent messages after SIGUSR1, and not after SIGUSR2."""
 
 _GUARDED = """\
 import os

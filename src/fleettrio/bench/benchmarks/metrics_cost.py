@@ -26,9 +26,9 @@ from fleettrio.client.connection import Client
 from fleettrio.schema import Confirm, Empty, Pull, Send, SendMany, Wait
 from fleettrio.schema.claims import Claim
 
-__all__ = ("measure_metrics_cost",)
+__all__ = ("BATCH", "measure_metrics_cost", "run_round")
 
-_BATCH = 256
+BATCH = 256
 _WARMUP_PAIRS = 4
 _WAIT_S = 50.0
 _POLL_S = 0.01
@@ -61,24 +61,24 @@ def _measure_rounds(context: Context, rounds: int, pairs: int) -> tuple[Samples,
             host.up(scraper.env)
         hosts.wait_idle()
         with hosts.alpha.client() as source, hosts.beta.client(hosts.tokens[0]) as sink:
-            _run_round(hosts, source, sink, (sending, receiving), _WARMUP_PAIRS)
+            run_round(hosts, source, sink, (sending, receiving), _WARMUP_PAIRS)
             costs = []
             for number in range(rounds):
                 context.progress.step("sending with and without metrics", number, rounds)
-                costs.append(_run_round(hosts, source, sink, (sending, receiving), pairs))
-        expected = (_WARMUP_PAIRS + rounds * pairs) * _BATCH
+                costs.append(run_round(hosts, source, sink, (sending, receiving), pairs))
+        expected = (_WARMUP_PAIRS + rounds * pairs) * BATCH
         for scraper, side in ((sending, "sent"), (receiving, "received")):
             if (counted := scraper.total(f"fleettrio_{side}_outcomes_total")) != expected:
                 raise MeasurementFailed(f"the metrics count {counted:.0f} {side} messages instead of {expected}")
     return Samples(tuple(cost[True] for cost in costs)), Samples(tuple(cost[False] for cost in costs))
 
 
-def _run_round(
+def run_round(
     hosts: HostPair, source: Client, sink: Client, scrapers: Sequence[Scraper], pairs: int
 ) -> dict[bool, float]:
-    """Return the CPU microseconds per message, keyed by whether metrics were on."""
+    """Return the CPU microseconds per message, keyed by whether the switched feature was on."""
     pids = (hosts.alpha.pid, hosts.beta.pid)
-    batch = SendMany([Send(to=hosts.addresses, body=os.urandom(BODY))] * _BATCH)
+    batch = SendMany([Send(to=hosts.addresses, body=os.urandom(BODY))] * BATCH)
     spent = {True: 0.0, False: 0.0}
     for number in range(pairs):
         # A fixed order could fall into step with periodic work, such as the store's checkpoints.
@@ -90,7 +90,7 @@ def _run_round(
                 scraper.scrape()
             _hop(source, sink, batch)
             spent[is_on] += sum(map(_exact_cpu_s, pids)) - before
-    return {is_on: 1e6 * seconds / (pairs * _BATCH) for is_on, seconds in spent.items()}
+    return {is_on: 1e6 * seconds / (pairs * BATCH) for is_on, seconds in spent.items()}
 
 
 def _hop(source: Client, sink: Client, batch: SendMany) -> None:
