@@ -56,6 +56,7 @@ COMMANDS = {
     "cli.agents.spawn": ("spawn", "stop", "prune"),
     "cli.messages.inbox": ("inbox", "show", "cancel"),
     "cli.messages.trace": ("trace",),
+    "cli.messages.history": ("history",),
     "cli.agents.pause": ("pause", "resume"),
     "cli.admin.notify": ("notify",),
     "cli.messages.send": ("send", "reply"),

@@ -167,9 +167,9 @@ class StoreSection(msgspec.Struct, frozen=True):
     """`[store]`: this host's SQLite database."""
 
     retention_days: Annotated[int, msgspec.Meta(ge=1, le=3650)] = RETENTION_DAYS
-    """How many days finished sent messages, idempotency keys and the journal are kept.
+    """How many days finished messages and their text, idempotency keys and the journal are kept.
 
-    It also limits how long the body of a finished received message is kept. Queued messages are not affected.
+    Queued messages are not affected.
     """
     keep_sent: bool = True
     """Whether to keep the text of sent messages, for `history`, `show --body` and `send --retry`."""

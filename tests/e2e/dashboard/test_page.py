@@ -280,6 +280,21 @@ def test_hostile_bodies_and_names_are_rendered_as_text(fleet, page):
     fleet["alpha"].ok("inbox", "--take")
 
 
+def test_search_finds_outgoing_text_and_opens_it_in_full(fleet, page):
+    word = f"w{secrets.token_hex(4)}"
+    text = f"{'filler ' * 40}{word} {MARKUP[0]} the end"
+    message = Agent(fleet, "alpha").send(Agent(fleet, "beta").address, text.encode())
+    page.fill("#search input", f"{word.upper()} <img")
+    page.keyboard.press("Enter")
+    expect(page.locator("[data-result]")).to_have_attribute("data-result", message.msg_id)
+    expect(page.locator("[data-result] .preview")).to_contain_text(f"{word} {MARKUP[0]}")
+    page.click("[data-result] a")
+    expect(page.locator(f"[data-message='{message.msg_id}'] pre")).to_have_text(text)
+    page.go_back()
+    page.fill("#search input", "")
+    expect(page.locator(f"#conversations [data-key='{message.trace_id}']")).to_be_visible()
+
+
 def test_large_body_is_loaded_on_request(fleet, page):
     body = "x" * 100_000 + "end"
     message = Agent(fleet, "beta").send(Agent(fleet, "alpha").address, body.encode())

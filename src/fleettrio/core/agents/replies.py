@@ -366,5 +366,5 @@ class AutoReplier:
             return [RecordSent(row), *arrived]
         if revoked := self._links.revocation(row.to_host, row.kind):
             self._outbox.accept(row, now)
-            return [RecordSent(row), *self._outbox.fail(row.key, *revoked, now)]
+            return [RecordSent(row, body=body), *self._outbox.fail(row.key, *revoked, now)]
         return self._backlog.add(row, body, now)[1]

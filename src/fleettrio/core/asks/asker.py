@@ -367,7 +367,8 @@ class Asker:
                 row, state=SentState.FAILED, reason=NO_WAITER, detail=BACKLOG, said_by="own"
             )
             keyed = register_key({failed.key: failed})
-            return [*([keyed] if keyed else []), RecordSent(failed), Resolve(event.call, Accepted((failed,)))]
+            record = RecordSent(failed, body=event.body)
+            return [*([keyed] if keyed else []), record, Resolve(event.call, Accepted((failed,)))]
         self._pending_asks.begin((event.msg_id, target.gid), event, envelope.expires_at, now)
         return self._immediate.send(
             event.call,

@@ -116,7 +116,7 @@ class Router:
         """Publish the message, or record it as failed if its broker is unavailable."""
         link = self._links.link_for(row.to_host, row.kind)
         if unavailable := link.send_error():
-            return _failed(row, unavailable[0], now, unavailable[1])
+            return _failed(row, body, unavailable[0], now, unavailable[1])
         self._outbox.accept(row, now)
         publish = link.publish_sent((row,), envelope, body, keyed)
         return row, [publish]
@@ -126,17 +126,17 @@ class Router:
     ) -> tuple[SentRow, list[Action]]:
         """Queue the message in a local inbox, or record it as failed if the inbox is full or its agent is stopping."""
         if self._inbox.ledger.is_full(row.gid):
-            return _failed(row, "inbox-full", now)
+            return _failed(row, body, "inbox-full", now)
         if self._roster.entities[row.gid].status == "stopping":
-            return _failed(row, "recipient-gone", now)
+            return _failed(row, body, "recipient-gone", now)
         confirmed = msgspec.structs.replace(row, state=SentState.CONFIRMED)
         self._outbox.accept(confirmed, now)
         arrived = self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), row.gid, now)
         return confirmed, [RecordSent(confirmed), *arrived]
 
 
-def _failed(row: SentRow, reason: str, now: Now, detail: str = "") -> tuple[SentRow, list[Action]]:
+def _failed(row: SentRow, body: bytes, reason: str, now: Now, detail: str = "") -> tuple[SentRow, list[Action]]:
     """Record a message as failed without sending it."""
     changes = {"reason": reason, "detail": detail, "said_by": "own", "at": now.wall}
     failed = msgspec.structs.replace(row, state=SentState.FAILED, **changes)
-    return failed, [RecordSent(failed)]
+    return failed, [RecordSent(failed, body=body)]

@@ -27,19 +27,18 @@ function entriesOf({ messages, journal }) {
 }
 
 function body(id, records) {
-  const stored = records.find((record) => record.direction === "in" && record.host === state.daemon.host);
+  const stored = records.find((record) => record.host === state.daemon.host);
   const { preview = "", size = 0 } = records.find((record) => record.preview) ?? {};
   const text = (content) => content && h("pre", { dir: "auto" }, content);
   if (!KINDS_WITH_TEXT.includes(records[0].kind)) return text(preview);
-  if (!stored) {
-    const note = preview ? "Only the recipient's host stores the full text." : "The text is stored on another host.";
-    return [text(preview), (!preview || preview.endsWith("…")) && h("div", { class: "hint" }, note)];
-  }
+  if (!stored) return h("div", { class: "hint" }, "The text is stored on another host.");
   if (size > AUTOMATIC_BYTES && !state.expanded.has(id)) {
     return [text(preview), button(`Show all ${count(size, "byte")}`, "toggle", id)];
   }
   const full = load("body", id);
-  return [text(full?.text ?? preview), full?.problem && problemText(full.problem)];
+  const isCut = preview.endsWith("…");
+  const note = full?.problem?.reason === "not-kept" ? isCut && h("div", { class: "hint" }, "This host did not keep the full text.") : full?.problem && problemText(full.problem);
+  return [text(full?.text ?? preview), note];
 }
 
 /** A journal entry's name and reason. The steps of a publish keep their names, and a receipt's reason is a state. */

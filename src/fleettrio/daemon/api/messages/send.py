@@ -303,16 +303,17 @@ class SendMethods:
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
         row, *members = await self._lookup.all_sent(params.id, identity_of(caller))
-        if params.body is msgspec.UNSET:
+        body = await self._executor.store.sent_body(row) if params.body is msgspec.UNSET else params.body
+        if body is None:
             text = f"the body of {short_id(row.msg_id)} was not kept"
             raise CallError(USAGE, "no-body", text, "pass the original body, or send a new message")
-        if leaf_of(row.header, params.body) != row.leaf:
+        if leaf_of(row.header, body) != row.leaf:
             text = f"cannot retry {short_id(row.msg_id)} with a different body"
             raise CallError(USAGE, "other-body", text, "pass the original body, or send a new message")
-        row = self._under_current_ids(row, params.body)
+        row = self._under_current_ids(row, body)
         call = self._executor.calls.new()
-        retry = ask.BroadcastRetryRequested(call, (row, *members), params.body)
-        await self._executor.handle(retry if row.is_head else ask.RetryRequested(call, row, params.body))
+        retry = ask.BroadcastRetryRequested(call, (row, *members), body)
+        await self._executor.handle(retry if row.is_head else ask.RetryRequested(call, row, body))
         return await self.accepted(await result_of(self._executor, call, connection), caller)
 
     # --- helpers
