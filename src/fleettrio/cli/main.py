@@ -60,6 +60,7 @@ COMMANDS = {
     "cli.agents.pause": ("pause", "resume"),
     "cli.admin.notify": ("notify",),
     "cli.messages.send": ("send", "reply"),
+    "cli.messages.batch": ("wait",),
     "cli.messages.broadcast": ("broadcast",),
 }
 """Maps each module to the commands that it defines. Each registered harness has a command too."""

@@ -18,6 +18,7 @@ HELP_SECTIONS = {
     "Messaging": {
         "send": "Send a message to one or more agents",
         "reply": "Reply to a message",
+        "wait": "Wait for the replies to messages that you sent earlier",
         "broadcast": "Send a message to a group or the whole fleet",
         "ask": "Ask a question and wait for the answer",
         "answer": "Answer a question",

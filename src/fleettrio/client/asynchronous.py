@@ -6,15 +6,15 @@ import contextlib
 import functools
 import inspect
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
 import anyio
 import anyio.lowlevel
 
 from fleettrio.client.effects import Acquire, Effect, Invoke, Operation, Ready, Sleep
-from fleettrio.client.errors import ClientClosed
-from fleettrio.client.operations import RECONNECT_S, BaseClient, Operations
+from fleettrio.client.errors import ClientClosed, ClientError
+from fleettrio.client.operations import RECONNECT_S, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
 
 __all__ = ("AsyncClaim", "AsyncClient", "AsyncMessage", "connect_async")
@@ -138,6 +138,21 @@ class _Inbox:
             raise StopAsyncIteration from None
 
 
+class _Results(Generic[T]):
+    """The iterator of `map`. Like `_Inbox`, it survives a cancelled step, and also one that raised."""
+
+    def __init__(self, step: Callable[[], Operation[T | None]]) -> None:
+        self._step = step
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T:
+        if (result := await _run(self._step())) is None:
+            raise StopAsyncIteration
+        return result
+
+
 class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
     """An async client, created by `connect_async`. The tasks of one event loop can share it."""
 
@@ -156,10 +171,35 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
     ack = _method(_Operations.ack)
     release = _method(_Operations.release)
     agents = _method(_Operations.agents)
+    history = _method(_Operations.history)
 
     def claim(self, key: str, *, take_lapsed: bool = False) -> _Opening[AsyncClaim]:
         """Claim `key` or `host:key`, with `await` or `async with`. Raise `ClaimHeld` if another agent holds it."""
         return _Opening(_run(self._operations.claim(key, take_lapsed=take_lapsed)))
+
+    @overload
+    def map(
+        self,
+        to: str,
+        bodies: Iterable[str | bytes],
+        *,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[MapOptions],
+    ) -> AsyncIterator[AsyncMessage]: ...
+    @overload
+    def map(
+        self, to: str, bodies: Iterable[str | bytes], *, return_exceptions: bool, **options: Unpack[MapOptions]
+    ) -> AsyncIterator[AsyncMessage | ClientError]: ...
+    def map(
+        self, to: str, bodies: Iterable[str | bytes], *, return_exceptions: bool = False, **options: Unpack[MapOptions]
+    ) -> AsyncIterator[AsyncMessage | ClientError]:
+        """Send each body as a request, and iterate over the replies in input order. Sending starts with the iteration.
+
+        An item that fails raises its error in its turn, and the iteration can continue with the next. With
+        `return_exceptions`, the error is yielded instead. `timeout_s` limits the whole batch.
+        """
+        mapping = self._operations.map(to, bodies, **options)
+        return _Results(lambda: self._operations.next_result(mapping, return_exceptions))
 
     def inbox(self) -> AsyncIterator[AsyncMessage]:
         """Iterate over incoming messages until the client is closed. Acknowledge or reply to each."""

@@ -8,15 +8,15 @@ import os
 import selectors
 import threading
 import time
-from collections.abc import Callable, Iterator
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
 from fleettrio.client.effects import Acquire, Effect, Invoke, Operation, Ready, Sleep
-from fleettrio.client.errors import ClientClosed
-from fleettrio.client.operations import RECONNECT_S, BaseClient, Operations
+from fleettrio.client.errors import ClientClosed, ClientError
+from fleettrio.client.operations import RECONNECT_S, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
 
-__all__ = ("Claim", "Client", "Message", "connect")
+__all__ = ("Claim", "Client", "Message", "connect", "run")
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -37,7 +37,8 @@ def _perform(effect: Effect) -> bool:
     return True
 
 
-def _run(operation: Operation[T]) -> T:
+def run(operation: Operation[T]) -> T:
+    """Perform an operation's effects and return its result."""
     with contextlib.closing(operation):
         step: Callable[[], Effect] = operation.__next__
         while True:
@@ -54,7 +55,7 @@ def _method(operation: Callable[Concatenate[Any, P], Operation[T]]) -> Callable[
 
     @functools.wraps(operation)
     def method(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return _run(operation(client._operations, *args, **kwargs))
+        return run(operation(client._operations, *args, **kwargs))
 
     return method
 
@@ -109,16 +110,41 @@ class Client(BaseClient[Message, Claim]):
     claim = _method(_Operations.claim)
     release = _method(_Operations.release)
     agents = _method(_Operations.agents)
+    history = _method(_Operations.history)
+
+    @overload
+    def map(
+        self,
+        to: str,
+        bodies: Iterable[str | bytes],
+        *,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[MapOptions],
+    ) -> Iterator[Message]: ...
+    @overload
+    def map(
+        self, to: str, bodies: Iterable[str | bytes], *, return_exceptions: bool, **options: Unpack[MapOptions]
+    ) -> Iterator[Message | ClientError]: ...
+    def map(
+        self, to: str, bodies: Iterable[str | bytes], *, return_exceptions: bool = False, **options: Unpack[MapOptions]
+    ) -> Iterator[Message | ClientError]:
+        """Send each body as a request, and iterate over the replies in input order. Sending starts with the iteration.
+
+        An item that fails raises its error in its turn, and the iteration can continue with the next. With
+        `return_exceptions`, the error is yielded instead. `timeout_s` limits the whole batch.
+        """
+        mapping = self._operations.map(to, bodies, **options)
+        return iter(lambda: run(self._operations.next_result(mapping, return_exceptions)), None)
 
     def inbox(self) -> Iterator[Message]:
         """Iterate over incoming messages until the client is closed. Acknowledge or reply to each."""
         with contextlib.suppress(ClientClosed):
             while True:
-                yield _run(self._operations.next_message())
+                yield run(self._operations.next_message())
 
     def close(self) -> None:
         """Disconnect. Unacknowledged messages are delivered again, and calls in other threads raise `ClientClosed`."""
-        _run(self._operations.pool.close())
+        run(self._operations.pool.close())
 
     def __enter__(self) -> Self:
         return self
@@ -140,5 +166,5 @@ def connect(
     daemon to return. `on_failure` gets one line for each message that fails after it was sent; the default logs it.
     """
     client = Client(home, token, reconnect_s, on_failure, threading.Semaphore)
-    _run(client._operations.pool.open())
+    run(client._operations.pool.open())
     return client

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import datetime as dt
 import functools
 import logging
 import math
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack
 
 import msgspec
@@ -28,6 +29,7 @@ from fleettrio.client.effects import Invoke, Operation, Semaphore
 from fleettrio.client.errors import (
     CallFailed,
     ClaimHeld,
+    ClientError,
     ConnectionLost,
     DaemonEnded,
     DaemonMissing,
@@ -36,20 +38,24 @@ from fleettrio.client.errors import (
     OutcomeUnknown,
     ReplyTimeout,
 )
+from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import EXPIRED, NO_BROKER, USAGE
-from fleettrio.schema import AgentView, InboxMessage, MessageView
+from fleettrio.schema import AgentView, HistoryMessage, InboxMessage, MessageView
 from fleettrio.schema.asks import Answer, Ask
 from fleettrio.schema.base import DEPTH_LIMIT
 from fleettrio.schema.claims import Claim, Claimed, Release
+from fleettrio.schema.history import MAX_LIMIT
 from fleettrio.schema.messages import Ack
 
-__all__ = ("RECONNECT_S", "BaseClient", "BroadcastOptions", "Operations", "SendOptions")
+__all__ = ("RECONNECT_S", "BaseClient", "BroadcastOptions", "MapOptions", "Operations", "SendOptions")
 
 M = TypeVar("M", bound=BaseMessage[Any])
 K = TypeVar("K", bound=BaseClaim[Any])
+
+OnHold = Callable[[MessageView], object]
 
 RECONNECT_S = 60.0
 _POLL_S = 50.0
@@ -79,13 +85,27 @@ class SendOptions(BroadcastOptions, total=False):
     budget: int
 
 
+class MapOptions(SendOptions, total=False):
+    """Optional arguments of `map`."""
+
+    timeout_s: float | None
+    on_question: Callable[[Any], object] | None
+    on_hold: OnHold | None
+    key: str
+
+
 class _Awaited:
     """The state of one wait for a reply, which outlives its connections."""
 
-    def __init__(self, key: str, deadline: float, on_question: Callable[[Any], object] | None) -> None:
+    def __init__(
+        self, key: str, deadline: float, on_question: Callable[[Any], object] | None, on_hold: OnHold | None = None
+    ) -> None:
         self.key = key
         self.deadline = deadline
         self.on_question = on_question
+        self.on_hold = on_hold or _log_hold
+        self.hold = ""
+        """The reason of the hold that was last reported, while it lasts."""
         self.views: list[MessageView] = []
         self.from_inbox: InboxMessage | None = None
 
@@ -191,14 +211,16 @@ class Operations(Generic[M, K]):
         *,
         timeout_s: float | None = 600.0,
         on_question: Callable[[M], object] | None = None,
+        on_hold: OnHold | None = None,
         key: str = "",
         **options: Unpack[SendOptions],
     ) -> Operation[M]:
         """Send a message and return its reply, already acknowledged. Raise `ReplyTimeout` after `timeout_s`.
 
-        `on_question` is called with each question that the caller receives meanwhile.
+        `on_question` is called with each question that the caller receives meanwhile, and `on_hold` with the
+        message's status when it or its reply is held. By default, a hold is logged as a warning.
         """
-        awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question)
+        awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question, on_hold)
         options.setdefault("wants_reply", True)
         params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **options)
         params.call = timeout_s != 0
@@ -212,13 +234,54 @@ class Operations(Generic[M, K]):
         return (yield from self._await_reply(awaited))
 
     def wait(
-        self, msg_id: str, *, timeout_s: float | None = 600.0, on_question: Callable[[M], object] | None = None
+        self,
+        msg_id: str,
+        *,
+        timeout_s: float | None = 600.0,
+        on_question: Callable[[M], object] | None = None,
+        on_hold: OnHold | None = None,
     ) -> Operation[M]:
         """Return the reply to a message that the caller sent earlier, like `request`."""
-        awaited = _Awaited("", _deadline(timeout_s), on_question)
+        awaited = _Awaited("", _deadline(timeout_s), on_question, on_hold)
         shown: schema.Shown = yield from self.pool.call("show", schema.Show(msg_id))
         awaited.views = shown.messages
         return (yield from self._await_reply(awaited))
+
+    def map(
+        self,
+        to: str,
+        bodies: Iterable[str | bytes],
+        *,
+        timeout_s: float | None = None,
+        on_question: Callable[[M], object] | None = None,
+        on_hold: OnHold | None = None,
+        key: str = "",
+        **options: Unpack[SendOptions],
+    ) -> Mapping:
+        """Prepare a batch of requests. `next_result` sends them and returns their results."""
+        if isinstance(bodies, str | bytes):
+            raise TypeError("bodies must be an iterable of bodies; use request() for a single one")
+        options.setdefault("wants_reply", True)
+        template = schema.Send(to=[to], body=b"", depth=self._depth, call=timeout_s != 0, **options)
+        return Mapping(
+            self.pool.dedicated(),
+            iter(bodies),
+            lambda body: msgspec.structs.replace(template, body=_encode(body)),
+            key=key,
+            deadline=_deadline(timeout_s),
+            on_question=(lambda question: on_question(self._message(question))) if on_question else None,
+            on_hold=on_hold or _log_hold,
+        )
+
+    def next_result(self, mapping: Mapping, return_exceptions: bool) -> Operation[M | ClientError | None]:
+        """Return the next result of a batch, or None after the last. Raise an item's error unless it is returned."""
+        result = yield from mapping.next()
+        if isinstance(result, InboxMessage):
+            self._returned.append(result.msg_id)
+            return self._message(result)
+        if result is not None and not return_exceptions:
+            raise result
+        return result
 
     def ask(
         self,
@@ -270,6 +333,11 @@ class Operations(Generic[M, K]):
             for question in waited.questions:
                 assert on_question is not None
                 yield Invoke(on_question, self._message(question))
+                self.pool.check_process()
+            held = next((view for view in waited.messages if view.state == "held" and view.reason), None)
+            reported, awaited.hold = awaited.hold, held.reason if held else ""
+            if held and held.reason != reported:
+                yield Invoke(awaited.on_hold, held)
                 self.pool.check_process()
             if awaited.from_inbox is not None:
                 continue
@@ -384,6 +452,28 @@ class Operations(Generic[M, K]):
         fleet: schema.Fleet = yield from self.pool.call("list", schema.Empty())
         return fleet.agents
 
+    def history(
+        self,
+        agent: str = "",
+        *,
+        search: str = "",
+        since: dt.datetime | None = None,
+        trace: str = "",
+        limit: int | None = 50,
+    ) -> Operation[list[HistoryMessage]]:
+        """Return the newest `limit` sent and received messages that match, oldest first. None means all of them."""
+        if limit is not None and limit < 1:
+            raise ValueError(f"limit must be at least 1, not {limit}")
+        since_ms = max(0, int(since.timestamp() * 1000)) if since else 0
+        messages, before = list[HistoryMessage](), 0
+        while count := MAX_LIMIT if limit is None else min(MAX_LIMIT, limit - len(messages)):
+            params = schema.History(agent=agent, search=search, since=since_ms, trace=trace, limit=count, before=before)
+            page: schema.HistoryResult = yield from self.pool.call("history", params)
+            messages[:0], before = page.messages, page.before
+            if not page.more:
+                break
+        return messages
+
     def claim(self, key: str, *, take_lapsed: bool = False) -> Operation[K]:
         """Claim `key` or `host:key` for this agent. Raise `ClaimHeld` if another agent holds it."""
         claimed: Claimed = yield from self.pool.call("claim", Claim(key, take_lapsed))
@@ -477,6 +567,10 @@ def _timeout(awaited: _Awaited) -> ReplyTimeout:
 
 def _log_failure(line: str) -> None:
     logging.getLogger("fleettrio.client").warning("a sent message failed: %s", line)
+
+
+def _log_hold(view: MessageView) -> None:
+    logging.getLogger("fleettrio.client").warning("message %s: %s", view.short, view.sentence)
 
 
 def _encode(body: str | bytes) -> bytes:

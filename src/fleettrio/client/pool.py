@@ -21,6 +21,7 @@ import pathlib
 import socket
 import threading
 import time
+import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -173,14 +174,26 @@ class Pool:
         self._idle: list[Channel] = []
         self._idle_inbox: list[Channel] = []
         self._busy: set[Channel] = set()
+        self._dedicated: weakref.WeakSet[Pool] = weakref.WeakSet()
         self._daemon_pid: int | None = None
         """The daemon that has had time to reach its broker: None at first, and 0 after a lost connection."""
 
     def for_child(self) -> Pool:
-        """Return the pool, without any connections yet, that takes the place of this one in a forked process."""
+        """Return a pool with the same settings and no connections yet, such as a forked process needs."""
         pool = Pool(self._path, self._token, self._reconnect_s, self._semaphore)
         pool.welcome, pool.is_closed, pool._daemon_pid = self.welcome, self.is_closed, self._daemon_pid
         return pool
+
+    def dedicated(self) -> Pool:
+        """Return a pool for one batch, whose connection no other call may use. It closes with this one."""
+        with self._lock:
+            self._dedicated.add(pool := self.for_child())
+        return pool
+
+    def discard(self) -> None:
+        """Close a pool that has posted no acknowledgement, without blocking."""
+        if self._pid == os.getpid():
+            next(self.close(), None)
 
     def check_process(self) -> None:
         """End a call that a forked child has inherited, because its result belongs to the parent."""
@@ -246,6 +259,8 @@ class Pool:
             idle, self._idle, self._idle_inbox = [*self._idle, *self._idle_inbox], [], []
             for channel in self._busy:
                 channel.interrupt()
+            for pool in list(self._dedicated):
+                pool.discard()
         try:
             with contextlib.suppress(ClientError):
                 for channel in idle:

@@ -21,6 +21,7 @@ __all__ = (
     "InboxRows",
     "JournalLine",
     "MessageView",
+    "Outcome",
     "Pull",
     "Pulled",
     "Show",
@@ -29,6 +30,8 @@ __all__ = (
     "Traced",
     "Wait",
     "Waited",
+    "Watch",
+    "Watched",
 )
 
 
@@ -89,6 +92,8 @@ class MessageView(msgspec.Struct, kw_only=True):
     """The stage of a pending message to a bridged host: `spooled`, `exported` or `accepted` (by the rendezvous)."""
     pool: str = ""
     """The address of a message sent with `any`. Until an agent has it, `recipient` is the same and `gid` is empty."""
+    claim: str = ""
+    """The claim that the recipient of a sent message must win."""
 
 
 # Requests with fields newer than release 0.1.0 omit their defaults, because its daemon may still be running.
@@ -146,7 +151,7 @@ class Waited(msgspec.Struct):
     """The progress of a wait."""
 
     done: bool
-    """If false, the wait is not over: call `wait` again."""
+    """If false, the wait is not over: call `wait` again. A call also returns within a second if a message is held."""
     messages: list[MessageView]
     """The current status of the awaited messages."""
     answers: list[InboxMessage]
@@ -154,6 +159,43 @@ class Waited(msgspec.Struct):
     """Pass this to `confirm` to acknowledge `answers` and `questions`."""
     questions: list[InboxMessage] = []
     """Questions that the caller received while waiting. Display, confirm and answer them, then wait again."""
+
+
+class Watch(msgspec.Struct, forbid_unknown_fields=True):
+    """Wait for any number of sent messages, and return each outcome once.
+
+    Name a message in one call only. It is awaited until it has an outcome or the connection closes, also between calls.
+    Acknowledge replies and questions with `ack`.
+    """
+
+    ids: Annotated[list[Line], Meta(max_length=1000)] = []
+    """Messages to add. If one is unknown, the call fails and adds none."""
+    until: Line = "answer"
+    """`answer` or `delivered`, for the messages in `ids`."""
+    limit_s: Seconds = 50.0
+    """Seconds that this call blocks if there is nothing to return; at most 50."""
+    framed: bool = False
+    """If the caller is an agent, fill in `framed` on the returned messages."""
+    questions: bool = True
+    """Whether the caller listens for questions while the messages in `ids` are awaited."""
+
+
+class Outcome(msgspec.Struct):
+    """The end of the wait for a message to one recipient."""
+
+    message: MessageView
+    reply: InboxMessage | None
+    """The reply, if it is still stored. One that was delivered before is marked `repeat`."""
+
+
+class Watched(msgspec.Struct):
+    """The progress since the previous `watch`."""
+
+    outcomes: list[Outcome]
+    """At most 64; the next call returns more."""
+    holds: list[MessageView]
+    """Messages that have become held, or whose reply has. They are still awaited."""
+    questions: list[InboxMessage]
 
 
 class Pull(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
@@ -314,6 +356,7 @@ class Traced(msgspec.Struct):
 
 METHODS: Methods = {
     "wait": (Wait, Waited),
+    "watch": (Watch, Watched),
     "pull": (Pull, Pulled),
     "confirm": (Confirm, Done),
     "ack": (Ack, Done),

@@ -64,8 +64,8 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     depth: Depth | msgspec.UnsetType = msgspec.UNSET
     """Start a new trace at this depth: one more than that of the message being processed, or else 1.
 
-    By default, a message continues the trace of the last one that its sender received, so a series of requests looks
-    like a loop. Ignored for a push agent and for the operator.
+    By default, a message continues the trace of the last one that its sender received.
+    Ignored for a push agent and for the operator.
     """
     any: bool | msgspec.UnsetType = msgspec.UNSET
     """Deliver to exactly one of the agents that match `to`: the first that is free. This host queues it until then."""
@@ -149,6 +149,9 @@ class SentStatus(msgspec.Struct, omit_defaults=True):
     exit_code: int = 0
     at: int = 0
     """When a scheduled message is due, in Unix milliseconds; omitted for other messages."""
+    recipient: str = ""
+    answered_by: str = ""
+    """This and `recipient` are set only by commands that wait for the outcome."""
 
 
 class NotSent(msgspec.Struct):

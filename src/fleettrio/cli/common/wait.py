@@ -16,6 +16,7 @@ from fleettrio.cli.common.body import flush, quote_body, with_text, write_body
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
+from fleettrio.client.rivals import losers
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
 from fleettrio.states import state_label
 
@@ -26,7 +27,16 @@ if TYPE_CHECKING:
     from fleettrio.client.link import Link
     from fleettrio.schema import InboxMessage, MessageView, Waited
 
-__all__ = ("Waiter", "describe", "print_retry_hints", "reconnect", "wait_for", "worst_code", "worst_exit")
+__all__ = (
+    "Waiter",
+    "describe",
+    "print_question",
+    "print_retry_hints",
+    "reconnect",
+    "wait_for",
+    "worst_code",
+    "worst_exit",
+)
 
 _MAX_CALL_S = 50.0
 """The maximum duration of one `wait` call in the socket API."""
@@ -76,6 +86,15 @@ def print_retry_hints(messages: Iterable[MessageView]) -> None:
         sys.stdout.flush()
         note(f"{short}: a full inbox refused the broadcast; a new one would reach the other recipients twice")
         note(f"hint: fleettrio send --retry {short}, once the inbox has room")
+
+
+def print_question(question: InboxMessage) -> None:
+    """Print an incoming question to standard error, since standard output is reserved for the replies."""
+    sender, until = one_line(question.sender, 140), format_time(question.expires_at)
+    note(f"{sender} asks ({question.short}, open until {until}):")
+    print(question.framed or quote_body(question.body, question.short), file=sys.stderr)
+    note(f"to answer: fleettrio answer {question.short} 'TEXT'")
+    sys.stderr.flush()
 
 
 def wait_for(client: Link, sent: Sequence[MessageView], until: str, timeout_s: float, *, as_json: bool) -> int:
@@ -129,6 +148,7 @@ class Waiter:
         """Messages whose reply was delivered to this command."""
         self._answers: list[InboxMessage] = []
         self._reasons: dict[_Key, str] = {}
+        self._has_one_reply = len(sent) == 1 or all(view.claim for view in sent)
         self._cursor = 0
         self._started = time.monotonic()
 
@@ -186,16 +206,13 @@ class Waiter:
         self._answered |= self._received | {_key(view) for view in waited.messages if view.answered_by}
         self._pending -= self._answered
         self._pending -= {_key(view) for view in waited.messages if is_failure(view.exit_code)}
+        lost = losers(self._views.values())
+        self._pending = {key for key in self._pending if key[0] not in lost}
 
     def _show_questions(self, waited: Waited) -> None:
-        """Print incoming questions to standard error, since standard output is reserved for the reply."""
         self.line.clear()
         for question in waited.questions:
-            sender, until = one_line(question.sender, 140), format_time(question.expires_at)
-            note(f"{sender} asks ({question.short}, open until {until}):")
-            print(question.framed or quote_body(question.body, question.short), file=sys.stderr)
-            note(f"to answer: fleettrio answer {question.short} 'TEXT'")
-        sys.stderr.flush()
+            print_question(question)
         self._confirm(waited.cursor)
 
     def _is_answer(self, answer: InboxMessage, key: _Key) -> bool:
@@ -210,13 +227,13 @@ class Waiter:
         note(f"{answer.sender} replied after {elapsed} ({answer.short}{automatic}{repeat}):")
         if answer.framed:
             print(answer.framed)
-        elif len(self._views) == 1:
+        elif self._has_one_reply:
             write_body(answer.body)
             return
         else:  # several replies share the output, so label each with its sender
             print(f"── {one_line(answer.sender, 140)} ({answer.short})")
             print(quote_body(answer.body, answer.short))
-        if len(self._views) > 1:
+        if not self._has_one_reply:
             print()
 
     def _confirm(self, cursor: int) -> None:
@@ -240,6 +257,8 @@ class Waiter:
             print_json({**progress, "cursor": self._cursor, "questions": []})
             if self._answers:
                 self._confirm(self._cursor)
+        lost = losers(views)
+        views = [view for view in views if view.msg_id not in lost]
         failed = [view for view in views if _key(view) not in self._answered and worst_exit([view])]
         for view in views:
             if view.to and not view.is_head:
@@ -278,4 +297,5 @@ class Waiter:
             if view.kind not in _CONTROL_KINDS:
                 sender = "" if view.to else f" --from {view.recipient}"
                 hint += f"; to read the reply later: fleettrio inbox --take{sender}"
+                hint += f", or fleettrio wait {view.short}" if view.kind != "ASK" else ""
             note(hint)

@@ -42,7 +42,8 @@ _INPUT_WAIT_S = 3.0
     "  fleettrio send role:worker --any 'please fix issue 149' --wait\n"
     "  fleettrio send worker@beta --after 14:30 --remind 30m 'run the tests'\n"
     "  fleettrio send --retry 9f31c2d4\n"
-    "  fleettrio send --lines < messages.ndjson > sent.ndjson",
+    "  fleettrio send --lines < messages.ndjson > sent.ndjson\n"
+    "  fleettrio send --lines --wait < tasks.ndjson > replies.ndjson",
 )
 @click.argument("arguments", cls=BodyArgument, nargs=-1, metavar="TO... [BODY|-]")
 @file_option
@@ -122,18 +123,26 @@ def send(
 
     With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
     sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
-    supersedes, cwd, paths, on_stale, claim, key, depth, any, queue, call, budget and, in seconds, expires_s, after_s and
-    remind_s. The exit code is that of the worst outcome. One result is printed per line, in order:
+    supersedes, cwd, paths, on_stale, claim, key, depth, any, queue, call, budget and, in seconds, expires_s, after_s
+    and remind_s. The exit code is that of the worst outcome. One result is printed per line, in order:
 
     \b
       {"line": 1, "messages": [{"msg_id", "gid", "state"}]}
       {"line": 2, "error": {"reason", "message", "hint", "exit_code"}}
 
+    With --lines --wait, each result is printed once its line has been answered or has failed, so in any order, and
+    has "replies": [{"from", "text"}] too. At most 500 messages are unanswered at a time, and --timeout limits the whole
+    batch. It continues after a daemon restart.
+
     A DURATION is a number of seconds (50) or has units: 30s, 30m, 2h, 1d, 1h30m, '90 minutes'.
     """
     if lines:
         if _explicit_params() - _LINES_PARAMS:
-            raise click.UsageError("--lines takes no other arguments; put recipients, bodies and options in the input")
+            raise click.UsageError("--lines takes only --wait and --timeout; put everything else in the input")
+        if wait:
+            from fleettrio.cli.messages.batch import send_and_wait
+
+            return send_and_wait(sys.stdin.buffer, wait, timeout)
         from fleettrio.cli.messages.send_lines import send_lines
 
         with connect() as client:
@@ -166,7 +175,7 @@ def send(
 
 
 _COORD_PARAMS = frozenset({"arguments", "file", "wait", "timeout", "expires", "coord", "key", "as_json"})
-_LINES_PARAMS = frozenset({"lines", "as_json"})
+_LINES_PARAMS = frozenset({"lines", "wait", "timeout", "as_json"})
 
 
 def _retry_with_kept_body(client: Client, message_id: str) -> SendResult:

@@ -15,28 +15,28 @@ import msgspec
 from fleettrio.cli.common.body import warn_unless_utf8
 from fleettrio.cli.common.output import note, write_json
 from fleettrio.cli.common.wait import worst_code
+from fleettrio.client.batch import MAX_BYTES, MAX_MESSAGES, not_sent
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed, Client, ConnectionLost
 from fleettrio.config.decoding import describe_error
 from fleettrio.errors import UNKNOWN, USAGE
 from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentStatus
 
-__all__ = ("send_lines",)
+__all__ = ("FAILURE_HINT", "LineResult", "bad_line", "parse_line", "read_batches", "send_lines")
 
-MAX_BATCH = 256
-"""Maximum number of messages in one `send_many` call."""
-_REQUEST_OVERHEAD = 1_024
-"""Bytes of a request reserved for everything but the messages."""
+FAILURE_HINT = "run `fleettrio show ID` to see why a message failed and how to retry it"
 _CHUNK = 256 * 1024
 _EXAMPLE = '{"to": "worker@beta", "text": "please review"}'
 
 
-class _LineResult(msgspec.Struct, omit_defaults=True):
+class LineResult(msgspec.Struct, omit_defaults=True):
     """The output for one input line. Line numbers start at 1."""
 
     line: int
     messages: list[SentStatus] = []
     error: NotSent | None = None
     warnings: list[str] = []
+    replies: list[dict[str, str]] | None = None
+    """Present only if the command waits."""
 
 
 class _Outcomes:
@@ -48,7 +48,7 @@ class _Outcomes:
         """Whether any message was created but then failed."""
 
     def report(self, number: int, sent: Sent) -> None:
-        write_json(msgspec.json.encode(_LineResult(number, sent.messages, sent.error, sent.warnings)))
+        write_json(msgspec.json.encode(LineResult(number, sent.messages, sent.error, sent.warnings)))
         if sent.error:
             self.codes.add(sent.error.exit_code)
         codes = {message.exit_code for message in sent.messages}
@@ -63,26 +63,26 @@ def send_lines(client: Client, stream: BinaryIO) -> int:
     that batch are reported as unknown, and later lines are not sent.
     """
     outcomes = _Outcomes()
-    for lines in _read_batches(stream):
+    for lines in read_batches(stream):
         batch: list[tuple[int, Send]] = []
         bytes_left = 0
         for number, line in lines:
             try:
-                request, size = _parse_line(line)
+                request, size = parse_line(line)
             except ValueError as problem:
                 _send(client, batch, outcomes)
                 batch = []
-                outcomes.report(number, _bad_line(str(problem)))
+                outcomes.report(number, bad_line(str(problem)))
                 continue
             warn_unless_utf8(request.body, f"the body on line {number}")
-            if len(batch) == MAX_BATCH or size > bytes_left:
+            if len(batch) == MAX_MESSAGES or size > bytes_left:
                 _send(client, batch, outcomes)
-                batch, bytes_left = [], REQUEST_LIMIT - _REQUEST_OVERHEAD
+                batch, bytes_left = [], MAX_BYTES
             batch.append((number, request))
             bytes_left -= size
         _send(client, batch, outcomes)
     if outcomes.has_failed:
-        note("run `fleettrio show ID` to see why a message failed and how to retry it")
+        note(FAILURE_HINT)
     return worst_code(outcomes.codes)
 
 
@@ -93,7 +93,7 @@ def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) ->
     try:
         sent: SentMany = client.call("send_many", SendMany([request for _, request in batch]))
     except CallFailed as problem:
-        refused = Sent(error=NotSent(problem.reason, str(problem), problem.hint, problem.exit_code))
+        refused = not_sent(problem, problem.reason)
         for number, _ in batch:
             outcomes.report(number, refused)
         return
@@ -112,15 +112,15 @@ def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) ->
         outcomes.report(number, result)
 
 
-def _bad_line(message: str) -> Sent:
+def bad_line(message: str) -> Sent:
     hint = f"expected a line such as {_EXAMPLE}; see `fleettrio send --help` for other keys"
     return Sent(error=NotSent("bad-line", message, hint, USAGE))
 
 
-def _parse_line(line: bytes) -> tuple[Send, int]:
+def parse_line(line: bytes) -> tuple[Send, int]:
     """Parse a line into a request and its encoded size. Raise `ValueError` if the line is invalid."""
-    if len(line) > REQUEST_LIMIT - _REQUEST_OVERHEAD:
-        raise ValueError(f"the line exceeds {REQUEST_LIMIT - _REQUEST_OVERHEAD} bytes; send a file path instead")
+    if len(line) > MAX_BYTES:
+        raise ValueError(f"the line exceeds {MAX_BYTES} bytes; send a file path instead")
     try:
         fields = msgspec.json.decode(line)
     except msgspec.ValidationError:  # JSON has no bounds for numbers
@@ -162,7 +162,7 @@ def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
     return params
 
 
-def _read_batches(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
+def read_batches(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
     """Yield batches of numbered lines as input becomes available, skipping blank lines."""
     number, rest, is_open = 0, bytearray(), True
     while is_open:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
+from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.fleet.link import SETTLING_S, BrokerLink
 from fleettrio.core.fleet.roster import OFFLINE_AFTER_MS, Roster
 from fleettrio.core.inbound.loop_guard import LOOP
@@ -80,7 +81,8 @@ class OperatorAlerts:
     Rules:
     1. Notifications are derived from the core's actions and never alter them.
     2. Only the configured kinds are sent, each at most once per subject (agent, trace or host) in 10 minutes.
-    3. There is no notification for a message or failure that a waiting call returns directly.
+    3. There is no notification for a message or failure that a waiting call returns directly, nor for a message whose
+       claim another agent has won.
     4. A host is offline after 3 missed heartbeats while the broker is connected. If the broker is unreachable, that is
        reported instead of the individual hosts. Changes in a host's availability are also journalled.
     """
@@ -128,7 +130,7 @@ class OperatorAlerts:
                 yield from self._notify(
                     LOOP, note.trace_id or "", f"{note.detail}; held until you resume delivery", now
                 )
-            case RecordSent(row=row) if row.key not in reported:
+            case RecordSent(row=row) if row.key not in reported and row.reason != CLAIMED_BY:
                 yield from self._notify("failed", row.gid, self._failure_text(row), now)
             case StoreMessage(row=message) if message.key not in delivered:
                 yield from self._notify("reply", message.sender, self._message_text(message), now, about=message.key)

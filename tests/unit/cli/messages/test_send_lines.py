@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from fleettrio import schema
-from fleettrio.cli.messages.send_lines import _read_batches
+from fleettrio.cli.messages.send_lines import read_batches
 from fleettrio.client.connection import REQUEST_LIMIT
 from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
@@ -174,7 +174,7 @@ def test_daemon_exit_marks_batch_unknown_and_stops_sending(cli: Cli, daemon: Fak
     assert f"line {len(lines)} " in result.err.replace("\n       ", " ")
 
 
-@pytest.mark.parametrize("extra", [("worker",), ("--when", "now"), ("--file", "x"), ("--retry", "1234"), ("--wait",)])
+@pytest.mark.parametrize("extra", [("worker",), ("--when", "now"), ("--file", "x"), ("--retry", "1234"), ("--any",)])
 def test_lines_rejects_other_arguments(cli: Cli, daemon: FakeDaemon, extra: tuple[str, ...]) -> None:
     result = cli("send", "--lines", *extra, stdin=b"")
     assert result.code == 2
@@ -201,7 +201,7 @@ def test_rest_of_an_overlong_line_is_discarded_without_copying() -> None:
 
     tracemalloc.start()
     try:
-        lines = [line for batch in _read_batches(Pipe()) for line in batch]
+        lines = [line for batch in read_batches(Pipe()) for line in batch]
     finally:
         tracemalloc.stop()
     assert [(number, len(line)) for number, line in lines] == [(1, REQUEST_LIMIT), (2, 4)]

@@ -15,21 +15,26 @@ from fleettrio import schema
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.rows import Key
+from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.rows import InboxState, Key, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.messages.watch import HOLD_CHECK_S, Watcher
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of, result_within
+from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.daemon.api.views.holds import hold_of, with_hold
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.runtime.calls import CallFailed, CallGroup
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree
 from fleettrio.daemon.runtime.tasks.framing import frame_for_display
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, short_id
-from fleettrio.schema.messages import Ack
+from fleettrio.schema.messages import Ack, Outcome, Watch, Watched
 from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.gids import is_gid
 
@@ -40,7 +45,7 @@ _TOOLS = Interface(tools=True)
 
 
 class WaitMethods:
-    """Handlers for `wait`, `pull`, `confirm` and `ack`."""
+    """Handlers for `wait`, `watch`, `pull`, `confirm` and `ack`."""
 
     def __init__(self, executor: Executor, lookup: Lookup, viewer: Viewer) -> None:
         self._executor = executor
@@ -49,29 +54,29 @@ class WaitMethods:
         self._lookup = lookup
         self._viewer = viewer
         self._digests = Digests(executor)
+        self._watchers: dict[str, Watcher] = {}
 
     def methods(self) -> dict[str, Handler]:
-        return {"wait": self.wait, "pull": self.pull, "confirm": self.confirm, "ack": self.ack}
+        return {"wait": self.wait, "watch": self.watch, "pull": self.pull, "confirm": self.confirm, "ack": self.ack}
 
     async def wait(self, params: schema.Wait, caller: Caller, connection: Connection) -> schema.Waited:
         gid = identity_of(caller)
-        if params.until not in ("answer", "delivered"):
-            raise CallError(USAGE, "usage", f"cannot wait until {params.until!r}", "use answer or delivered")
-        rows = [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
+        rows = await self._awaited_rows(params, gid)
         waited_for = tuple(row for row in rows if not row.is_head)
-        call = self._executor.calls.new()
+        group = self._executor.calls.group()
+        call = self._executor.calls.new(group)
         await self._executor.handle(
             ask.WaitRequested(
                 call, connection.session, gid, waited_for, params.until, params.questions, params.max_answers
             )
         )
-        limit_s = min(params.limit_s, MAX_WAIT_S)
-        if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
+        result = await self._result_unless_held(group, call, waited_for, params.limit_s, connection)
+        if result is not None:
             assert isinstance(result, calls.WaitResult)
             is_framed = params.framed and not caller.is_operator
             async with abandon_on_cancel(self._executor, (call,), connection):
                 parents = (row for row in rows if row.is_head)
-                views = await self._viewer.sent([*parents, *result.rows], tools=caller.uses_tools)
+                views = await self._views([*parents, *result.rows], caller)
                 answers, questions = [
                     await self._load_messages(keys, is_framed=is_framed) for keys in (result.answers, result.questions)
                 ]
@@ -79,7 +84,27 @@ class WaitMethods:
         if params.questions:
             await self._executor.handle(ask.CallAgain(connection.session, gid))
         rows = [await self._lookup.refresh(row) for row in rows]
-        return schema.Waited(False, await self._viewer.sent(rows, tools=caller.uses_tools), [], 0)
+        return schema.Waited(False, await self._views(rows, caller), [], 0)
+
+    async def watch(self, params: Watch, caller: Caller, connection: Connection) -> Watched:
+        gid, is_framed = identity_of(caller), params.framed and not caller.is_operator
+        rows = [row for row in await self._awaited_rows(params, gid) if not row.is_head]
+        if (watcher := self._watchers.get(connection.session)) is None:
+            watcher = self._watchers[connection.session] = Watcher(self._executor, connection.session)
+        await watcher.add(gid, rows, params.until, questions=params.questions)
+        finished, held, questions = await watcher.progress(min(params.limit_s, MAX_WAIT_S))
+        offered = {key for result in finished for key in result.answers}
+        rows = [row for result in finished for row in result.rows]
+        keys = [*offered, *await self._stored_replies(rows, offered)]
+        replies = {reply.msg_id: reply for reply in await self._load_messages(keys, is_framed=is_framed)}
+        for reply in replies.values():
+            reply.repeat |= (reply.msg_id, reply.gid) not in offered
+        views = await self._views(rows, caller)
+        return Watched(
+            [Outcome(view, replies.get(view.answered_by or "")) for view in views],
+            await self._views(held, caller),
+            await self._load_messages(questions, is_framed=is_framed),
+        )
 
     async def pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled:
         while (pulled := await self._pull(params, caller, connection)) is None:
@@ -97,7 +122,7 @@ class WaitMethods:
             raise CallError(USAGE, "usage", "a push agent cannot fetch a message by id", "omit `id`")
         await announce_worktree(gid, self._executor)
         call = self._executor.calls.new()
-        has_failures = bool(self._gateway.unreported_failures(gid))  # they are reported without waiting
+        has_failures = await self._digests.has_failures(gid)  # they are reported without waiting
         wait = params.wait_s > 0 and msg_id is None and not has_failures
         await self._executor.handle(
             ask.PullRequested(call, connection.session, gid, limit, wait, sender, msg_id, params.listen)
@@ -132,9 +157,54 @@ class WaitMethods:
 
     async def on_disconnect(self, connection: Connection) -> None:
         """Requeue the messages that a disconnected client was offered but did not acknowledge."""
+        if watcher := self._watchers.pop(connection.session, None):
+            watcher.close()
         await self._executor.handle(ask.CallEnded(None, connection.session, gone=True))
 
     # --- helpers
+
+    async def _awaited_rows(self, params: schema.Wait | Watch, gid: Gid) -> list[SentRow]:
+        if params.until not in ("answer", "delivered"):
+            raise CallError(USAGE, "usage", f"cannot wait until {params.until!r}", "use answer or delivered")
+        return [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
+
+    async def _result_unless_held(
+        self, group: CallGroup, call: int, rows: Sequence[SentRow], limit_s: float, connection: Connection
+    ) -> object:
+        """Wait like `result_within`, but time out early if one of `rows`, or a reply to it, is held."""
+        executor, results = self._executor, list[tuple[int, object]]()
+        deadline = trio.current_time() + min(limit_s, MAX_WAIT_S)
+        try:
+            async with abandon_on_cancel(executor, (call,), connection):
+                while not results:
+                    with trio.move_on_at(min(deadline, trio.current_time() + HOLD_CHECK_S)):
+                        results = await group.next_results()
+                    if not results and (trio.current_time() >= deadline or self._is_any_held(rows)):
+                        await executor.handle(ask.CallTimedOut(call, connection.session))
+                        results = await group.next_results()
+        finally:
+            group.drop(call)
+        if isinstance(result := results[0][1], Fail):
+            raise CallFailed(result)
+        return result
+
+    def _is_any_held(self, rows: Sequence[SentRow]) -> bool:
+        gateway, now = self._gateway, self._executor.clock.now()
+        return any(hold_of(gateway.outbox.latest(row), gateway, now) for row in rows)
+
+    async def _views(self, rows: Sequence[SentRow], caller: Caller) -> list[schema.MessageView]:
+        """Build the views of awaited messages, which also show a hold on the reply."""
+        views, now = await self._viewer.sent(rows, tools=caller.uses_tools), self._executor.clock.now()
+        return [
+            with_hold(view, row, self._gateway, now, tools=caller.uses_tools)
+            for view, row in zip(views, in_order(rows), strict=True)
+        ]
+
+    async def _stored_replies(self, rows: Sequence[SentRow], offered: set[Key]) -> list[Key]:
+        """Return the keys of the replies that were delivered to another call. A failed one must not be used."""
+        keys = [key for row in rows if row.answered_by and (key := (row.answered_by, row.sender)) not in offered]
+        stored = await self._store.lookup_inbox(keys) if keys else []
+        return [row.key for row in stored if row is not None and row.state is not InboxState.FAILED]
 
     async def _load_messages(self, keys: Sequence[Key], *, is_framed: bool = False) -> list[schema.InboxMessage]:
         """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads."""

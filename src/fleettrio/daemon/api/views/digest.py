@@ -6,8 +6,11 @@ import secrets
 from collections import Counter
 from collections.abc import Sequence
 
+from fleettrio.client.rivals import losers
+from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.model.rows import CALL, Entity, PeerEntity, SentRow
 from fleettrio.core.notify.failures import FailuresReported
+from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.daemon.api.views.times import ago
 from fleettrio.daemon.runtime.executor import Executor
@@ -60,10 +63,18 @@ class Digests:
 
     async def take_failures(self, gid: Gid, interface: Interface = SHELL) -> list[str]:
         """Return one sanitised line per unreported failed message of `gid`, and mark them as reported."""
-        rows = self._gateway.unreported_failures(gid)
+        lost = {row.key for row in self._gateway.unreported_failures(gid) if await self._lost_to_a_copy(row)}
+        rows = self._gateway.unreported_failures(gid)  # more may have failed during the store read
         if rows:
             await self._executor.handle(FailuresReported(gid))
-        return self._lines(rows, interface)
+        return self._lines([row for row in rows if row.key not in lost], interface)
+
+    async def has_failures(self, gid: Gid) -> bool:
+        """Return whether `take_failures` would return a line."""
+        for row in self._gateway.unreported_failures(gid):
+            if not await self._lost_to_a_copy(row):
+                return True
+        return False
 
     async def framed_failures(self, gid: Gid) -> str:
         """Return the result of `take_failures` framed as hook output, or an empty string if nothing failed."""
@@ -72,6 +83,15 @@ class Digests:
         return failures(lines, secrets.token_hex(4), interface) if lines else ""
 
     # --- helpers
+
+    async def _lost_to_a_copy(self, row: SentRow) -> bool:
+        """Return whether a message was refused only because another recipient of the same send won its claim."""
+        if row.reason != CLAIMED_BY:
+            return False
+        _, sent = await self._executor.store.by_trace(row.trace_id)
+        now = self._executor.clock.now().wall
+        copies = [self._gateway.outbox.latest(each) for each in sent if (each.sender, each.ts) == (row.sender, row.ts)]
+        return row.msg_id in losers(sent_view(each, self._gateway, now) for each in copies)
 
     def _lines(self, rows: Sequence[SentRow], interface: Interface) -> list[str]:
         now = self._executor.clock.now().wall

@@ -20,7 +20,7 @@ from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
 from fleettrio.ids import HostId, MsgId, WallMs, short_id
 from fleettrio.schema import JournalLine, MessageView, SentStatus
 from fleettrio.transports.text.sanitise import one_line
-from fleettrio.wire.envelope import Kind
+from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = ("PREVIEW", "Viewer", "inbox_view", "journal_line", "sent_status", "sent_view")
@@ -66,6 +66,7 @@ def sent_view(
         recipient=recipient,
         gid="" if row.is_unassigned else row.gid,
         pool=row.pool,
+        claim=(decode_envelope(row.header).claim or "") if b"claim" in row.header else "",
         state=state,
         reason=reason,
         detail=detail,

@@ -1,0 +1,265 @@
+"""Send many messages and collect their outcomes through one connection, for `map`, `send --lines --wait` and `wait`.
+
+Invariants:
+1. Every request has an idempotency key, and is kept until the daemon has responded to it. After a restart it is
+   repeated, and the unfinished messages are watched again.
+2. A reply is acknowledged only by `ack`. One that was leased to a lost connection is offered again or read from the
+   store.
+3. All progress is recorded in the batch before the next effect, so an interrupted step can be repeated.
+4. At most `WINDOW` messages are unfinished at once, which keeps them and their replies below the default inbox limits.
+5. A batch that starts without the broker fails fast, like any send. One that starts with it sets `queue` on its
+   requests, so that it outlasts an outage, and the part of a shutdown in which the daemon has no broker.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import itertools
+import math
+import os
+from collections.abc import Collection, Sequence
+from typing import Any
+
+import msgspec
+
+from fleettrio import schema
+from fleettrio.client.effects import Operation
+from fleettrio.client.errors import CallFailed
+from fleettrio.client.link import REQUEST_LIMIT
+from fleettrio.client.pool import Channel, Pool, Use
+from fleettrio.client.rivals import losers
+from fleettrio.errors import USAGE, FleetTrioError
+from fleettrio.schema import InboxMessage, MessageView, NotSent
+from fleettrio.schema.messages import Ack, Watch, Watched
+
+__all__ = ("MAX_BYTES", "MAX_MESSAGES", "WINDOW", "Batch", "Task", "not_sent")
+
+WINDOW = 500
+_WINDOW_BYTES = 32 * 1024 * 1024
+MAX_MESSAGES = 256
+"""Maximum number of messages in one `send_many` call."""
+MAX_BYTES = REQUEST_LIMIT - 1_024
+"""Maximum size of the messages in one `send_many` call."""
+_MAX_IDS, _MAX_ACKS = 1_000, 200
+
+_Key = tuple[str, str]
+
+
+@dataclasses.dataclass(eq=False)
+class Task:
+    """One item of a batch: a request, or a message that was sent earlier. It may have several recipients."""
+
+    number: int
+    until: str = "answer"
+    request: schema.Send | None = None
+    """Set until the daemon has responded to it."""
+    size: int = 0
+    attempts: int = 0
+    """How often the request may have reached the daemon."""
+    sent: schema.Sent = dataclasses.field(default_factory=schema.Sent)
+    views: dict[_Key, MessageView] = dataclasses.field(default_factory=dict)
+    """The last known status of each message that has been reported."""
+    open: set[_Key] = dataclasses.field(default_factory=set)
+    replies: list[InboxMessage] = dataclasses.field(default_factory=list)
+
+    @property
+    def is_finished(self) -> bool:
+        return self.request is None and not self.open
+
+    @property
+    def outcomes(self) -> list[MessageView]:
+        """The statuses, without those of the copies that lost a claim."""
+        lost = losers(self.views.values())
+        return [view for view in self.views.values() if view.msg_id not in lost]
+
+    @property
+    def missing_replies(self) -> list[MessageView]:
+        """The answered messages whose reply the daemon could not supply."""
+        received = {reply.msg_id for reply in self.replies}
+        answered = [view for view in self.outcomes if view.answered_by and not self.awaits(view)]
+        return [view for view in answered if self.until == "answer" and view.answered_by not in received]
+
+    def awaits(self, view: MessageView) -> bool:
+        return _key(view) in self.open
+
+
+def not_sent(problem: FleetTrioError, reason: str) -> schema.Sent:
+    """Return the result of a request that failed with `problem`."""
+    return schema.Sent(error=NotSent(reason, str(problem), problem.hint, problem.exit_code))
+
+
+def _key(view: MessageView) -> _Key:
+    return view.msg_id, view.gid if view.to else ""
+
+
+class Batch:
+    """The tasks of one batch. `pool` must serve nothing else, because a watch belongs to its connection."""
+
+    def __init__(self, pool: Pool, *, key: str = "", questions: bool = True, framed: bool = False) -> None:
+        self.key = key or os.urandom(16).hex()
+        """The prefix of the tasks' idempotency keys."""
+        self.unsent: collections.deque[Task] = collections.deque()
+        self.unsent_bytes = 0
+        self.finished: collections.deque[Task] = collections.deque()
+        self.holds: collections.deque[MessageView] = collections.deque()
+        self.questions: collections.deque[InboxMessage] = collections.deque()
+        """These three are for the caller to drain."""
+        self._pool = pool
+        self._takes_questions = questions
+        self._is_framed = framed
+        self._channel: Channel | None = None
+        self._tasks: dict[str, list[Task]] = {}
+        """The unfinished tasks, by message id. A repeated id or key gives a message several tasks."""
+        self._began_online: bool | None = None
+        self._sent_bytes = 0
+        self._unwatched: dict[str, str] = {}
+        """The ids that the connection does not watch yet, and what to wait for."""
+
+    @property
+    def unfinished(self) -> list[Task]:
+        """The tasks that were sent and have no outcome yet."""
+        return list(dict.fromkeys(task for tasks in self._tasks.values() for task in tasks))
+
+    @property
+    def is_active(self) -> bool:
+        return bool(self.unsent or self._tasks)
+
+    def add(self, number: int, request: schema.Send, until: str = "answer") -> Task:
+        """Add a request, which a later step sends."""
+        request.key = request.key or f"{self.key}-{number}"
+        task = Task(number, until, request, len(msgspec.json.encode(request)) + len(',"queue":true,'))
+        if task.size > MAX_BYTES:
+            text = f"the request is too large: {task.size} bytes (maximum {MAX_BYTES})"
+            return self.refuse(number, schema.Sent(error=NotSent("too-large", text, "send a file path", USAGE)))
+        self.unsent.append(task)
+        self.unsent_bytes += task.size
+        return task
+
+    def refuse(self, number: int, error: schema.Sent) -> Task:
+        """Add a task that has already failed."""
+        self.finished.append(task := Task(number, sent=error))
+        return task
+
+    def follow(self, number: int, views: Sequence[MessageView], until: str) -> None:
+        """Add a message that was sent earlier."""
+        task = Task(number, until, views={_key(view): view for view in views if not view.is_head})
+        self._track(task, task.views)
+
+    def step(self, limit_s: float, deadline: float = math.inf, *, sends: bool = True) -> Operation[bool]:
+        """Send what the window allows, then wait up to `limit_s` for progress. Return whether more may be ready.
+
+        A stopped daemon is awaited until the monotonic `deadline` at most.
+        """
+
+        def step(channel: Channel) -> Operation[bool]:
+            if channel is not self._channel:
+                yield from channel.call("watch", Watch(limit_s=0))  # an older daemon fails before anything is sent
+                self._channel = channel
+                self._unwatched = {msg_id: tasks[0].until for msg_id, tasks in self._tasks.items()}
+            while sends and (tasks := self._sendable()):
+                yield from self._send(channel, tasks)
+            return (yield from self._watch(channel, 0.0 if self.finished else limit_s))
+
+        return (yield from self._pool.run(Use.CALL, step, deadline))
+
+    def ack(self, ids: Sequence[str], deadline: float = math.inf) -> Operation[None]:
+        """Acknowledge replies and questions."""
+        for start in range(0, len(ids), _MAX_ACKS):
+            yield from self._call("ack", Ack(list(ids[start : start + _MAX_ACKS])), deadline)
+
+    def refresh(self) -> Operation[None]:
+        """Read the current status of the unfinished messages, without waiting for a stopped daemon."""
+        ids = list(self._tasks)
+        for start in range(0, len(ids), _MAX_IDS):
+            params = schema.Wait(ids[start : start + _MAX_IDS], "delivered", 0.0, questions=False)
+            for view in (yield from self._call("wait", params, 0.0)).messages:
+                for task in self._tasks[view.msg_id]:
+                    if _key(view) in task.open:
+                        task.views[_key(view)] = view
+
+    def _call(self, method: str, params: msgspec.Struct, deadline: float) -> Operation[Any]:
+        return (yield from self._pool.run(Use.CALL, lambda channel: channel.call(method, params), deadline))
+
+    # --- sending
+
+    def _sendable(self) -> list[Task]:
+        """Return the next tasks that fit in the window and in one request."""
+        tasks, room, size = list[Task](), WINDOW - len(self._tasks), 0
+        for task in itertools.islice(self.unsent, MAX_MESSAGES):
+            assert task.request is not None
+            room, size = room - len(task.request.to), size + task.size
+            if room < 0 or size > min(MAX_BYTES, _WINDOW_BYTES - self._sent_bytes):
+                break
+            tasks.append(task)
+        return tasks
+
+    def _send(self, channel: Channel, tasks: list[Task]) -> Operation[None]:
+        requests = [task.request for task in tasks if task.request is not None]
+        if self._began_online is None:
+            self._began_online = (yield from channel.call("status", schema.Empty())).broker == "connected"
+        for task, request in zip(tasks, requests, strict=True):
+            task.attempts += 1
+            if self._began_online and request.queue is msgspec.UNSET and not request.live:
+                request.queue = True
+        try:
+            results = (yield from channel.call("send_many", schema.SendMany(requests))).results
+        except CallFailed as problem:
+            if problem.reason == "busy":
+                raise
+            results = [not_sent(problem, problem.reason)] * len(tasks)
+        for task, request, sent in zip(tasks, requests, results, strict=True):
+            for status in sent.messages:
+                if status.state == "outcome-unknown":  # the daemon may have crashed before publishing it
+                    with contextlib.suppress(CallFailed):  # recipients drop a second copy
+                        yield from channel.call("retry", schema.Retry(status.msg_id, request.body))
+            task.request, task.sent = None, sent
+            self.unsent_bytes -= self.unsent.popleft().size
+            self._track(task, [(status.msg_id, "") for status in sent.messages])
+
+    # --- watching
+
+    def _track(self, task: Task, keys: Collection[_Key]) -> None:
+        task.open = set(keys)
+        for msg_id in dict.fromkeys(msg_id for msg_id, _ in keys):
+            if msg_id not in self._tasks:
+                self._unwatched[msg_id] = task.until
+            self._tasks.setdefault(msg_id, []).append(task)
+        if task.open:
+            self._sent_bytes += task.size
+        else:
+            self.finished.append(task)
+
+    def _watch(self, channel: Channel, limit_s: float) -> Operation[bool]:
+        until = next(iter(self._unwatched.values()), "answer")
+        ids = [msg_id for msg_id, goal in itertools.islice(self._unwatched.items(), _MAX_IDS) if goal == until]
+        limit_s = limit_s if len(ids) == len(self._unwatched) else 0.0
+        params = Watch(ids, until, limit_s, self._is_framed, self._takes_questions)
+        self._channel = None  # after an error, it is unknown which ids the connection watches
+        watched: Watched = yield from channel.call("watch", params)
+        for msg_id in ids:
+            del self._unwatched[msg_id]
+        self.holds += watched.holds
+        self.questions += watched.questions
+        for outcome in watched.outcomes:
+            for task in list(self._tasks.get(outcome.message.msg_id, ())):
+                self._record(task, outcome.message, outcome.reply)
+        self._channel = channel
+        return bool(self._unwatched or watched.outcomes)
+
+    def _record(self, task: Task, view: MessageView, reply: InboxMessage | None) -> None:
+        if _key(view) not in task.open:
+            return
+        task.views[_key(view)] = view
+        task.replies += [reply] if reply and task.until == "answer" else []
+        closed = set(task.open) if view.claim and view.answered_by else {_key(view)}  # the other copies have lost
+        task.open -= closed
+        for msg_id in {msg_id for msg_id, _ in closed} - {msg_id for msg_id, _ in task.open}:
+            self._tasks[msg_id].remove(task)
+            if not self._tasks[msg_id]:
+                del self._tasks[msg_id]
+                self._unwatched.pop(msg_id, None)
+        if not task.open:
+            self._sent_bytes -= task.size
+            self.finished.append(task)

@@ -1,0 +1,119 @@
+"""The state of one `map` call: a batch whose results are returned in input order."""
+
+from __future__ import annotations
+
+import collections
+import time
+import weakref
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from fleettrio import schema
+from fleettrio.client.batch import WINDOW, Batch, Task, not_sent
+from fleettrio.client.effects import Invoke, Operation
+from fleettrio.client.errors import (
+    CallFailed,
+    ClientError,
+    ConnectionLost,
+    DaemonMissing,
+    MessageFailed,
+    OutcomeUnknown,
+    ReplyTimeout,
+    error_type,
+)
+from fleettrio.client.pool import Pool
+from fleettrio.client.results import outcome_error
+from fleettrio.errors import NO_BROKER
+from fleettrio.schema import InboxMessage, MessageView
+
+__all__ = ("Mapping",)
+
+_POLL_S = 50.0
+
+
+class Mapping:
+    """Sends the requests as the window allows. A reply counts towards the window until it has been returned."""
+
+    def __init__(
+        self,
+        pool: Pool,
+        bodies: Iterator[str | bytes],
+        to_request: Callable[[str | bytes], schema.Send],
+        *,
+        key: str,
+        deadline: float,
+        on_question: Callable[[InboxMessage], object] | None,
+        on_hold: Callable[[MessageView], object],
+    ) -> None:
+        self._batch = Batch(pool, key=key, questions=on_question is not None)
+        self._close = weakref.finalize(self, pool.discard)
+        self._bodies = enumerate(bodies)
+        self._to_request = to_request
+        self._deadline = deadline
+        self._on_question = on_question
+        self._on_hold = on_hold
+        self._tasks: collections.deque[Task] = collections.deque()
+        self._has_stepped = False
+        self._has_timed_out = False
+
+    def next(self) -> Operation[InboxMessage | ClientError | None]:
+        """Return the next item's reply, already acknowledged, or its error. Return None after the last item."""
+        if len(self._tasks) <= WINDOW // 2:
+            self._fill()
+        if not self._tasks:
+            self._close()
+            return None
+        task = self._tasks[0]
+        try:
+            while not task.is_finished and not self._has_timed_out:
+                yield from self._step()
+            yield from self._batch.ack([reply.msg_id for reply in task.replies])
+        except (ConnectionLost, DaemonMissing) as problem:
+            hint = (
+                "when the daemon is running again, continue the iteration, or repeat the call with this error's `key`"
+            )
+            text = f"the outcome of the batch is unknown: {problem}"
+            raise OutcomeUnknown(text, hint=hint, reason=problem.reason, key=self._batch.key) from problem
+        self._tasks.popleft()
+        return task.replies[0] if task.replies else self._error(task)
+
+    def _fill(self) -> None:
+        for number, body in self._bodies:
+            try:
+                self._tasks.append(self._batch.add(number, self._to_request(body)))
+            except CallFailed as problem:
+                self._tasks.append(self._batch.refuse(number, not_sent(problem, problem.reason)))
+            if len(self._tasks) >= WINDOW:
+                return
+
+    def _step(self) -> Operation[None]:
+        batch, left_s = self._batch, max(0.0, self._deadline - time.monotonic())
+        batch.finished.clear()
+        sends = left_s > 0 or not self._has_stepped
+        has_more = yield from batch.step(min(left_s, _POLL_S), self._deadline, sends=sends)
+        self._has_stepped = True
+        while batch.holds:
+            yield Invoke(self._on_hold, batch.holds.popleft())
+        while batch.questions and self._on_question is not None:
+            yield Invoke(self._on_question, batch.questions.popleft())
+        if not left_s and not has_more:
+            yield from batch.refresh()
+            self._has_timed_out = True
+
+    def _error(self, task: Task) -> ClientError:
+        views = task.outcomes
+        known: dict[str, Any] = {"deliveries": views, "key": f"{self._batch.key}-{task.number}"}
+        if error := task.sent.error:
+            if error.exit_code == NO_BROKER:
+                return MessageFailed(error.message, hint=error.hint, reason=error.reason, **known)
+            kind = error_type(error.reason)
+            return kind(error.message, hint=error.hint, reason=error.reason, exit_code=error.exit_code)
+        if task.request is not None:
+            if task.attempts:
+                return OutcomeUnknown("the time ran out while the message was being sent", **known)
+            return MessageFailed("the time ran out before the message was sent", reason="not-sent", **known)
+        if task.open:
+            text = f"no reply to message {views[0].short} from {views[0].recipient} yet: {views[0].sentence}"
+            return ReplyTimeout(text, hint="pass this error's `id` to wait() or cancel()", **known)
+        text = f"the reply to {views[0].short} was pruned or not delivered"
+        return outcome_error(views, known["key"]) or MessageFailed(text, reason="no-body", **known)

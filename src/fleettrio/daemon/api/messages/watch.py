@@ -1,0 +1,103 @@
+"""The messages that one connection awaits through the `watch` method.
+
+Each message has its own call in the core, which stays open between requests. A message is therefore looked up and
+formatted once, however many are awaited, and its reply is reserved for this connection whenever it arrives.
+"""
+
+from __future__ import annotations
+
+import collections
+from collections.abc import Iterable
+
+import trio
+
+from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.calls import WaitResult
+from fleettrio.core.model.requests import WaitRequested
+from fleettrio.core.model.rows import Key, SentRow
+from fleettrio.daemon.api.views.holds import Held, hold_of
+from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.ids import Gid
+
+__all__ = ("HOLD_CHECK_S", "Watcher")
+
+HOLD_CHECK_S = 0.5
+"""The interval at which awaited messages are checked for holds."""
+_MAX_RESULTS = 64
+"""Keeps a response with replies of the largest size within what a client accepts."""
+
+
+class Watcher:
+    """The open calls of one session, and their results that have not been returned yet."""
+
+    def __init__(self, executor: Executor, session: str) -> None:
+        self._executor = executor
+        self._session = session
+        self._group = executor.calls.group()
+        self._open: dict[int, WaitRequested] = {}
+        self._holds: dict[int, str] = {}
+        """The reason that was last reported for each held message."""
+        self._check_at = trio.current_time() + HOLD_CHECK_S
+        self._finished: collections.deque[WaitResult] = collections.deque()
+
+    async def add(self, gid: Gid, rows: Iterable[SentRow], until: str, *, questions: bool) -> None:
+        """Start waiting for these messages."""
+        if events := [self._call(gid, (row,), until, questions) for row in rows]:
+            await self._executor.handle(*events)
+
+    async def progress(self, limit_s: float) -> tuple[list[WaitResult], list[SentRow], list[Key]]:
+        """Wait up to `limit_s`, and return the finished messages, the newly held ones and the caller's questions."""
+        deadline = trio.current_time() + limit_s
+        while True:
+            results = []
+            with trio.move_on_at(trio.current_time() if self._finished else min(deadline, self._check_at)):
+                results = await self._group.next_results()
+            questions, held = await self._collect(results), self._new_holds()
+            if self._finished or held or questions or not self._open or trio.current_time() >= deadline:
+                return [self._finished.popleft() for _ in range(len(self._finished))[:_MAX_RESULTS]], held, questions
+
+    def close(self) -> None:
+        """Forget the open calls. The core ends them with the session."""
+        for call in self._open:
+            self._group.drop(call)
+
+    def _call(self, gid: Gid, rows: tuple[SentRow, ...], until: str, questions: bool) -> WaitRequested:
+        call = self._executor.calls.new(self._group)
+        self._open[call] = WaitRequested(call, self._session, gid, rows, until, questions, 1)
+        return self._open[call]
+
+    async def _collect(self, results: list[tuple[int, object]]) -> list[Key]:
+        """Keep the results of finished calls. Return the questions that ended others, and renew those."""
+        questions, renewed, failure = list[Key](), [], None
+        for call, result in results:
+            event = self._open.pop(call)
+            self._holds.pop(call, None)
+            if isinstance(result, Fail):
+                failure = result
+                continue
+            assert isinstance(result, WaitResult)
+            if result.questions:
+                questions += result.questions
+                renewed.append(self._call(event.gid, result.rows, event.until, event.takes_questions))
+            else:
+                self._finished.append(result)
+        if renewed:
+            await self._executor.handle(*renewed)
+        if failure is not None:
+            raise CallFailed(failure)
+        return questions
+
+    def _new_holds(self) -> list[SentRow]:
+        """Return the messages whose hold is new or has another reason. This runs once per interval, not per reply."""
+        if trio.current_time() < self._check_at:
+            return []
+        self._check_at = trio.current_time() + HOLD_CHECK_S
+        gateway, now = self._executor.gateway, self._executor.clock.now()
+        found: dict[int, tuple[SentRow, Held]] = {}
+        for call, event in self._open.items():
+            row = gateway.outbox.latest(event.rows[0])
+            if held := hold_of(row, gateway, now):
+                found[call] = row, held
+        reported, self._holds = self._holds, {call: held.reason for call, (_, held) in found.items()}
+        return [row for call, (row, held) in found.items() if reported.get(call) != held.reason]

@@ -1,0 +1,44 @@
+"""What `send` passes to the daemon for pools, queued sends, calls and retries."""
+
+import msgspec
+import pytest
+
+from fleettrio import schema
+from fleettrio.daemon.api.server.listener import CallError
+from tests.support.cli.canned import sent, view
+
+ANSWERED = schema.Waited(True, [view(state="answered", answered_by="0" * 32)], [], 0)
+NO_BODY = CallError(2, "no-body", "the body was not kept", "")
+
+
+@pytest.mark.parametrize(
+    ("options", "fields"),
+    [
+        ((), {}),
+        (("--any", "--queue"), {"any": True, "queue": True}),
+        (("--budget", "80", "--any"), {"budget": 80, "any": True}),
+        (("--wait",), {"call": True}),
+        (("--wait=delivered",), {}),
+    ],
+)
+def test_newer_fields_are_sent_only_when_set(cli, daemon, options, fields):
+    daemon.answers |= {"send": sent(), "wait": ANSWERED}
+    assert cli("send", "a", "text", *options).code == 0
+    (request,) = daemon.params_of("send")
+    given = {name: getattr(request, name) for name in ("any", "queue", "budget", "call")}
+    assert {name: value for name, value in given.items() if value is not msgspec.UNSET} == fields
+
+
+@pytest.mark.parametrize(("first", "bodies"), [(sent(), [msgspec.UNSET]), (NO_BODY, [msgspec.UNSET, b"piped"])])
+def test_retry_reads_standard_input_only_if_the_body_was_not_kept(cli, daemon, first, bodies):
+    daemon.answers["retry"] = [first, sent()]
+    with cli.start("send", "--retry", "9f31c2d4", stdin=-1) as process:
+        process.communicate(b"piped", 90)
+    assert (process.returncode, [params.body for params in daemon.params_of("retry")]) == (0, bodies)
+
+
+@pytest.mark.slow
+def test_retry_fails_instead_of_waiting_on_an_idle_pipe(cli, daemon):
+    daemon.answers["retry"] = NO_BODY
+    with cli.start("send", "--retry", "9f31c2d4", stdin=-1) as process:
+        assert process.wait(90) == 2
