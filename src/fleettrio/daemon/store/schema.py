@@ -51,7 +51,7 @@ UNFINISHED = " AND ".join(f"state <> '{state}'" for state in ("drained", "expire
 KEEP_UNTIL = "max(expires_at + 60000, arrived_at + 172800000)"
 """How long a ledger row prevents duplicate delivery: until `expiresAt` + 60 s, and for at least 48 h."""
 SENT_TEXT = "sent"
-"""Stands for the gid in the `bus` row that holds the text of a sent message, whoever its recipients are."""
+"""The value of `bus.gid` in the row that holds the text of a sent message."""
 BLOCK = 128
 """The number of `bus` rowids that one row of `search` covers (`store.history.index`)."""
 
@@ -214,7 +214,7 @@ _V7: Migration = (
 
 _V8: Migration = (
     "ALTER TABLE outbox ADD COLUMN pool TEXT NOT NULL DEFAULT ''",
-    "CREATE TABLE search(block INTEGER PRIMARY KEY, newest INTEGER NOT NULL, words BLOB NOT NULL)",
+    "CREATE TABLE search(block INTEGER PRIMARY KEY, newest INTEGER NOT NULL, tags BLOB NOT NULL, words BLOB NOT NULL)",
     # SQLite reuses the rowids above the highest one, so the block that has become the newest goes too.
     f"""CREATE TRIGGER bus_deleted AFTER DELETE ON bus BEGIN
         DELETE FROM search WHERE block = old.rowid / {BLOCK};

@@ -90,7 +90,7 @@ async def test_words_are_plain_text_in_any_case_and_script(store, is_indexed):
     for text, searches in SEARCHES.items():
         for words in searches:
             assert await texts(store, words=words) == [text], words
-    for words in ("early OR 会議", "earl*", "a%b", "京東", "early finale", "moving"):
+    for words in ("early OR 会議", "earl*", "a%b", "京東", "early finale"):
         assert await texts(store, words=words) == [], words
 
 

@@ -3,7 +3,7 @@
 A block is one row of the `search` table. It has a line for each word: the word, a space, and one byte for each message
 (128 plus its offset in the block). A search looks for substrings in these lines, so it needs no word boundaries, and
 finds words of any length in any script. FTS5 is missing from some SQLite builds, and its trigram index cannot find
-words of one or two characters. Participants and traces are indexed as *tags*, which start with a tab as no word can.
+words of one or two characters. Participants and traces are indexed in the same way, as *tags*.
 
 Invariants:
 1. The index only narrows a search. Each candidate is checked, and a block that has no row is read in full.
@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from fleettrio.daemon.store.history.texts import fold, read_texts
@@ -30,6 +30,7 @@ __all__ = (
     "LONG",
     "MOVING",
     "Block",
+    "Terms",
     "build_block",
     "missing_blocks",
     "positions_of",
@@ -40,7 +41,7 @@ __all__ = (
 
 MAX_INDEXED_BYTES = 65_536
 """A longer body is tagged `LONG` and read by every search. This bounds the size of a block."""
-LONG, MOVING = b"\tlong", b"\tmoving"
+LONG, MOVING = b"long", b"moving"
 LAST_POSITION = 2**63 - 1
 _TAG_CHARS = 8
 _FIRST_BYTE = 128
@@ -58,7 +59,7 @@ _CONTENTS = (
     f"SELECT group_concat(rowid || msg_id || gid) FROM bus WHERE rowid >= ?1 * {BLOCK} AND rowid < (?1 + 1) * {BLOCK}"
 )
 _WRITE = (
-    f"INSERT OR REPLACE INTO search(block, newest, words) SELECT ?1, ?2, ?3 WHERE ({_CONTENTS}) = ?4"
+    f"INSERT OR REPLACE INTO search(block, newest, tags, words) SELECT ?1, ?2, ?3, ?4 WHERE ({_CONTENTS}) = ?5"
     f" AND ?1 < (SELECT max(rowid) FROM bus) / {BLOCK}"
 )
 
@@ -69,17 +70,28 @@ class Block(NamedTuple):
     number: int
     newest: int
     """The latest creation time of its messages."""
+    tags: bytes
     words: bytes
     contents: str | None
     """Identifies the rows from which it was built."""
 
 
+class Terms(NamedTuple):
+    """The conditions that the index can check."""
+
+    tags: Sequence[Collection[bytes]]
+    """A message must have one tag from each of these."""
+    words: Sequence[bytes]
+    """A message must contain all of these, which are folded."""
+
+
 def tag(identifier: str) -> bytes:
     """Return the tag of a gid or a trace id."""
-    return b"\t" + identifier[-_TAG_CHARS:].encode()
+    return identifier[-_TAG_CHARS:].encode()
 
 
 def positions_of(number: int) -> range:
+    """Return all positions in a block, used or not."""
     return range(number * BLOCK, (number + 1) * BLOCK)
 
 
@@ -93,15 +105,19 @@ def build_block(connection: sqlite3.Connection, number: int) -> Block:
     """Index a block without writing anything."""
     (contents,) = connection.execute(_CONTENTS, (number,)).fetchone()
     texts = read_texts(connection, positions_of(number))
-    lines = defaultdict[bytes, bytearray](bytearray)
+    tags, words = defaultdict[bytes, bytearray](bytearray), defaultdict[bytes, bytearray](bytearray)
     for text in reversed(texts):
-        words = set(fold(text.body).split()) if len(text.body) <= MAX_INDEXED_BYTES else {LONG}
-        words.update(map(tag, (text.sender, text.trace_id, *text.recipients.split())), [MOVING] * text.may_move)
-        byte = _FIRST_BYTE + text.position % BLOCK
-        for word in words:
-            lines[word].append(byte)
-    encoded = b"".join([word + b" " + messages + b"\n" for word, messages in lines.items()])
-    return Block(number, max((text.ts for text in texts), default=0), encoded, contents)
+        byte, is_long = _FIRST_BYTE + text.position % BLOCK, len(text.body) > MAX_INDEXED_BYTES
+        identifiers = map(tag, (text.sender, text.trace_id, *text.recipients.split()))
+        for each in {*identifiers, *[MOVING] * text.may_move, *[LONG] * is_long}:
+            tags[each].append(byte)
+        for word in () if is_long else set(fold(text.body).split()):
+            words[word].append(byte)
+    return Block(number, max((text.ts for text in texts), default=0), _encode(tags), _encode(words), contents)
+
+
+def _encode(lines: Mapping[bytes, bytearray]) -> bytes:
+    return b"".join([word + b" " + messages + b"\n" for word, messages in lines.items()])
 
 
 def write_block(connection: sqlite3.Connection, block: Block) -> None:
@@ -109,20 +125,23 @@ def write_block(connection: sqlite3.Connection, block: Block) -> None:
     connection.execute(_WRITE, block)
 
 
-def positions_with(number: int, words: bytes, terms: Iterable[Iterable[bytes]]) -> list[int]:
-    """Return the positions in a block whose messages have at least one substring or tag from each term."""
+def positions_with(number: int, tags: bytes, words: bytes, terms: Terms) -> list[int]:
+    """Return the positions in a block whose messages may meet `terms`."""
     found = set(range(_FIRST_BYTE, _FIRST_BYTE + BLOCK))
-    for term in terms:
-        found.intersection_update(b"".join([line for needle in term for line in _messages(words, needle)]))
-        if not found:
-            break
+    for choices in terms.tags:
+        found.intersection_update(b"".join([_messages(tags, each) for each in choices]))
+    long = _messages(tags, LONG)
+    for word in terms.words:
+        if found:
+            found.intersection_update(long + _messages(words, word))
     return [number * BLOCK + byte - _FIRST_BYTE for byte in found]
 
 
-def _messages(words: bytes, needle: bytes) -> Iterator[bytes]:
-    """Yield the message bytes of each line that contains `needle`."""
-    end = 0
-    while (at := words.find(needle, end)) >= 0:
-        start = words.index(b" ", at)
-        end = words.index(b"\n", start)
-        yield words[start + 1 : end]
+def _messages(lines: bytes, needle: bytes) -> bytearray:
+    """Return the message bytes of the lines that contain `needle`."""
+    found, end = bytearray(), 0
+    while (at := lines.find(needle, end)) >= 0:
+        start = lines.index(b" ", at)
+        end = lines.index(b"\n", start)
+        found += lines[start + 1 : end]
+    return found

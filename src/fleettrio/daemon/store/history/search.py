@@ -7,7 +7,7 @@ from __future__ import annotations
 import contextlib
 import json
 import sqlite3
-from collections.abc import Collection, Generator
+from collections.abc import Collection, Generator, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -25,7 +25,8 @@ __all__ = ("Entry", "Filter", "Page", "former_agents", "former_names", "search")
 MAX_PAGE_BYTES = 2 * 1024 * 1024
 """A page ends once its bodies have reached this size."""
 
-_BLOCKS = index.BLOCKS_BEFORE.format("words") + " AND coalesce(newest >= ?2, true)"
+_BLOCKS = index.BLOCKS_BEFORE.format("tags, iif(?3, words, x'')") + " AND coalesce(newest >= ?2, true)"
+_BODIES = "SELECT rowid, body FROM bus WHERE rowid >= ? AND rowid < ? AND typeof(body) = 'blob'"
 # A broadcast is represented by its parent row, which has no host, and a pool's task by its latest row.
 _SENT = f"SELECT {OUTBOX.columns} FROM outbox WHERE msg_id = ? ORDER BY to_host <> '', at DESC LIMIT 1"
 _COPIES = "SELECT rowid FROM bus WHERE msg_id = ? AND +rowid >= ?"
@@ -87,21 +88,31 @@ def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
     return Page([*reversed(found.values())], before, damaged)
 
 
-def _candidates(connection: sqlite3.Connection, wanted: Filter, words: Collection[bytes]) -> Generator[Text]:
-    """Yield the texts that the index does not rule out, newest first. All reads share a transaction meanwhile."""
-    terms: list[Collection[bytes]] = [(index.tag(each),) for each in (wanted.trace_id, wanted.viewer) if each]
-    terms += [(*map(index.tag, wanted.agents), index.MOVING)] if wanted.agents else []
-    terms += [(word, index.LONG) for word in words]
-    before = wanted.before or index.LAST_POSITION
+def _candidates(connection: sqlite3.Connection, wanted: Filter, words: Sequence[bytes]) -> Generator[Text]:
+    """Yield the texts that may match, newest first. All reads share a transaction meanwhile."""
+    tagged: list[Collection[bytes]] = [(index.tag(each),) for each in (wanted.trace_id, wanted.viewer) if each]
+    tagged += [(*map(index.tag, wanted.agents), index.MOVING)] if wanted.agents else []
+    terms, before = index.Terms(tagged, words), wanted.before or index.LAST_POSITION
     connection.execute("BEGIN")
     try:
-        with contextlib.closing(connection.execute(_BLOCKS, (before, wanted.since))) as blocks:
-            for number, lines in blocks:
-                positions = index.positions_of(number) if lines is None else index.positions_with(number, lines, terms)
+        with contextlib.closing(connection.execute(_BLOCKS, (before, wanted.since, bool(words)))) as blocks:
+            for number, tags, lines in blocks:
+                if tags is None:
+                    positions = _scan(connection, index.positions_of(number), words)
+                else:
+                    positions = index.positions_with(number, tags, lines, terms)
                 if positions:
                     yield from read_texts(connection, (position for position in positions if position < before))
     finally:
         connection.rollback()
+
+
+def _scan(connection: sqlite3.Connection, positions: range, words: Sequence[bytes]) -> Sequence[int]:
+    """Return the positions whose bodies contain the first word. Bodies are much quicker to read than whole texts."""
+    if not words:
+        return positions
+    bodies = connection.execute(_BODIES, (positions.start, positions.stop)).fetchall()
+    return [position for position, body in bodies if words[0] in fold(body)]
 
 
 def _is_match(text: Text, wanted: Filter, words: Collection[bytes]) -> bool:
