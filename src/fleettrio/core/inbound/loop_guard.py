@@ -17,8 +17,8 @@ Invariants:
 4. Messages from or to an operator are never a loop, and a message from an operator resets the count. Only an operator
    can release a flow; the released messages then count as the operator's own.
 5. Rate limits (`core.inbound.rate_limit`) only delay messages, based on their signed timestamps. They protect models
-   from being woken, so they exempt calls, replies, and recipients that pull or run a command. A request that is not
-   flagged is exempt if its sender's previous one was a completed call. A restart resets them.
+   from being woken, so they exempt calls, replies, and recipients that pull or run a command. The request after a
+   completed call is exempt even if it is not flagged, and the one after an abandoned call is not even if it is.
 6. A question (ASK) cannot be held. If it is too deep, it is not delivered and the asker is notified immediately.
 7. A flow stays held only while one of its held rows is queued, so the number of rows bounds memory use.
 """
@@ -84,8 +84,8 @@ class LoopGuard:
         self._pairs = RateLimiter(Rate(limits.pair_burst, limits.pair_interval_ms))
         self._recipients = RateLimiter(Rate(limits.recipient_burst, limits.recipient_interval_ms))
         self._arrivals: dict[Key, _Arrival] = {}
-        self._after_call: set[Pair] = set()
-        """The senders and recipients whose latest request was a completed call."""
+        self._after_call: dict[Pair, bool] = {}
+        """Whether the latest call from a sender to a recipient was completed, until the next request."""
         self._awaited: dict[str, Iterable[Key]] = {}
         """The messages of each session's latest wait."""
         self._held: dict[Flow, set[Key]] = {}
@@ -118,21 +118,22 @@ class LoopGuard:
         if sender == self._me.human:
             self._exchanges.reset(recipient, trace_id)
             return envelope
+        if self._depths.is_operator(recipient, host):
+            return envelope
         depth = (envelope.depth or 1) - 1
-        repeats, is_after_call = 0, False
+        repeats, after_call = 0, None
         if envelope.kind == Kind.REPLY:
             depth = min(depth, self._depths.next_hop(sender).depth - 1)
         else:
             key = (envelope.msg_id, recipient)
             repeats = self._repeats.sent(key, sender, host, body, now.wall, is_call=bool(envelope.call))
-            if is_after_call := (sender, recipient) in self._after_call:
-                self._after_call.remove((sender, recipient))
+            after_call = self._after_call.pop((sender, recipient), None)
         budget, budget_at = self.budgets.get(trace_id)
         return msgspec.structs.replace(
             envelope,
             exchange=self._exchanges.sent(sender, recipient, host, trace_id, depth),
             repeats=repeats or None,
-            after_call=(is_after_call and not envelope.call) or None,
+            after_call=None if after_call is envelope.call else after_call,
             budget=budget,
             budget_at=budget_at,
         )
@@ -158,7 +159,8 @@ class LoopGuard:
             return row, actions
         is_reply = row.kind == Kind.REPLY
         is_first_reply = is_reply and self._is_first_reply(row, envelope)
-        is_exempt = is_reply or bool(envelope.call or envelope.after_call) or not self._may_wake_model(row.gid)
+        is_awaited = envelope.call if envelope.after_call is None else envelope.after_call
+        is_exempt = is_reply or is_awaited or not self._may_wake_model(row.gid)
         self._remember(row.key, _Arrival(envelope.exchange, bool(envelope.call), not is_exempt, is_first_reply))
         if is_first_reply:
             return row, actions
@@ -197,7 +199,7 @@ class LoopGuard:
             if arrival.is_rate_limited:
                 self._pairs.consume(pair_of(row.sender, row.gid), row.ts)
                 self._recipients.consume(row.gid, row.ts)
-            is_exchange = row.kind in _COUNTED_KINDS and row.gid != self._me.human
+            is_exchange = row.kind in _COUNTED_KINDS and self._is_between_agents(row)
             counted.append(row)
             depths.append(
                 self._exchanges.delivered(row, arrival.exchange, is_call=arrival.is_call) if is_exchange else row.depth
@@ -211,7 +213,7 @@ class LoopGuard:
     def on_session_gone(self, session: str) -> None:
         """Count the calls that a client abandoned as ordinary messages."""
         for key in self._awaited.pop(session, ()):
-            self._repeats.not_awaited(key)
+            self._not_awaited(key)
 
     # --- delivery policy
 
@@ -283,13 +285,23 @@ class LoopGuard:
         """Return whether `reply` completes a call, and account for its request `key` accordingly."""
         request = awaited.get(key) if awaited else None
         if request is None or request.kind == Kind.REPLY:
-            self._repeats.not_awaited(key)
+            self._not_awaited(key)
             return False
         self._repeats.discount(key)
+        self._note_call(reply.gid, reply.sender, is_completed=True)
+        return True
+
+    def _not_awaited(self, key: Key) -> None:
+        if caller := self._repeats.not_awaited(key):
+            self._note_call(caller, key[1], is_completed=False)
+
+    def _note_call(self, caller: Gid, recipient: Gid, *, is_completed: bool) -> None:
         if len(self._after_call) >= MIN_SWEEP:
             self._after_call.clear()
-        self._after_call.add((reply.gid, reply.sender))
-        return True
+        self._after_call[caller, recipient] = is_completed
+
+    def _is_between_agents(self, row: InboxRow) -> bool:
+        return row.gid != self._me.human and not self._depths.is_operator(row.sender, row.from_host)
 
     def _may_wake_model(self, gid: Gid) -> bool:
         entity = self._roster.entities.get(gid)

@@ -36,8 +36,8 @@ class Repeats:
 
     def __init__(self) -> None:
         self._bodies: dict[HostId, OrderedDict[_Name, _Copies]] = {}
-        self._requests: OrderedDict[Key, tuple[_Copies, WallMs]] = OrderedDict()
-        """The latest messages sent, each with the copies among which it may count."""
+        self._requests: OrderedDict[Key, tuple[_Copies, WallMs, Gid | None]] = OrderedDict()
+        """For each recent message: the copies among which it may count, its time and, for a call, its sender."""
 
     def sent(self, key: Key, sender: Gid, host: HostId, body: bytes, at: WallMs, *, is_call: bool) -> int:
         """Record a message to an agent on `host`, and return the number of earlier copies."""
@@ -45,7 +45,7 @@ class Repeats:
         earlier = len(copies)
         if not is_call:
             copies[key[0]] = at
-        self._requests[key] = copies, at
+        self._requests[key] = copies, at, sender if is_call else None
         if len(self._requests) > BODIES_PER_HOST:
             self._requests.popitem(last=False)
         return earlier
@@ -63,10 +63,13 @@ class Repeats:
         if request := self._requests.pop(key, None):
             request[0].pop(key[0], None)
 
-    def not_awaited(self, key: Key) -> None:
-        """Count a message whose sender is not waiting for the reply."""
-        if request := self._requests.get(key):
-            request[0][key[0]] = request[1]
+    def not_awaited(self, key: Key) -> Gid | None:
+        """Count a message whose sender is not waiting for the reply. Return the sender if it was sent as a call."""
+        if key not in self._requests:
+            return None
+        copies, at, caller = self._requests[key]
+        copies[key[0]] = at
+        return caller
 
     def clear(self) -> None:
         self._bodies.clear()

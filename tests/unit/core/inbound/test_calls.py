@@ -94,8 +94,12 @@ def test_agents_that_call_each_other_in_turn_are_held(fleet, is_call, expected):
 @pytest.mark.parametrize(("body", "expected"), [(None, 25), (b"thanks", 2)])
 def test_call_that_is_not_awaited_counts_like_any_message(fleet, body, expected):
     world, alpha, beta = fleet
-    fields = {"waits": False, "is_call": True, "body": body}
-    assert count_until_held(lambda _: call(world, alpha, "one", beta, "two", **fields)) == expected
+
+    def step(_):
+        world.clock.advance(2)  # stay below the rate limit
+        return call(world, alpha, "one", beta, "two", waits=False, is_call=True, body=body)
+
+    assert count_until_held(step) == expected
 
 
 def test_completed_calls_do_not_hide_the_exchange_between_them(fleet):
@@ -108,16 +112,17 @@ def test_completed_calls_do_not_hide_the_exchange_between_them(fleet):
     assert count_until_held(step) == 49
 
 
-def test_abandoned_calls_count_as_repeated_bodies(fleet):
+@pytest.mark.parametrize(("body", "expected"), [(b"status?", 2), (None, 11)])
+def test_abandoned_calls_count_as_repeated_bodies_and_are_rate_limited(fleet, body, expected):
     world, alpha, beta = fleet
 
     def abandon(_):
-        task = alpha.send(f"two@{beta.name}", sender="one", body=b"status?", is_call=True)
+        task = alpha.send(f"two@{beta.name}", sender="one", body=body, is_call=True)
         world.settle()
         alpha.run(ask.CallEnded(alpha.await_answer(task, "one"), "s", gone=True))
         return deliver(world, beta, task, "two")
 
-    assert count_until_held(abandon) == 2
+    assert count_until_held(abandon) == expected
 
 
 # --- replies
