@@ -7,8 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from fleettrio.bench.benchmarks.latency import time_delivery
+from fleettrio.bench.benchmarks.latency import measure_agent_requests, time_delivery
+from fleettrio.bench.context import Context
 from fleettrio.bench.delivery_paths import PATHS, run_agent
+from fleettrio.bench.host_pair import HostPair
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
@@ -34,3 +36,12 @@ def test_agent_reads_consecutive_messages(path: str, host: Host, room: TmuxRoom,
     with run_agent(host, PATHS[path], tmp_path, room=room) as agent, host.client() as client:
         seconds = [time_delivery(client, agent) for _ in range(READS.get(path, 2))]
     assert all(0 < one < 30 for one in seconds)
+
+
+@pytest.mark.slow
+def test_agent_requests_are_compared_with_the_operators(monkeypatch, broker):
+    monkeypatch.setattr(Context, "broker", lambda _: broker)
+    with Context(rounds=2) as context, HostPair(context, agents=0) as pair:
+        result = measure_agent_requests(context, pair, calls=5)
+    assert (result.notes, result.peer_name) == ((), "operator")
+    assert result.ratio > 0

@@ -1,4 +1,4 @@
-"""Latency of single messages: request and reply against the peers, and each delivery path."""
+"""Latency of single messages: request and reply against the peers, an agent's requests, and each delivery path."""
 
 from __future__ import annotations
 
@@ -18,12 +18,14 @@ from fleettrio.bench.host_pair import BODY, HostPair
 from fleettrio.bench.peers import BASELINE, PEERS, Peer, PeerMissing, Peers
 from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.bench.results import Goal, Row, at_most, failed_row, ratio_at_least, row
-from fleettrio.bench.samples import Samples, alternate, quantile
+from fleettrio.bench.samples import Samples, alternate, interleaved, quantile
+from fleettrio.client import blocking
 from fleettrio.client.connection import Client
-from fleettrio.schema import Confirm, Send, Show, Wait
+from fleettrio.errors import FleetTrioError
+from fleettrio.schema import Attach, Confirm, Send, Show, Wait
 from fleettrio.testing.agents.room import TmuxRoom
 
-__all__ = ("measure", "measure_round_trips", "time_delivery")
+__all__ = ("measure", "measure_agent_requests", "measure_round_trips", "time_delivery")
 
 CALLS = 100
 _WARMUP = 10
@@ -52,6 +54,7 @@ def measure(context: Context) -> Iterator[Row]:
             for implementation in implementations()
         }
         yield from measure_round_trips(context, pairs, [PEERS[name] for name in _ROWS])
+        yield measure_agent_requests(context, pairs[implementations()[0]])
         yield from _measure_paths(context, pairs[implementations()[0]], room)
 
 
@@ -149,6 +152,41 @@ def _commits(file: pathlib.Path, count: int) -> list[float]:
 
 
 _CREATE_TABLE = "CREATE TABLE IF NOT EXISTS body(id INTEGER PRIMARY KEY, body BLOB NOT NULL)"
+
+
+# --- an agent's requests
+
+
+def measure_agent_requests(context: Context, pair: HostPair, calls: int = 3 * CALLS) -> Row:
+    """Compare the rate of identical sequential requests from an agent with the operator's, which no guard checks."""
+    title, goal = "sequential requests with an agent's token", ratio_at_least(0.9)
+    with contextlib.ExitStack() as stack:
+        answering = stack.enter_context(run_agent(pair.beta, PATHS["stream"], context.folder, answers=True))
+        with pair.alpha.client() as operator:
+            tokens = {"agent": operator.call("attach", Attach(name="caller", takes="pull")).token}
+        tokens["operator"] = pair.alpha.operator_token
+        pair.wait_known(answering.address, "caller@alpha")
+        home = pair.alpha.env["FLEETTRIO_HOME"]
+        clients = {
+            name: stack.enter_context(blocking.connect(home=home, token=token)) for name, token in tokens.items()
+        }
+        cases = {name: functools.partial(_request_rate, each, answering, calls) for name, each in clients.items()}
+        context.progress.step("requests from an agent and from the operator")
+        try:
+            for client in clients.values():
+                _request_rate(client, answering, _WARMUP)
+            rates = interleaved(cases, context.rounds)
+        except FleetTrioError as error:
+            return failed_row("latency.agent", title, "msg/s", str(error), goal=goal, **pair.labels)
+    peer = rates["operator"]
+    return row("latency.agent", title, "msg/s", rates["agent"], peer, peer_name="operator", goal=goal, **pair.labels)
+
+
+def _request_rate(client: blocking.Client, agent: Agent, count: int) -> float:
+    body, began = os.urandom(BODY), time.perf_counter()
+    for _ in range(count):
+        client.request(agent.address, body, timeout_s=60)
+    return count / (time.perf_counter() - began)
 
 
 # --- delivery paths
