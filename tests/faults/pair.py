@@ -24,7 +24,7 @@ class Pair:
         self.room = room
         self.alpha, self.beta = fleet["alpha"], fleet["beta"]
         self.operator = self.alpha.operator_token
-        """The sender's token. An agent would be rate-limited, and its repeated texts would be held as a loop."""
+        """The sender's token. An agent's repeated texts would be held as a loop."""
         self.worker = self.add_worker("worker")
 
     def add_worker(self, name: str) -> StandIn:

@@ -3,7 +3,7 @@
 The newest scripted input since the model's last output decides the response:
 
     HOLD gate       wait until the test opens the gate, then continue with the rest of the line
-    SAY word        end the turn with this final message
+    SAY word        end the turn with this final message, or with the one that the test stored under this word
     REPLY word      call the reply tool with the name and id that the frame gives
     CALL name       make the tool call that the test stored under this name
     FAIL now        respond with HTTP 400
@@ -132,6 +132,7 @@ class Model(ThreadingHTTPServer):
         self.inputs = []
         self.arrivals = {}
         self.calls = {}
+        self.replies = {}
         self.gates = collections.defaultdict(threading.Event)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -164,7 +165,7 @@ class Model(ThreadingHTTPServer):
         if fails:
             return None
         if verb == "SAY":
-            return word, "", {}
+            return self.replies.get(word, word), "", {}
         if verb == "CALL":
             return call(tools, *self.calls[word])
         if told := REPLY.search(text, scripts[-1].end()):

@@ -44,3 +44,22 @@ def test_claude_code_delegates_a_diff_to_codex(broker):
         hosts["desk"].stop()
         replies = hosts["desk"].rows("SELECT state FROM ledger WHERE kind = 'REPLY' AND from_host = 'laptop'")
         assert replies == [{"state": "drained"}], "one reply, acknowledged, so it cannot be delivered again"
+
+
+def test_claude_code_makes_ten_calls_to_codex_in_one_turn(broker):
+    with (
+        fleet(broker, "desk", "laptop") as hosts,
+        Model() as lead_model,
+        Model() as worker_model,
+        Client("claude", hosts["desk"], lead_model, "lead").running("launch") as lead,
+        Client("codex", hosts["laptop"], worker_model, "worker").running("launch"),
+    ):
+        wait_until("desk knows the worker", lambda: hosts["desk"].agent("worker@laptop"))
+        last = word()
+        script = f"SAY {last}"
+        for _ in range(10):  # each reply is the script for the lead's next step
+            result = word()
+            worker_model.replies[result] = script
+            script = lead.call("fleet_send", to="worker@laptop", text=f"SAY {result}", wait="answer")
+        assert lead.send(script).result() == (0, [(last, True)])
+        assert [len(worker_model.saw(f"SAY {result}")) for result in worker_model.replies] == [1] * 10

@@ -112,6 +112,7 @@ class Sender:
                 when=message.when,
                 expires_in_ms=lifetime_s * 1000,
                 supersedes=older.msg_id if older else None,
+                is_call=message.number % 3 == 0,
             )
         )
 

@@ -4,7 +4,7 @@ import pytest
 
 import fleettrio
 from fleettrio import schema
-from fleettrio.core.inbound.loop_guard import MAX_DEPTH
+from fleettrio.core.model.depth import MAX_DEPTH
 
 
 @pytest.fixture
@@ -19,12 +19,11 @@ def serve(worker):
 
 @pytest.mark.parametrize("method", ["request", "ask"])
 def test_series_of_requests_is_not_a_loop(host, background, connect, method):
-    caller, workers = connect(host), [connect(host) for _ in range(3)]  # three, to stay below the rate limit
-    for worker in workers:
-        background(serve, worker)
-        caller.request(worker.address, "are you listening?")
-    for number in range(MAX_DEPTH // 2 + 5):
-        assert getattr(caller, method)(workers[number % 3].address, f"{number}", timeout_s=60).text == f"done {number}"
+    caller, worker = connect(host), connect(host)
+    background(serve, worker)
+    caller.request(worker.address, "are you listening?")
+    for _ in range(2 * MAX_DEPTH):
+        assert getattr(caller, method)(worker.address, "status?", timeout_s=60).text == "done status?"
 
 
 def test_chain_of_requests_is_held(host, connect):
@@ -42,11 +41,11 @@ def test_chain_of_requests_is_held(host, connect):
 
 def test_exchange_of_sends_is_held(host, connect):
     one, other = connect(host), connect(host)
-    for number in range(8):
+    for number in range(50):
         one.send(other.address, f"{number}")
         other.receive(60).ack()
         one, other = other, one
-    one.send(other.address, "8")
+    one.send(other.address, "50")
     assert other.receive(0) is None
 
 
