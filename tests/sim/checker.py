@@ -114,6 +114,10 @@ def _check_not_lost(message: Message, statuses: list[Status], was_delivered: boo
     is_exempt = is_unwanted or message.number in history.dropped or history.has_large_skew
     if not is_due or is_exempt or was_delivered or (statuses and statuses[-1].state in ("unconfirmed", "failed")):
         return []
+    # A COORD cannot be queried, so it ends `unknown` if the broker drops the receipt that an injection is unconfirmed.
+    may_lack_receipt = message.kind == "COORD" and message.to.is_push and history.has_lost_control
+    if may_lack_receipt and statuses and statuses[-1].state == "unknown":
+        return []
     return [f"{message.name} was accepted but lost: {statuses[-1].state if statuses else 'no status'}"]
 
 
