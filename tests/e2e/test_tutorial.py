@@ -1,5 +1,6 @@
 """Run the commands of the README, the tutorial and the recipes as printed, and check their output."""
 
+import json
 import re
 from pathlib import Path
 
@@ -7,10 +8,13 @@ import pytest
 
 from fleettrio.testing.agents.room import SOURCE
 from tests.e2e.network import two_machines
+from tests.e2e.reviewer import ROUNDS
 from tests.e2e.tutorial import install_fake_harness, parse_blocks, run_page
 
 ROOT = Path(__file__).resolve().parents[2]
-README, TUTORIAL = ((ROOT / name).read_text("utf-8") for name in ("README.md", "docs/tutorial.md"))
+README, TUTORIAL, RECIPES = (
+    (ROOT / name).read_text("utf-8") for name in ("README.md", "docs/tutorial.md", "docs/how-to/recipes.md")
+)
 
 
 @pytest.fixture
@@ -32,6 +36,30 @@ def test_readme_commands_work_and_the_tutorial_can_follow_them(machines):
     run_page(TUTORIAL, machines, compares=False)
 
 
-@pytest.mark.parametrize(("page", "expected"), [(README, ["python3", "make"]), (TUTORIAL, ["python3"])], ids=range(2))
+def test_recipes_do_their_jobs(machines):
+    desk = machines["desk"]
+    desk.run(
+        "git init --quiet project; cd project; echo 'x = 1' > a.py; git add a.py\n"
+        "git -c user.name=Ann -c user.email=ann@example.org commit --quiet -m Start; echo 'x == None' >> a.py"
+    )
+    desk.env["START"] = "project"
+
+    pool, batch, opinions, review, paused, *_ = run_page(RECIPES, machines)
+
+    assert pool.splitlines()[-1] == "nothing found"
+    results = [json.loads(line) for line in batch.splitlines() if line.startswith("{")]
+    assert sorted((result["line"], len(result["replies"])) for result in results) == [(1, 1), (2, 1), (3, 1)]
+    assert opinions.count("a.py:2: compare with `is None`") == 2
+    assert re.findall(r"Review revision (\d+)", review) == [str(number) for number in range(1, ROUNDS + 1)]
+    assert "Summarise" in paused
+    sent = json.loads(desk.run("fleettrio inbox --sent --json"))["messages"]
+    assert [message["state"] for message in sent if "Rust" in message["preview"]] == ["recalled"]
+    agents = json.loads(desk.run("fleettrio list --json"))["agents"]
+    assert sorted(agent["name"] for agent in agents) == ["critic", "human", "w1"]
+
+
+@pytest.mark.parametrize(
+    ("page", "expected"), [(README, ["python3", "make"]), (TUTORIAL, ["python3"]), (RECIPES, [])], ids=range(3)
+)
 def test_every_block_is_run_except_for_the_installation_and_make(page, expected):
     assert re.findall(r"(?<!-->\n)```(?:sh|console)\n(\S+)", page) == expected

@@ -79,8 +79,8 @@ def parse_blocks(page: str) -> list[Block]:
     return found
 
 
-def run_page(page: str, machines: Mapping[str, Machine], *, compares: bool = True) -> None:
-    """Run a page's blocks in order and, if `compares`, check their output against its samples."""
+def run_page(page: str, machines: Mapping[str, Machine], *, compares: bool = True) -> list[str]:
+    """Run a page's blocks in order and return the output of each. With `compares`, check it against the samples."""
     if installation := _INSTALLATION.search(page):
         folder, rest = installation.groups()
         for machine in machines.values():
@@ -89,22 +89,24 @@ def run_page(page: str, machines: Mapping[str, Machine], *, compares: bool = Tru
                     f"mkdir -p {folder}/bin; mv ~/bin/fleettrio {folder}/bin || test -x {folder}/bin/fleettrio"
                 )
                 terminal.run(f"{rest}fleettrio --version")
-    printed = ""
+    outputs: list[str] = []
     with contextlib.ExitStack() as left_open:
         for block in parse_blocks(page):
             script, machine = block.script, machines[block.machine]
             if block.paste and block.paste in script:
-                (line,) = re.findall(INVITATION, printed)
+                (line,) = re.findall(INVITATION, outputs[-1])
                 script = script.replace(block.paste, line)
             if block.leave:
                 printed = left_open.enter_context(machine.new_terminal(TERM="xterm")).run(script, block.leave)
-                continue
-            with machine.new_terminal() as terminal:
-                printed = terminal.run_until(script, block.until) if block.until else terminal.run(script)
+            else:
+                with machine.new_terminal() as terminal:
+                    printed = terminal.run_until(script, block.until) if block.until else terminal.run(script)
+            outputs.append(printed)
             if block.prints and compares:
                 assert output_matches(block.prints, printed), (
                     f"{script}\nprinted:\n{printed}\nexpected:\n{block.prints}"
                 )
+    return outputs
 
 
 def output_matches(expected: str, printed: str) -> bool:
@@ -163,7 +165,7 @@ class Machine:
                 os._exit(127)
         try:
             termios.tcsetwinsize(self._terminal, (40, 80))
-            self._type("stty -echo; set +m; PS1=; cd")
+            self._type("stty -echo; set +m; PS1=; cd ~/$START")
             self.run("true")
             yield
         finally:
@@ -174,7 +176,10 @@ class Machine:
 
     @contextlib.contextmanager
     def new_terminal(self, **env: str) -> Iterator[Machine]:
-        """Open another shell on this machine, which knows only what `~/.bashrc` tells it."""
+        """Open another shell on this machine, which knows only what `~/.bashrc` tells it.
+
+        It starts in the folder that the variable `START` names, or else in the home directory.
+        """
         other = copy.copy(self)
         other.env = self.env | env
         with other.log_in(self._prefix):

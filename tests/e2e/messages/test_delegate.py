@@ -22,7 +22,7 @@ from tests.support.e2e.calls import attach, take_ids
 from tests.support.e2e.workers import TASK, Worker, attach_fake_agent, tcp_sockets
 
 SECOND_TASK = TASK + "\nand once more"
-"""A different body: the loop guard holds a message that one agent sends to another twice within minutes."""
+"""A different body: the loop guard holds a body that one agent sends to another three times within minutes."""
 
 
 @pytest.fixture(scope="module")
