@@ -51,7 +51,7 @@ def test_recipes_do_their_jobs(machines):
     assert sorted((result["line"], len(result["replies"])) for result in results) == [(1, 1), (2, 1), (3, 1)]
     assert opinions.count("a.py:2: compare with `is None`") == 2
     assert re.findall(r"Review revision (\d+)", review) == [str(number) for number in range(1, ROUNDS + 1)]
-    assert "Summarise" in paused
+    assert "│ nothing found" in paused
     sent = json.loads(desk.run("fleettrio inbox --sent --json"))["messages"]
     assert [message["state"] for message in sent if "Rust" in message["preview"]] == ["recalled"]
     agents = json.loads(desk.run("fleettrio list --json"))["agents"]
