@@ -204,8 +204,9 @@ def test_pause_that_a_host_refuses_is_not_shown_as_done(fleet, open_page):
 
 def test_loop_needs_attention_and_can_be_resumed(fleet, page):
     sender, recipient = Agent(fleet, "beta"), Agent(fleet, "alpha")
-    sender.send(recipient.address, b"again")
-    recipient.take()
+    for _ in range(2):
+        sender.send(recipient.address, b"again")
+        recipient.take()
     held = sender.send(recipient.address, b"again")
     item = page.locator(f"#attention [data-key='loop {held.trace_id}']")
     expect(item).to_be_visible()
