@@ -22,6 +22,7 @@ NO_RESULTS = "No results are recorded.\n"
 OTHERS = {
     "hop": ("G5", "Hop throughput"),
     "local": ("G11", "Message on one host"),
+    "pool": ("pool.cpu", "CPU per task, pool of 20"),
     "curve": ("curve.in-flight.1", "One message in flight"),
     "scale": ("G10", "CPU tracking 200 hosts"),
     "failover": ("failover", "Recovery from node failure"),

@@ -30,6 +30,7 @@ BENCHMARKS = {
     "qos": "fleettrio.bench.benchmarks.qos",
     "latency": "fleettrio.bench.benchmarks.latency",
     "local": "fleettrio.bench.benchmarks.local",
+    "pool": "fleettrio.bench.benchmarks.pool",
     "scale": "fleettrio.bench.benchmarks.scale",
     "monitoring": "fleettrio.bench.benchmarks.monitoring",
     "history": "fleettrio.bench.benchmarks.history",

@@ -80,8 +80,8 @@ def _warn_of_data_loss(paths: Paths) -> None:
     for name, count in contents.queued:
         queued = "1 queued message" if count == 1 else f"{count} queued messages"
         echo(f"{queued} for {name or 'you'} would be lost", indent="  ")
-    if contents.scheduled:
-        echo(f"scheduled messages that would be lost: {contents.scheduled}", indent="  ")
+    if contents.unsent:
+        echo(f"unsent or scheduled messages that would be lost: {contents.unsent}", indent="  ")
     if paths.owner_key_file.exists():
         echo("the fleet's owner key would be lost; without it, hosts cannot be added or revoked", indent="  ")
     if files_of(paths).folder.exists():

@@ -135,8 +135,8 @@ class PendingWork(msgspec.Struct, frozen=True):
     """Names of the agents that are currently attached."""
     queued: tuple[tuple[str, int], ...] = ()
     """Each recipient's name and number of queued messages. The operator's name is empty."""
-    scheduled: int = 0
-    """Number of scheduled sends."""
+    unsent: int = 0
+    """Number of scheduled sends, and of messages that wait for the broker or for a pool."""
 
 
 _AGENTS = "SELECT name FROM entity WHERE status NOT IN ('away', 'stopping', 'gone') ORDER BY name"
@@ -144,7 +144,10 @@ _WAITING = (
     f"SELECT coalesce(entity.name, ''), count(*) FROM ledger LEFT JOIN entity USING (gid) WHERE {OPEN}"
     " GROUP BY ledger.gid ORDER BY 1"
 )
-_SCHEDULED = "SELECT count(*) FROM due WHERE what = 'send'"
+_UNSENT = (
+    "SELECT (SELECT count(*) FROM due WHERE what = 'send')"
+    " + (SELECT count(*) FROM outbox WHERE state = 'queued' OR owes = 'words')"
+)
 
 
 def pending_work(path: Path) -> PendingWork:
@@ -156,7 +159,7 @@ def pending_work(path: Path) -> PendingWork:
             return PendingWork(
                 tuple(name for (name,) in connection.execute(_AGENTS)),
                 tuple(connection.execute(_WAITING)),
-                int(connection.execute(_SCHEDULED).fetchone()[0]),
+                int(connection.execute(_UNSENT).fetchone()[0]),
             )
     except STATEMENT_ERRORS as error:
         raise store_error(error, "reading the store") from error

@@ -12,6 +12,7 @@ from fleettrio.demo.stories.common import Story
 from fleettrio.demo.stories.dead_letters import dead_letter
 from fleettrio.demo.stories.delegation import beta_killed, broker_killed, delegate_and_reply, late_reply
 from fleettrio.demo.stories.flows import broadcast, claimed, traced
+from fleettrio.demo.stories.pool import pooled
 from fleettrio.demo.stories.trust import fleet_file, forged_message, misaddressed_message, roster
 
 __all__ = ("STORIES", "Story")
@@ -24,6 +25,7 @@ STORIES: tuple[Story, ...] = (
     spawned,
     broadcast,
     claimed,
+    pooled,
     drift,
     traced,
     stopped,

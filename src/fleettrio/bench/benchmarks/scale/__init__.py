@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from fleettrio.bench.benchmarks.growth import measure_growth
+from fleettrio.bench.benchmarks.scale.growth import measure_growth
 from fleettrio.bench.benchmarks.many_agents import measure_many_agents
-from fleettrio.bench.benchmarks.many_hosts import measure_many_hosts
-from fleettrio.bench.benchmarks.recovery import measure_recovery
+from fleettrio.bench.benchmarks.scale.many_hosts import measure_many_hosts
+from fleettrio.bench.benchmarks.scale.recovery import measure_recovery
 from fleettrio.bench.context import Context
 from fleettrio.bench.results import Row
 

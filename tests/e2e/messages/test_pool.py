@@ -1,0 +1,93 @@
+"""An agent gives tasks to a pool of workers on two hosts."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import signal
+from collections import Counter
+
+import pytest
+
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import COMMAND, end_process
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, call, inbox
+from tests.support.e2e.mcp_clients import raw_mcp_client
+
+WORKER = """n=$(grep -o 'task [0-9][0-9]*$' | cut -c6-); echo "$n" >> "$0/ran"
+if [ -e "$0/hang.$1" ]; then echo $$ > "$0/pid.tmp"; mv "$0/pid.tmp" "$0/pid"; exec sleep 600; fi
+shift; exec "$@" reply "$FLEETTRIO_MSG_ID" "done $n"
+"""
+
+
+@pytest.fixture
+def fleet(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        yield fleet
+
+
+def start_worker(fleet, host, name, folder):
+    command = ["/bin/sh", "-c", WORKER, str(folder), name, *COMMAND]
+    fleet[host].ok("attach", "--name", name, "--role", "worker", "--command", shlex.join(command))
+    wait_until(f"alpha lists {name}", lambda: fleet["alpha"].agent(f"{name}@{host}"))
+
+
+def ran(folder):
+    return [int(line) for line in (folder / "ran").read_text().split()] if (folder / "ran").exists() else []
+
+
+def test_one_task_has_one_id_one_outcome_and_names_its_worker(fleet, tmp_path):
+    alpha = fleet["alpha"]
+    lead = attach(alpha, "lead")
+    assert alpha.cli("send", "role:worker", "--any", "task 0", token=lead).code == 3
+    for name in ("w1", "w2"):
+        start_worker(fleet, "beta", name, tmp_path)
+    done = alpha.ok("send", "role:worker", "--any", "task 1", "--wait", "--json", token=lead).json()
+    ((view,), (answer,)) = done["messages"], done["answers"]
+    assert (view["state"], view["recipient"], answer["text"]) == ("answered", answer["sender"], "done 1")
+    with raw_mcp_client(alpha, lead) as client:
+        client.initialize()
+        result = client.call("fleet_send", to="role:worker", any=True, text="task 2", wait="answer")
+        assert "done 2" in json.dumps(result)
+    assert [view.state for view in inbox(alpha, lead, sent=True)] == ["answered"] * 2
+    assert call(alpha, "pull", lead).failed == []
+    assert ran(tmp_path) == [1, 2]
+
+
+def test_batch_outlasts_a_late_worker_a_killed_one_and_a_restart_of_the_sender(fleet, tmp_path):
+    alpha, beta, count = fleet["alpha"], fleet["beta"], 300
+    lead = attach(alpha, "lead")
+    start_worker(fleet, "alpha", "near", tmp_path)
+    start_worker(fleet, "beta", "doomed", tmp_path)
+    lines = [json.dumps({"to": "role:worker", "any": True, "text": f"task {n}"}) for n in range(1, count + 1)]
+    batch = alpha.popen("send", "--lines", "--wait", "--timeout", "600", token=lead)
+    try:
+        batch.stdin.write("\n".join(lines).encode())
+        batch.stdin.close()
+        results = [json.loads(batch.stdout.readline()) for _ in range(30)]
+        start_worker(fleet, "beta", "late", tmp_path)
+        (tmp_path / "hang.doomed").touch()
+        wait_until("a worker hangs", (tmp_path / "pid").exists)
+        beta.ok("detach", "doomed")
+        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
+        results += [json.loads(batch.stdout.readline()) for _ in range(60)]
+        alpha.kill()
+        alpha.up()
+        results += map(json.loads, batch.stdout)
+        code = batch.wait(60)
+    finally:
+        end_process(batch)
+        errors = batch.stderr.read().decode()
+        batch.stdout.close()
+        batch.stderr.close()
+
+    assert sorted(result["line"] for result in results) == list(range(1, count + 1)), errors
+    assert sorted(ran(tmp_path)) == list(range(1, count + 1))
+    answered = [result for result in results if result["replies"]]
+    assert all([reply["text"] for reply in each["replies"]] == [f"done {each['line']}"] for each in answered)
+    assert {each["replies"][0]["from"] for each in answered} == {"near@alpha", "doomed@beta", "late@beta"}
+    assert Counter(each["messages"][0]["state"] for each in results) == {"answered": count - 1, "ended": 1}, errors
+    assert code == 3
+    assert call(alpha, "inbox", lead, sent=True).total == count

@@ -1,0 +1,46 @@
+"""Pool tasks and queued messages in the store."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from fleettrio.core.model.actions import RecordJob, RecordSent
+from fleettrio.core.model.rows import COPIES, RESEND, ScheduledJob, SentState
+from fleettrio.daemon.store.backup import restore
+from fleettrio.daemon.store.snapshot import pending_work
+from fleettrio.daemon.store.store import Store, open_store
+from tests.unit.daemon.store.rows import NOW, sent_row
+
+
+def task(gid: str, state: SentState, number: int = 1):
+    return msgspec.structs.replace(sent_row(number), gid=gid * 32, state=state, pool="role:worker")
+
+
+@pytest.mark.parametrize("is_one_commit", [False, True])
+async def test_task_keeps_one_row_and_its_history_when_it_moves(store: Store, is_one_commit: bool) -> None:
+    queued, first = task("0", SentState.QUEUED), task("a", SentState.ACCEPTED)
+    rows = [queued, first, task("a", SentState.CONFIRMED), queued, task("b", SentState.ACCEPTED)]
+    rows = [msgspec.structs.replace(row, at=NOW + step) for step, row in enumerate(rows)]
+    actions = [RecordSent(row, before) for before, row in zip([None, *rows], rows, strict=False)]
+    for transaction in [actions] if is_one_commit else [[action] for action in actions]:
+        await store.submit(transaction, NOW).done()
+    assert (await store.find(queued.msg_id))[1] == rows[-1:]
+    assert [step.what for step in await store.journal([queued.msg_id])] == [row.state for row in rows]
+
+
+async def test_restored_store_hands_out_no_task_again_and_doubts_that_a_queued_message_is_unsent(path: Path) -> None:
+    rows = [task("0", SentState.QUEUED), task("a", SentState.CONFIRMED, 2)]
+    jobs = [ScheduledJob(id=r.msg_id, what="task", at=NOW, sender=r.sender, made_at=NOW, request=b"") for r in rows]
+    rows.append(sent_row(3, state=SentState.QUEUED, owes=RESEND))
+    async with open_store(path) as store:
+        await store.submit([*map(RecordSent, rows), *map(RecordJob, jobs)], NOW).done()
+    assert pending_work(path).unsent == 2
+    restore(path, path, "alpha")
+    async with open_store(path) as store:
+        found = [await store.sent(*row.key) for row in rows]
+        assert (await store.load()).jobs == ()
+    assert [row.state for row in found] == ["unconfirmed", "unconfirmed", "outcome-unknown"]
+    assert {row.said_by for row in found} == {COPIES}
