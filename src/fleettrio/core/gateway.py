@@ -82,7 +82,7 @@ class Gateway:
         actions += [*self.components.inbox.start(messages, now), *self.components.trust.start(now)]
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
-        actions += self.pools.start(now)
+        actions += self.pools.start(now, restored.sent)
         self.components.listeners.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]

@@ -13,6 +13,8 @@ Invariants:
    be running has nothing to do. The recall fails if a client has fetched the task.
 3. A task never goes again to a member whose host has recorded an outcome for it, since that host would refuse the id.
 4. A task whose publish has no result, or that the broker lost, is resent to the same member.
+5. The wait for the reply to an `unconfirmed` task ends when its member is seen not to work on it, so that a batch
+   ends.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.requests import CancelRequested, RetryRequested, SendRequested
 from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState
 from fleettrio.core.model.timers import Timers
-from fleettrio.core.outbound.pool_members import Members
+from fleettrio.core.outbound.pool_members import HOLD_S, Members
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.outbound.stored_send import load_request, restore_send, store_send
 from fleettrio.core.state.outbox import SLOW_LINK, Outbox
@@ -90,15 +92,20 @@ class Pools:
         """The queued tasks of each pool, in the order in which they are handed out."""
         self._handed_out: dict[MsgId, Seconds] = {}
         """When to check each task that is on its way to a member or in its inbox."""
+        self._in_doubt: dict[MsgId, SentRow] = {}
+        """The `unconfirmed` tasks that await a reply."""
         self._seen: tuple[int, int] | None = None
         """The roster's change counts at the last `hand_out`, or None if something else has changed since."""
         self._is_suspended = False
         for job in jobs:
             self._remember(job)
-        self.timer_handlers: TimerHandlers = {_TIMER[0]: self._on_tick}
+        self.timer_handlers: TimerHandlers = {_TIMER[0]: self._on_tick, "task-in-doubt": self._on_doubt_timer}
 
-    def start(self, now: Now) -> list[Action]:
+    def start(self, now: Now, restored: Iterable[SentRow] = ()) -> list[Action]:
         """Rebuild the queues from the jobs and the outbox, at start-up and after a store failure."""
+        for row in restored:
+            if row.pool:
+                self._note_doubt(self._outbox.latest(row), now)
         self.queues, self._handed_out, self._is_suspended = {}, {}, False
         self.members.clear()
         actions = [action for msg_id in list(self._tasks) if not self._row(msg_id) for action in self.release(msg_id)]
@@ -183,6 +190,7 @@ class Pools:
     def on_changed(self, row: SentRow, now: Now) -> list[Action]:
         """Follow a change to a task's row."""
         self._seen = None
+        self._note_doubt(row, now)
         if self._tasks:
             self._timers.set_if_unset(_TIMER, Seconds(now.mono + TICK_S))
         if not row.is_unassigned:
@@ -197,6 +205,20 @@ class Pools:
         else:
             self._handed_out.setdefault(row.msg_id, Seconds(now.mono + OVERDUE_S))
         return []
+
+    def _note_doubt(self, row: SentRow, now: Now) -> None:
+        if row.state is SentState.UNCONFIRMED and row.wants_reply and not row.answer:
+            self._timers.set(("task-in-doubt", row.msg_id), Seconds(now.mono + HOLD_S))
+            self._in_doubt[row.msg_id] = row
+        elif self._in_doubt.pop(row.msg_id, None):
+            self._timers.cancel(("task-in-doubt", row.msg_id))
+
+    def _on_doubt_timer(self, name: tuple[str, ...], now: Now) -> list[Action]:
+        row = self._in_doubt.pop(MsgId(name[0]))
+        if now.wall < row.expires_at and self.members.may_be_working(row, now):
+            self._note_doubt(row, now)
+            return []
+        return self._outbox.give_up_reply(row, now)
 
     # --- handing out
 

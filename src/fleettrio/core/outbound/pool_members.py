@@ -74,6 +74,13 @@ class Members:
             return True
         return not self._roster.is_offline(host, now.wall) and not self._links.link_for(host, Kind.SEND).send_error()
 
+    def may_be_working(self, row: SentRow, now: Now) -> bool:
+        """Return whether the member that may have received a task may still be working on it."""
+        entity = self._roster.entities.get(row.gid) or self._roster.remote_entities.get(row.gid)
+        if entity is None or self._records.get(row.gid, _NO_RECORD).finished_at > now.mono - HOLD_S:
+            return False
+        return entity.takes == "pull" or entity.status in ("working", "blocked") or not self.is_reachable(row, now)
+
     def on_task_changed(self, row: SentRow, now: Now) -> None:
         """Update the member that has the task of `row`."""
         record = self._records.get(row.gid) or self._new_record(row.gid)

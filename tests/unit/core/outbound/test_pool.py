@@ -308,3 +308,17 @@ def test_scheduled_task_joins_the_queue_when_it_is_due() -> None:
     alpha.run(ask.ScheduleRequested(send.call, send, 3_000))
     fleet.wait(3)
     assert [msg_id for msg_id, _ in fleet.beta.ledger] == [task]
+
+
+def test_wait_for_an_unconfirmed_task_ends_once_its_member_is_not_working() -> None:
+    fleet = Pool("near@alpha")
+    (task,) = fleet.send()
+    fleet.alpha.ready(task, "near")
+    fleet.alpha.start()  # a crash during the injection
+    call = fleet.alpha.await_answer(task, "lead")
+    fleet.alpha.run(ev.AgentSeen(fleet.alpha.gid("near"), "working"))
+    fleet.wait(3 * int(HOLD_S))
+    assert call not in fleet.alpha.results
+    fleet.alpha.run(ev.AgentSeen(fleet.alpha.gid("near"), "idle"))
+    fleet.wait(int(HOLD_S))
+    assert [(row.state, row.answer) for row in fleet.alpha.results[call].rows] == [("unconfirmed", "ended")]

@@ -99,7 +99,8 @@ def sent_status(row: SentRow) -> SentStatus:
 
 def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
     """Return the state to display and its exit code."""
-    if row.answer == ENDED and not row.answered_by and row.reason != HOST_REMOVED:
+    is_in_doubt = row.reason == HOST_REMOVED or (row.pool and row.state is SentState.UNCONFIRMED)
+    if row.answer == ENDED and not row.answered_by and not is_in_doubt:
         return ENDED, FAILED
     if row.is_queued:
         return str(SentState.QUEUED), 0
