@@ -18,7 +18,7 @@ from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect_as
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.streams import prepare_streams
-from fleettrio.cli.messages.sending import conclude, report, send_message, split_recipients, submit
+from fleettrio.cli.messages.sending import conclude, report, send_message, send_reply, split_recipients
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.client.light import LightClient
 
@@ -72,8 +72,7 @@ def _send(
 
 def _reply(socket: str, arguments: list[str], file: str | None = None, key: str = "", as_json: bool = False) -> int:
     body = read_body(arguments[1] if arguments[1:] else None, file)
-    with connect_as(LightClient, socket) as client:
-        return report(submit(client, "reply", {"re": arguments[0], "body": body, "key": key}), as_json=as_json)
+    return report(send_reply(lambda: connect_as(LightClient, socket), arguments[0], body, key), as_json=as_json)
 
 
 def _take(socket: str, _arguments: list[str], **options: Any) -> int:

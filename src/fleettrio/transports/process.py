@@ -3,13 +3,14 @@
 1. Only one command runs at a time. Meanwhile the agent is working and nothing is delivered, regardless of `when`.
 2. The text is written to an anonymous file before the command starts, so a daemon crash cannot truncate it.
 3. The command runs in its own session with its output in a file, so neither the daemon's exit nor a terminal affects
-   it. A thread reaps it, which avoids zombies without needing a task.
+   it. A thread reaps it, which avoids zombies without needing a task. The next daemon finds it by a pid file.
 4. The outcome is `submitted` once the command has read the message or exited with code 0. If it started but did
    neither, the outcome is `unconfirmed`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 import shutil
@@ -21,10 +22,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
+import msgspec
 import trio
 
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio.errors import ConfigError
+from fleettrio.panes.processes import Process, process_of
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 
@@ -71,6 +74,9 @@ class ProcessTransport:
         self._read_bound_s = read_bound_s
         self._running: subprocess.Popen[bytes] | None = None
         self._runs = 0
+        self._pid_file = output and output.with_suffix(".pid")
+        self._inherited = _read_pid_file(self._pid_file) if self._pid_file else None
+        """The command that an earlier daemon started last."""
 
     async def state(self) -> AgentState:
         """Return `WORKING` while a command is running, and `IDLE` otherwise."""
@@ -104,7 +110,9 @@ class ProcessTransport:
         """Do nothing: a running command is left to finish."""
 
     def _is_running(self) -> bool:
-        return self._running is not None and self._running.poll() is None
+        if self._inherited is not None and not self._inherited.is_alive:
+            self._inherited = None
+        return self._inherited is not None or (self._running is not None and self._running.poll() is None)
 
     def _start(self, source: IO[bytes], short_id: str) -> subprocess.Popen[bytes]:
         """Start the command or raise `OSError`. The output file has mode 0600 because it may contain message text."""
@@ -123,6 +131,9 @@ class ProcessTransport:
             os.close(output)
         self._running = child
         self._runs += 1
+        if self._pid_file:
+            with contextlib.suppress(OSError):  # the command has started, so the delivery must not fail
+                self._pid_file.write_bytes(msgspec.json.encode(process_of(child.pid)))
         threading.Thread(target=_watch, args=(child, self._output), name=f"wait-{child.pid}", daemon=True).start()
         return child
 
@@ -147,6 +158,13 @@ def _split_assignments(argv: Sequence[str]) -> tuple[tuple[str, ...], dict[str, 
     if argv[0] != "env" or not pairs or not command or "=" in command[0]:
         return tuple(argv), {}
     return command, dict(pair.split("=", 1) for pair in pairs)
+
+
+def _read_pid_file(path: Path) -> Process | None:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=Process)
+    except (OSError, msgspec.DecodeError):
+        return None
 
 
 def _watch(child: subprocess.Popen[bytes], output: Path | None) -> None:

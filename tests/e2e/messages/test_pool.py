@@ -13,7 +13,7 @@ import pytest
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, end_process
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import attach, call, inbox
+from tests.support.e2e.calls import attach, call, inbox, outcome, send, wait_state
 from tests.support.e2e.mcp_clients import raw_mcp_client
 
 WORKER = """n=$(grep -o 'task [0-9][0-9]*$' | cut -c6-); echo "$n" >> "$0/ran"
@@ -84,10 +84,35 @@ def test_batch_outlasts_a_late_worker_a_killed_one_and_a_restart_of_the_sender(f
         batch.stderr.close()
 
     assert sorted(result["line"] for result in results) == list(range(1, count + 1)), errors
-    assert sorted(ran(tmp_path)) == list(range(1, count + 1))
+    # The crash may interrupt the start of one command on the sender's host, which then may or may not have run.
+    in_doubt = {each["line"] for each in results if each["messages"][0]["state"] == "unconfirmed"}
+    assert len(in_doubt) <= 1
+    assert sorted(ran(tmp_path) + list(in_doubt - {*ran(tmp_path)})) == list(range(1, count + 1))
     answered = [result for result in results if result["replies"]]
     assert all([reply["text"] for reply in each["replies"]] == [f"done {each['line']}"] for each in answered)
     assert {each["replies"][0]["from"] for each in answered} == {"near@alpha", "doomed@beta", "late@beta"}
-    assert Counter(each["messages"][0]["state"] for each in results) == {"answered": count - 1, "ended": 1}, errors
+    states = Counter(each["messages"][0]["state"] for each in results if each["line"] not in in_doubt)
+    assert states == {"answered": count - 1 - len(in_doubt), "ended": 1}, errors
     assert code == 3
     assert call(alpha, "inbox", lead, sent=True).total == count
+
+
+def test_command_that_outlasts_its_daemon_keeps_its_task_and_its_reply(tmp_path):
+    script = f"""cat >> {tmp_path}/ran; while [ -e {tmp_path}/hold ]; do sleep 0.05; done; touch {tmp_path}/done
+    exec {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" result"""
+    with Fleet(None, "solo") as fleet:
+        solo = fleet["solo"]
+        lead = attach(solo, "lead")
+        solo.ok("attach", "--name", "w", "--role", "worker", "--command", shlex.join(["/bin/sh", "-c", script]))
+        (tmp_path / "hold").touch()
+        first, second = (send(solo, "role:worker", text, token=lead, any=True) for text in ("first", "second"))
+        wait_state(solo, first.msg_id, "injected")
+        solo.kill()
+        solo.up()
+        assert solo.cli("wait", first.short, "--timeout", "4", token=lead).code == 6
+        assert outcome(solo, second.msg_id)[0] == "queued"
+        solo.kill()
+        (tmp_path / "hold").unlink()
+        wait_until("the command replies", (tmp_path / "done").exists)
+        solo.up()
+        solo.ok("wait", first.short, second.short, token=lead)

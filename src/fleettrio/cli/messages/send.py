@@ -23,9 +23,9 @@ from fleettrio.cli.common.options import (
     not_blank,
 )
 from fleettrio.cli.common.times import Reading
-from fleettrio.cli.messages.sending import conclude, report, send_message, split_recipients, submit
+from fleettrio.cli.messages.sending import conclude, report, send_message, send_reply, split_recipients, submit
 from fleettrio.client.connection import CallFailed, Client
-from fleettrio.schema import Coord, Reply, Retry, SendResult
+from fleettrio.schema import Coord, Retry, SendResult
 
 __all__ = ("reply", "send")
 
@@ -231,6 +231,4 @@ def reply(message_id: str, body: str | None, file: str | None, key: str, as_json
 
     ID is the id shown with the message, a unique suffix of it, or @last.
     """
-    data = read_body(body, file)
-    with connect() as client:
-        return report(submit(client, "reply", Reply(re=message_id, body=data, key=key)), as_json=as_json)
+    return report(send_reply(connect, message_id, read_body(body, file), key), as_json=as_json)

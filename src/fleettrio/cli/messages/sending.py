@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
+import os
+import time
+
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, worst_exit
-from fleettrio.client.errors import CallFailed, ConnectionLost
+from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
+from fleettrio.client.link import RECONNECT_S
 from fleettrio.errors import UNKNOWN
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from typing import Any
 
     from fleettrio.client.link import Link, Params
     from fleettrio.schema import MessageView, SendResult
 
-__all__ = ("FILE_HINT", "QUOTING_HINT", "conclude", "report", "send_message", "split_recipients", "submit")
+__all__ = (
+    "FILE_HINT",
+    "QUOTING_HINT",
+    "conclude",
+    "report",
+    "send_message",
+    "send_reply",
+    "split_recipients",
+    "submit",
+)
 
 QUOTING_HINT = "all arguments but the last are recipients, so quote a body that contains spaces"
 FILE_HINT = "with --file, all arguments are recipients"
@@ -75,6 +88,23 @@ def _submit_call(client: Link, request: dict[str, Any]) -> SendResult:
         if problem.reason != "bad-request":
             raise
     return submit(client, "send", request)
+
+
+def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str) -> SendResult:
+    """Send a reply. In the command of a `--command` agent, nobody could repeat it, so wait for a restarting daemon."""
+    is_unattended = "FLEETTRIO_MSG_ID" in os.environ
+    request = {"re": re, "body": body, "key": key or (os.urandom(16).hex() if is_unattended else "")}
+    deadline = time.monotonic() + (RECONNECT_S if is_unattended else 0.0)
+    first_loss: ConnectionLost | None = None
+    while True:
+        try:
+            with connect() as client:
+                return submit(client, "reply", request)
+        except (DaemonMissing, ConnectionLost) as problem:
+            first_loss = first_loss or (problem if isinstance(problem, ConnectionLost) else None)
+            if time.monotonic() >= deadline or isinstance(problem.__context__, KeyboardInterrupt):
+                raise first_loss or problem from None
+        time.sleep(0.1)
 
 
 def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: float, as_json: bool) -> int:

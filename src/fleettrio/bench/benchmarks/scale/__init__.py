@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from fleettrio.bench.benchmarks.scale.growth import measure_growth
 from fleettrio.bench.benchmarks.many_agents import measure_many_agents
+from fleettrio.bench.benchmarks.scale.growth import measure_growth
 from fleettrio.bench.benchmarks.scale.many_hosts import measure_many_hosts
 from fleettrio.bench.benchmarks.scale.recovery import measure_recovery
 from fleettrio.bench.context import Context
