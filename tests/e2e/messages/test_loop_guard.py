@@ -38,7 +38,7 @@ while subprocess.run(send, input=os.urandom(8).hex().encode()).returncode == 8:
 @pytest.fixture(scope="module")
 def fleet(broker: BrokerNode) -> Iterator[Fleet]:
     """Start alpha and beta. Only alpha has the `pause` grant."""
-    with Fleet(broker, "alpha", "beta", env={"FLEETTRIO_LIMITS_DEATHS": "3"}) as fleet:
+    with Fleet(broker, "alpha", "beta", env={"FLEETTRIO_LIMITS_DEATHS": "3", "FLEETTRIO_LOOPS_BUDGET": "8"}) as fleet:
         fleet.add(fleet["alpha"], "--grants", "send,ask,reply,broadcast,report,pause")
         fleet.carry(fleet["beta"])
         yield fleet

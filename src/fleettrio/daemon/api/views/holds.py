@@ -65,7 +65,7 @@ def with_hold(view: MessageView, row: SentRow, gateway: Gateway, now: Now, *, to
     if is_reply:
         text = f"the reply from {view.recipient} is {text}"
     if held.reason in NEEDS_OPERATOR:
-        text += f"; only the operator of {host} can release it"
+        text += f"; an agent cannot release it, but the operator of {host} can"
     return msgspec.structs.replace(
         view, state=str(SentState.HELD), reason=held.reason, detail=held.detail, sentence=text
     )
