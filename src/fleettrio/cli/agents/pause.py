@@ -28,7 +28,7 @@ __all__ = ("pause", "resume")
 def pause(target: str, all_hosts: bool, as_json: bool) -> int:
     """Pause delivery for an agent, host or conversation.
 
-    Messages are still accepted, and stay queued until you resume or they expire. A pause survives restarts. A paused
+    Messages are still accepted, and are held until you resume or they expire. A pause survives restarts. A paused
     agent can still send: its messages are held on hosts where it is paused and delivered on the others.
 
     To pause other hosts, this host needs the `pause` grant. Add it on the owner's host with `fleettrio host grant HOST

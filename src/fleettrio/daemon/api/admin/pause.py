@@ -178,9 +178,9 @@ class PauseMethods:
         assert isinstance(result, Accepted)
         row = await self._await_receipt(result.rows[0], sender, connection)
         is_fleet_wide = target == ALL or is_trace_id(target)
-        done = "paused; new messages are queued"
+        done = "paused; new messages are held"
         if remote:
-            done = f"paused; new messages from {remote} are queued"
+            done = f"paused; new messages from {remote} are held"
         return self._host_result(row, host, done if on else row.detail or "resumed", is_fleet_wide=is_fleet_wide)
 
     async def _await_receipt(self, row: SentRow, sender: Gid, connection: Connection) -> SentRow:
