@@ -349,7 +349,9 @@ class Roster:
             return UnknownRecipient(text, "check its state with `fleettrio list`", "check its state with fleet_list")
         if len(found) > 1:
             choices = ", ".join(sorted(f"{t.name}@{t.host}" for t in found))
-            return UnknownRecipient(f"{address!r} matches more than one agent: {choices}", "choose one as NAME@HOST")
+            hint = "choose one as NAME@HOST, or send with {} for the first that is free"
+            text = f"{address!r} matches more than one agent: {choices}"
+            return UnknownRecipient(text, hint.format("--any"), hint.format("any=true"))
         hosts = {host} if host else {remote_entity.host for remote_entity in self.remote_entities.named(name)}
         if revoked := sorted(self.revoked_hosts.intersection(hosts)):
             text = f"cannot reach {address}: the fleet's owner revoked its host, {revoked[0]}"
@@ -358,11 +360,18 @@ class Roster:
             )
         if host in self.unseen_hosts():
             return self._not_seen_yet(address, host)
+        return self._unknown(address, name, host)
+
+    def _unknown(self, address: str, name: str, host: str) -> UnknownRecipient:
         suggestions = self._suggest(address, name)
         if host and host not in {self._me.host, *self.fleet_hosts, *self.peers}:
             known_hosts = ", ".join(sorted({self._me.host, *self.fleet_hosts, *self.peers}))
             hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else f"known hosts: {known_hosts}"
             return UnknownRecipient(f"unknown host {host!r}", hint)
+        if name.startswith("role:"):
+            roles = ", ".join(sorted({self._role(target.gid) for target in self._all()} - {""})[:20])
+            text = f"no agent{f' on {host}' if host else ''} has the role {name.removeprefix('role:')!r}"
+            return UnknownRecipient(text, f"known roles: {roles}" if roles else "attach an agent with --role")
         text = f"unknown agent {address!r}" + (f" in the latest directory from {host}" if host in self.bridged else "")
         if suggestions:
             return UnknownRecipient(text, f"did you mean {' or '.join(suggestions)}?")

@@ -98,6 +98,11 @@ class Scheduler:
         return [(MsgId(msg_id), str(to)) for msg_id, to in zip(request["ids"], addresses, strict=True)]
 
     @staticmethod
+    def is_for_pool(job: ScheduledJob) -> bool:
+        """Return whether a scheduled send that has recipients is a pool task."""
+        return bool(load_request(job.request).get("any"))
+
+    @staticmethod
     def body(job: ScheduledJob) -> bytes:
         """Return the body of a scheduled send that has recipients."""
         return bytes(load_request(job.request)["body"])

@@ -60,7 +60,8 @@ class ScheduledSends:
         views, recipients = [], Scheduler.recipients(job)
         body = Scheduler.body(job) if recipients else b""
         for msg_id, address in recipients:
-            target = roster.resolve(address)
+            pool = address if Scheduler.is_for_pool(job) else ""
+            target = None if pool else roster.resolve(address)
             recipient = f"{target.name}@{target.host}" if isinstance(target, Target) else address
             sentence = f"scheduled for {recipient} at {at}; cancel with `fleettrio cancel {short_id(msg_id)}`"
             if is_cancelled:
@@ -89,6 +90,7 @@ class ScheduledSends:
                     exit_code=0,
                     host=me.host,
                     sender_gid=job.sender,
+                    pool=pool,
                     preview=one_line(body[:400], PREVIEW),
                 )
             )

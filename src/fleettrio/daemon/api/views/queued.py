@@ -19,7 +19,7 @@ def queued_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> 
         members = gateway.pools.members.of(row.pool.split(","), row.sender)
         online = sum(not gateway.roster.is_offline(member.host, now) for member in members)
         ahead = f", behind {count} more" if (count := gateway.pools.position(row)) else ""
-        return f"queued for the first free {recipient}{ahead}: {online} of {len(members)} online ({expiry})"
+        return f"queued for the first free member{ahead}: {online} of {len(members)} online ({expiry})"
     if problem := gateway.links.link_for(row.to_host, row.kind).send_error():
         return f"queued on this host for {recipient}: {problem[1]}; it will be sent after reconnecting ({expiry})"
     return f"queued on this host for {recipient}; it will be sent until the broker accepts it ({expiry})"
