@@ -11,6 +11,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.core.state.outbox import HOST_REMOVED
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
+from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.reasons import HELD
 from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
@@ -118,6 +119,9 @@ def _progress(row: SentRow, gateway: Gateway) -> tuple[str, str] | None:
     note = gateway.outbox.progress_note(row.key)
     if row.state is SentState.CONFIRMED and (note in HELD or gateway.outbox.is_absent(row)):
         return note, gateway.outbox.progress_detail(row.key)
+    local = gateway.ledger.get(row.key) if row.to_host == gateway.settings.me.host else None
+    if local and local.state is InboxState.WAITING and (reason := gateway.pauses.hold_reason(local)) in NEEDS_OPERATOR:
+        return reason, local.detail
     return None
 
 
