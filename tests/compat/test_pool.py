@@ -17,6 +17,7 @@ def test_workers_on_a_released_host_serve_a_pool(broker, released, current):
         lead = attach(alpha, "lead")
         attach(beta, "stopped", role="worker", seen_from=alpha)
         worker = attach(beta, "running", role="worker", seen_from=alpha)
+        assert alpha.cli("send", "role:worker", "--any", "--budget", "60", "task").code == 3
         tasks = [send(alpha, "role:worker", f"task {number}", token=lead, any=True) for number in range(3)]
         for _ in tasks:  # the last one is withdrawn from the client that never fetches it
             (task,) = take(beta, worker)

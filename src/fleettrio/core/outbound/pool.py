@@ -146,11 +146,14 @@ class Pools:
                 found := self._roster.resolve(address), UnknownRecipient
             ):
                 return Fail(event.call, FAILED, "no-such-recipient", found.message, found.hint, found.tool_hint)
-        if not self.members.of(event.to, event.sender):
+        if not (members := self.members.of(event.to, event.sender)):
             text = (
                 f"{', '.join(event.to)} matches only you or agents on bridged hosts, which cannot take a pool's tasks"
             )
             return Fail(event.call, FAILED, "no-such-recipient", text, "send it to one agent, as NAME@HOST")
+        for host in sorted({member.host for member in members}) if event.budget else ():
+            if text := self._roster.unsupported_budget_error(host):
+                return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
         if len(self._tasks) >= MAX_TASKS or self._bytes + len(event.body) > MAX_BYTES:
             text = f"this host has queued its limit of {MAX_TASKS} pool tasks or {MAX_BYTES >> 20} MiB"
             return Fail(event.call, FAILED, "too-many", text, "wait for some to finish, or start more workers")
