@@ -6,10 +6,13 @@ import urllib.request
 
 import pytest
 
+import fleettrio
 from fleettrio._util.build_id import build_id
 from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
+from tests.support.e2e.calls import call, take
+from tests.support.e2e.responders import new_agent, responding
 
 pytestmark = pytest.mark.slow
 
@@ -75,3 +78,20 @@ def test_installed_dashboard_asks_for_a_restart(host):
         host.stop()
         host.up()
         assert fleet_error(origin, token) is None
+
+
+def test_send_waits_for_its_reply_and_a_batch_sends_nothing(host):
+    (name, worker), (_, lead) = new_agent(host), new_agent(host)
+    with host.popen("send", name, "one", "--wait", "--json", "--timeout", "60", token=lead) as waiting:
+        call(host, "reply", worker, re=take(host, worker)[0].msg_id, body=b"done")
+        assert (json.load(waiting.stdout)["answers"][0]["text"], waiting.wait()) == ("done", 0)
+    refused = host.cli("send", "--lines", "--wait", token=lead, given=json.dumps({"to": name, "text": "x"}).encode())
+    assert (refused.code, "fleettrio restart" in refused.err.rpartition("hint:")[2]) == (2, True)
+    assert take(host, worker, 0) == []
+
+
+@pytest.mark.parametrize("released", ["0.2"], indirect=True)
+def test_python_request_waits_for_its_reply(host):
+    (name, worker), (_, lead) = new_agent(host), new_agent(host)
+    with responding(host, worker), fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=lead) as client:
+        assert client.request(name, "one", timeout_s=BOUND_S).text == "ONE"

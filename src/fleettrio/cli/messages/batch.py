@@ -40,7 +40,7 @@ __all__ = ("send_and_wait", "wait")
 _MAX_CALL_S = 50.0
 _REDRAW_S = 1.0
 _INPUT_S = 0.1
-"""How long new input can go unnoticed while replies are awaited."""
+"""The interval at which the input is polled while replies are awaited."""
 _READ_AHEAD_BYTES = 32 * 1024 * 1024
 _BAR_WIDTH = 24
 _MAX_HINTED = 5

@@ -7,7 +7,7 @@ from typing import Any
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import all_failed, report, sent_entries
-from fleettrio.daemon.api.mcp.message_tools import wait_for
+from fleettrio.daemon.api.mcp.waiting import wait_for
 from fleettrio.schema import AgentView, ControlResult, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed
 from fleettrio.transports.text.sanitise import one_line

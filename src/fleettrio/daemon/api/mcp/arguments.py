@@ -43,8 +43,9 @@ class SendArgs(_Args, kw_only=True):
     """Arguments of `fleet_send`."""
 
     to: Annotated[str | list[str], Meta(description="name, name@host, role:x, or a list")] = ""
-    text: Text
-    any: Annotated[bool, Meta(description="give it to just one of `to` (e.g. role:worker), the first free")] = False
+    text: Text = ""
+    texts: Annotated[list[str], Meta(max_length=50, description="instead of text: a batch of up to 50 tasks")] = []
+    any: Annotated[bool, Meta(description="deliver only to the first free agent of `to`")] = False
     wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="what to wait for; default no")] = "no"
     wait_s: WaitS = 50
     when: When = "idle"
@@ -54,7 +55,7 @@ class SendArgs(_Args, kw_only=True):
     paths: Annotated[list[str], Meta(description="relevant files; the recipient is told if they changed")] = []
     supersedes: Annotated[str, Meta(description="id of an earlier message that this one replaces")] = ""
     remind_s: Annotated[float, Meta(ge=0, description="remind me if unanswered after this many seconds")] = 0
-    queue: Annotated[bool, Meta(description="if this host is offline, send later instead of failing")] = False
+    queue: Annotated[bool, Meta(description="if offline, send later instead of failing")] = False
     coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's lead")] = ""
 
 
@@ -63,6 +64,7 @@ class PollArgs(_Args):
 
     sender: Annotated[str, Meta(description="filter by sender")] = field(default="", name="from")
     re: Annotated[list[str], Meta(description="wait for replies to these sent message ids")] = []
+    all: Annotated[bool, Meta(description="with re: collect all replies, not just the first")] = False
     wait_s: WaitS = 50
     limit: Limit = 20
     cursor: Annotated[int, Meta(ge=0, description="omit, unless a result after this cursor was lost")] = 0
@@ -78,9 +80,13 @@ class ReplyArgs(_Args):
 class ReadArgs(_Args):
     """Arguments of `fleet_read`."""
 
-    id: str
+    id: str = ""
     offset: Annotated[int, Meta(ge=0, description="from the 'cut' line; default 0")] = 0
     escaped: Annotated[bool, Meta(description="exact bytes of an altered message")] = False
+    search: Annotated[str, Meta(description="history: words to find")] = ""
+    agent: Annotated[str, Meta(description="history: only with this agent")] = ""
+    trace: Annotated[str, Meta(description="history: only the conversation of this id")] = ""
+    before: Annotated[int, Meta(ge=0)] = 0
 
 
 class AskArgs(_Args):

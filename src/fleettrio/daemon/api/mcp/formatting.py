@@ -13,12 +13,13 @@ from fleettrio.daemon.runtime.tasks.framing import frame_metadata
 from fleettrio.errors import is_failure
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.integrations.harnesses import find_integration
-from fleettrio.schema import InboxMessage, MessageView, SendResult
+from fleettrio.schema import InboxMessage, MessageView, SendResult, Sent
 from fleettrio.transports.text.frame import frame
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 
 __all__ = (
+    "MIN_MESSAGE_BUDGET",
     "NOT_DELIVERED",
     "POLL_AGAIN",
     "all_failed",
@@ -28,6 +29,7 @@ __all__ = (
     "page",
     "report",
     "sent_entries",
+    "size_of",
     "timeout_result",
     "wakes",
     "with_warnings",
@@ -37,7 +39,7 @@ POLL_AGAIN = "nothing yet, call again"
 NOT_DELIVERED = "not_delivered"
 """Result key for the caller's failed messages, which come first in the text."""
 DEFAULT_BUDGET = 60_000
-"""Size of all messages in one result (see `_size`) for a client whose limit is not known."""
+"""Size of all messages in one result (see `size_of`) for a client whose limit is not known."""
 MIN_MESSAGE_BUDGET = 1_000
 """Reserved for each message of a result."""
 
@@ -52,7 +54,7 @@ def max_messages(call: Call, limit: int) -> int:
     return min(limit, budget_for(call) // MIN_MESSAGE_BUDGET) if call.interface.harness else limit
 
 
-def _size(call: Call, value: object) -> int:
+def size_of(call: Call, value: object) -> int:
     """Count the bytes of `value` as JSON, which is how clients show structured results."""
     data, integration = msgspec.json.encode(value), find_integration(call.interface.harness)
     return max(len(data), data.count(b"\\n") * integration.line_size) if integration else len(data)
@@ -66,7 +68,7 @@ def page(
     header = msgspec.structs.replace(
         frame_metadata(row, executor, executor.clock.now(), nonce), interface=call.interface
     )
-    return frame(header, body, budget, offset=offset, escaped=escaped, size=lambda text: _size(call, text)).framed
+    return frame(header, body, budget, offset=offset, escaped=escaped, size=lambda text: size_of(call, text)).framed
 
 
 async def messages_result(
@@ -74,7 +76,7 @@ async def messages_result(
 ) -> ToolResult:
     """Build a result that delivers messages. The caller's next call acknowledges them."""
     call.offered(cursor)
-    listed = await _frame_all(call, messages, budget_for(call) - _size(call, extra))
+    listed = await _frame_all(call, messages, budget_for(call) - size_of(call, extra))
     data = {"messages": listed, **({"cursor": cursor} if cursor else {}), **(extra or {})}
     questions = [message.short for message in messages if message.kind == Kind.ASK]
     if questions:
@@ -95,7 +97,7 @@ async def _frame_all(call: Call, messages: Sequence[InboxMessage], budget: int) 
         if message.repeat:
             data["repeat"] = True
         nonce = executor.nonces.issue(row.msg_id, row.gid)
-        budget -= _size(call, data)
+        budget -= size_of(call, data)
         text = page(
             call,
             row,
@@ -103,7 +105,7 @@ async def _frame_all(call: Call, messages: Sequence[InboxMessage], budget: int) 
             nonce,
             max(MIN_MESSAGE_BUDGET, budget - MIN_MESSAGE_BUDGET * (len(messages) - number)),
         )
-        budget -= _size(call, text)
+        budget -= size_of(call, text)
         listed.append({**data, "text": text})
     return listed
 
@@ -148,7 +150,7 @@ def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
     return ToolResult(data, "\n".join(_lines(data)), is_error=bool(views) and all(view.exit_code for view in views))
 
 
-def with_warnings(result: ToolResult, sent: SendResult) -> ToolResult:
+def with_warnings(result: ToolResult, sent: SendResult | Sent) -> ToolResult:
     """Add the warnings of a send, if any, to the result of its tool call."""
     warnings = [one_line(warning, 400) for warning in sent.warnings]
     if not warnings:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
+from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.mcp import arguments as args
+from fleettrio.daemon.api.mcp import history
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import (
     NOT_DELIVERED,
@@ -16,47 +17,79 @@ from fleettrio.daemon.api.mcp.formatting import (
     messages_result,
     page,
     report,
-    sent_entries,
     timeout_result,
     wakes,
     with_warnings,
 )
+from fleettrio.daemon.api.mcp.waiting import Progress, wait_for
 from fleettrio.daemon.api.views.lookup import Lookup
-from fleettrio.errors import is_failure
-from fleettrio.ids import Gid, short_id
-from fleettrio.schema import Body, Pulled, Waited
+from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.ids import Gid, MsgId, short_id
+from fleettrio.schema import Body, Pulled, Sent, Waited
 from fleettrio.transports.nonces import new_nonce
-from fleettrio.transports.text.sanitise import escape
-from fleettrio.wire.envelope import Kind
+from fleettrio.transports.text.sanitise import escape, one_line
 
-__all__ = ("answer", "ask", "broadcast", "fetch", "parse_recipients", "poll", "read", "reply", "send", "wait_for")
+__all__ = ("answer", "ask", "broadcast", "fetch", "parse_recipients", "poll", "read", "reply", "send")
 
 
 async def send(call: Call, params: args.SendArgs) -> ToolResult:
-    body, expires_s = params.text.encode(), params.expires_s or None
+    if bool(params.text) is bool(params.texts) or (params.coord and params.texts):
+        problem = "text is missing or empty" if not params.texts else "texts cannot be combined with text or coord"
+        raise Refusal("usage" if params.texts else "empty", f"fleet_send: {problem}", "give one message in text")
+    if params.texts:
+        return await _send_batch(call, params)
     if params.coord:
+        body, expires_s = params.text.encode(), params.expires_s or None
         result = await call.request("coord", coord_id=params.coord, body=body, expires_s=expires_s)
     else:
-        result = await call.request(
-            "send",
-            to=parse_recipients(params.to),
-            body=body,
-            when=params.when,
-            expires_s=expires_s,
-            wants_reply=None if params.wants_reply else False,
-            claim=params.claim,
-            cwd=call.cwd,
-            paths=params.paths,
-            supersedes=params.supersedes,
-            remind_s=params.remind_s,
-            any=params.any,
-            queue=params.queue,
-            call=params.wait == "answer" and params.wait_s > 0,
-        )
+        result = await call.request("send", **_send_params(call, params, params.text))
     if params.wait == "no" or not params.wait_s or all_failed(result.messages):
         return with_warnings(report(call, result.messages), result)
     ids = sorted({view.msg_id for view in result.messages})
     return with_warnings(await wait_for(call, ids, params.wait, params.wait_s), result)
+
+
+async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
+    """Send each text as a message. The result's `batch` has the ids or the error of each, in order."""
+    recipients = 1 if params.any else len(parse_recipients(params.to))
+    if recipients > 1 or params.claim or params.supersedes:
+        text = "fleet_send: texts cannot be combined with claim, supersedes or several recipients"
+        raise Refusal("usage", text, "name one agent, or share the tasks among several with any=true")
+    requests = [_send_params(call, params, text) for text in params.texts]
+    results: list[Sent] = (await call.request("send_many", messages=requests)).results
+    ids = [status.msg_id for sent in results for status in sent.messages]
+    if not ids and (error := results[0].error):
+        raise Refusal(error.reason, error.message, "" if "fleettrio" in error.hint else error.hint)
+    if params.wait == "no":
+        waited = await call.request("wait", ids=ids, until="delivered", limit_s=0.0, questions=False)
+        result = report(call, waited.messages)
+    else:
+        result = await wait_for(call, ids, params.wait, params.wait_s, gathers=True)
+    batch = [
+        f"not sent: {one_line(sent.error.message, 120)}" if sent.error else short_id(MsgId(sent.messages[0].msg_id))
+        for sent in results
+    ]
+    text = f"ids, in the order of texts: {', '.join(batch)}\n{result.text}"
+    warnings = Sent(warnings=list(dict.fromkeys(warning for sent in results for warning in sent.warnings)))
+    return with_warnings(ToolResult({"batch": batch, **result.data}, text, result.is_error), warnings)
+
+
+def _send_params(call: Call, params: args.SendArgs, text: str) -> dict[str, Any]:
+    return {
+        "to": parse_recipients(params.to),
+        "body": text.encode(),
+        "when": params.when,
+        "expires_s": params.expires_s or None,
+        "wants_reply": None if params.wants_reply else False,
+        "claim": params.claim,
+        "cwd": call.cwd,
+        "paths": params.paths,
+        "supersedes": params.supersedes,
+        "remind_s": params.remind_s,
+        "any": params.any,
+        "queue": params.queue,
+        "call": params.wait == "answer" and params.wait_s > 0,
+    }
 
 
 def parse_recipients(to: str | list[str]) -> list[str]:
@@ -66,43 +99,9 @@ def parse_recipients(to: str | list[str]) -> list[str]:
     return [name for part in to.strip("[] ").split(",") if (name := part.strip("\"' "))]
 
 
-async def wait_for(call: Call, ids: list[str], until: str, wait_s: float) -> ToolResult:
-    """Wait for replies to the caller's messages, or for their delivery receipts."""
-    waited = Waited(False, [], [], 0)
-
-    async def attempt(limit_s: float) -> bool:
-        nonlocal waited
-        waited = await call.request("wait", ids=ids, until=until, limit_s=limit_s)
-        return waited.done or bool(waited.questions)
-
-    await call.checkpoint({"re": ids, "wait_s": wait_s}, until)
-    await call.poll_with_progress(wait_s, attempt)
-    return await _wait_result(call, waited, until)
-
-
-async def _wait_result(call: Call, waited: Waited, until: str = "answer") -> ToolResult:
-    """Format the outcome of a wait: replies, questions that must be answered first, or a timeout."""
-    sent: dict[str, Any] = {"sent": sent_entries(call, waited.messages)}
-    pending = [
-        view.short for view in waited.messages if not (view.answered_by or is_failure(view.exit_code) or view.is_head)
-    ]
-    ids = sorted(set(pending))
-    if until != "answer":
-        next_step = f"To check later, call fleet_trace with id {', '.join(ids)}."
-    elif wakes(call) and not any(view.kind == Kind.ASK for view in waited.messages):
-        next_step = f"You can end your turn; replies will wake you. Or keep waiting: fleet_poll(re={json.dumps(ids)})"
-    else:
-        next_step = f"To keep waiting: fleet_poll(re={json.dumps(ids)})"
-    next_step = call.interface.qualify(next_step)
-    if waited.answers or waited.questions:
-        extra = {**sent, "next": f"More replies are pending. {next_step}"} if pending else sent
-        return await messages_result(call, [*waited.answers, *waited.questions], waited.cursor, extra)
-    return report(call, waited.messages) if waited.done else timeout_result(sent, f"Sent. Do not resend. {next_step}")
-
-
 async def poll(call: Call, params: args.PollArgs) -> ToolResult:
     if params.re:
-        return await wait_for(call, params.re, call.until, params.wait_s)
+        return await wait_for(call, params.re, call.until, params.wait_s, gathers=params.all)
     return await fetch(call, sender=params.sender, limit=params.limit, wait_s=params.wait_s)
 
 
@@ -127,15 +126,22 @@ async def fetch(call: Call, *, sender: str, limit: int, wait_s: float) -> ToolRe
 
 
 async def read(call: Call, params: args.ReadArgs) -> ToolResult:
-    """Return one page of a received message. This is a look-up, so its nonce confirms no delivery."""
+    """Return one page of a message, or of the history. This is a look-up, so its nonce confirms no delivery."""
+    if not params.id:
+        return await history.search(call, params)
     found: Body = await call.request("body", id=params.id)
-    row = await Lookup(call.context.executor).to_read(found.msg_id, Gid(call.caller.gid))
-    body = row.about.encode() or found.body
+    row = await Lookup(call.context.executor).readable(found.msg_id, Gid(call.caller.gid))
+    body = (isinstance(row, InboxRow) and row.about.encode()) or found.body
     short, length = short_id(row.msg_id), len(escape(body) if params.escaped else found.text)
     if params.offset and params.offset >= length:
         text = f"offset {params.offset} is past the end of message {short} ({length} characters)"
         raise Refusal("usage", text, "use the offset from the 'cut' line, or 0 to start again")
-    text = page(call, row, body, new_nonce(), budget_for(call), params.offset, escaped=params.escaped)
+    if isinstance(row, InboxRow):
+        text = page(call, row, body, new_nonce(), budget_for(call), params.offset, escaped=params.escaped)
+    else:
+        view = sent_view(row, call.context.executor.gateway, call.context.executor.clock.now().wall)
+        whole = escape(body) if params.escaped else found.text
+        text = history.record(call, short, view.sender, view.recipient, whole, budget_for(call), params.offset)
     return ToolResult({"id": short, "text": text}, text)
 
 
@@ -150,7 +156,9 @@ async def ask(call: Call, params: args.AskArgs) -> ToolResult:
         "ask", to=params.to, body=params.text.encode(), timeout_s=params.timeout_s, limit_s=0.0
     )
     if waited.done or all_failed(waited.messages):
-        return await _wait_result(call, waited)
+        progress = Progress(call)
+        progress.add(waited)
+        return await progress.result()
     return await wait_for(call, [waited.messages[0].msg_id], "answer", params.wait_s)
 
 

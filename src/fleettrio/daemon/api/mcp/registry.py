@@ -135,7 +135,10 @@ TOOLS = (
         "Fetch new messages, waiting up to wait_s. Call it again only if the result says so.",
         args.PollArgs,
         message_tools.poll,
-        ignores=(_Ignored("from limit", "with re", lambda given: given.re),),
+        ignores=(
+            _Ignored("from limit", "with re", lambda given: given.re),
+            _Ignored("all", "without re", lambda given: not given.re),
+        ),
     ),
     Tool(
         "fleet_reply",
@@ -145,10 +148,14 @@ TOOLS = (
     ),
     Tool(
         "fleet_read",
-        "Read a message that was cut or only announced, page by page.",
+        "Read a message that was cut or only announced, page by page. Without id, list or search your history.",
         args.ReadArgs,
         message_tools.read,
         True,
+        ignores=(
+            _Ignored("search agent trace before", "with id", lambda given: given.id),
+            _Ignored("offset escaped", "without id", lambda given: not given.id),
+        ),
     ),
     Tool(
         "fleet_ask",

@@ -67,7 +67,7 @@ def test_reminder_delay_may_be_zero_but_not_below_a_millisecond() -> None:
         ("fleet_send", {"expires_s": "soon"}, "expires_s .* 0,"),
         ("fleet_ask", {"timeout_s": 0}, "timeout_s .* 0 .* 3600,"),
         ("fleet_send", {"when": "soon"}, "when .* idle, now, turn"),
-        ("fleet_poll", {"limit": 0}, "from, re, wait_s, limit, cursor"),
+        ("fleet_poll", {"limit": 0}, "from, re, all, wait_s, limit, cursor"),
     ],
 )
 def test_tool_error_lists_the_valid_values(tool: str, arguments: dict[str, object], hint: str) -> None:
