@@ -53,8 +53,16 @@ def _key(message: MessageView) -> tuple[str, str]:
 
 
 def _latest(records: Sequence[MessageView]) -> MessageView:
-    """Select the record with a message's state: the recipient's, unless the sender's has the outcome of its turn."""
-    return min(records, key=lambda record: (record.state not in ("answered", "ended"), record.direction != "in"))
+    """Select the record with a message's state: the recipient's, unless the sender's says more.
+
+    Only the sender's has the outcome of the agent's turn, and another host's record does not mention a pause.
+    """
+    by_word = {state_word(record.state, record.reason): record for record in records}
+    if outcome := by_word.get("answered") or by_word.get("ended"):
+        return outcome
+    if by_word.keys() == {"queued", "held"}:
+        return by_word["held"]
+    return min(records, key=lambda record: record.direction != "in")
 
 
 def _side(message: MessageView) -> str:
@@ -94,7 +102,7 @@ def _fields(message: MessageView, latest: MessageView) -> list[tuple[str, str]]:
 
 
 def _format_body(message: MessageView) -> str:
-    """Format the body's size and preview. Senders store no body, only a preview or a control request's summary."""
+    """Format the body's size and preview. A sender's record may have no size, as for a control request."""
     preview = one_line(message.preview, 60)
     if message.direction == "out" and not message.size:
         return preview
@@ -132,7 +140,7 @@ def print_messages(records: Sequence[MessageView], *, owner: str = "") -> None:
     for record in records:
         by_key.setdefault(_key(record), []).append(record)
     messages = [_latest(sides) for sides in by_key.values()]
-    previews = {_key(record): record.preview for record in records if record.preview}
+    previews = {record.msg_id: record.preview for record in records if record.preview}
     addresses = {"FROM": [message.sender for message in messages], "TO": [message.recipient for message in messages]}
     shown = {name: cells for name, cells in addresses.items() if not owner or set(cells) != {owner}}
     print_table(
@@ -143,7 +151,7 @@ def print_messages(records: Sequence[MessageView], *, owner: str = "") -> None:
                 format_time(message.ts),
                 *(cells[index] for cells in shown.values()),
                 state_label(message.state, message.reason),
-                message.sentence if message.is_head else previews.get(_key(message), message.kind.lower()),
+                message.sentence if message.is_head else previews.get(message.msg_id, message.kind.lower()),
             )
             for index, message in enumerate(messages)
         ),

@@ -407,6 +407,12 @@ def test_show_omits_duplicate_fields_of_local_message(cli: Cli, daemon: FakeDaem
     assert re.findall(r"state +(\S+)", shown) == ["delivered"]
 
 
+def test_trace_shows_a_pause_that_only_the_sender_reports(cli, daemon) -> None:
+    records = [view(state="waiting", reason="paused"), view(direction="in", state="waiting")]
+    daemon.answers["trace"] = schema.Traced(TRACE, records, [], [])
+    assert "held(paused)" in cli("trace", "9f31c2d4").text.split()
+
+
 @pytest.mark.parametrize("outcome", ["answered", "ended"])
 def test_show_and_sent_list_agree_on_outcome_that_only_the_sender_knows(cli, daemon, outcome) -> None:
     sent, received = view(state=outcome), view(direction="in", state="injected")

@@ -35,7 +35,7 @@ __all__ = (
     "why_refused",
 )
 
-_COMMANDS = {"retry": "`fleettrio send --retry {id}` and the same body", "list": "`fleettrio list`"}
+_COMMANDS = {"retry": "`fleettrio send --retry {id}`", "list": "`fleettrio list`"}
 _TOOLS = {"retry": "fleet_send", "list": "fleet_list"}
 
 FAILED: Mapping[str, str] = {

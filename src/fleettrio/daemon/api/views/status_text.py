@@ -170,7 +170,7 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
         return f"expired: it never arrived at {row.to_host}, so it was not delivered to {recipient}"
     if row.kind in RETRYABLE_KINDS and row.to_host not in gateway.roster.bridged and gateway.outbox.is_absent(row):
         # No tool can resend under the same id, and a new message could be delivered as well as this one.
-        retry = f"it is safe to resend the same body: fleettrio send --retry {short_id(row.msg_id)}"
+        retry = f"it is safe to resend: fleettrio send --retry {short_id(row.msg_id)}"
         return f"not received by {row.to_host} yet: still at the broker, or lost; {retry}"
     formatter = _BY_KIND.get(row.kind)
     return formatter(row, recipient) if formatter else ""
