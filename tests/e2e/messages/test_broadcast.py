@@ -56,7 +56,7 @@ def test_broadcast_counts_outcomes_of_all_recipients(fleet: Fleet, room: TmuxRoo
     done = alpha.cli("broadcast", "all hands", "--wait=delivered", "--expires", "25", "--timeout", "90", token=lead)
     head, *members = done.text.splitlines()
     assert head.endswith("7 of 8 delivered, 1 expired"), done.text + done.err
-    assert sorted(line.split()[0] for line in members if line.endswith("injected")) == sorted(
+    assert sorted(line.split()[0] for line in members if line.endswith("delivered")) == sorted(
         f"{name}@{host}" for host, names in WORKERS.items() for name in names
     )
     assert done.code == 4
