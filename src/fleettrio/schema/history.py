@@ -59,7 +59,7 @@ class HistoryMessage(msgspec.Struct, kw_only=True):
     kind: str
     """The message type, such as `SEND`, `REPLY` or `ASK`."""
     state: str
-    """The delivery state, as for `show`."""
+    """The delivery state, as for `show`, or `answered` once the message has a reply."""
     reason: str = ""
     """A machine-readable reason for the state, if any."""
     framed: str = ""

@@ -160,11 +160,14 @@ async def test_page_of_long_messages_is_bounded(store, monkeypatch):
 
 
 async def test_pool_task_is_found_under_a_worker_that_got_it_after_indexing(store):
-    await write(store, sent(1, "task", gid="", pool="role:worker"))
+    task = sent(1, "task", pool="role:worker")
+    await write(store, task)
+    await write(store, received(1, "task", state=InboxState.RECALLED))
     await index_all(store)
-    await write(store, sent(1, "task", gid=OTHER, pool="role:worker", at=NOW + 9))
-    (entry,) = (await store.history.search(Filter(agents=frozenset({OTHER})), 5)).entries
-    assert entry.row.gid == OTHER
+    await write(store, RecordSent(sent(1, "task", gid=OTHER, pool="role:worker").row, task.row))
+    for wanted in (Filter(agents=frozenset({OTHER})), Filter(viewer=LEAD)):
+        (entry,) = (await store.history.search(wanted, 5)).entries
+        assert entry.row.gid == OTHER
 
 
 @pytest.mark.parametrize("keep_sent", [True, False])

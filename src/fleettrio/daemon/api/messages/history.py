@@ -50,7 +50,7 @@ class HistoryMethods:
             before=params.before,
         )
         page = await self._archive.search(wanted, params.limit)
-        parties = {party for row, _ in page.entries for party in (row.sender, row.gid)}
+        parties = {party for entry in page.entries for party in (entry.row.sender, entry.row.gid)}
         former = await self._archive.former_names([gid for gid in parties if not self._gateway.roster.knows(gid)])
         messages = [self._message(entry, former, viewer if params.framed else None) for entry in page.entries]
         return schema.HistoryResult(messages, bool(page.before), page.before)
@@ -90,7 +90,7 @@ class HistoryMethods:
             trace_id=row.trace_id,
             re=row.re,
             kind=row.kind,
-            state=view.state,
+            state="answered" if entry.is_answered else view.state,
             reason=view.reason,
             framed=quote(view.short, sender, to, entry.body, new_nonce()) if is_quoted else "",
         )

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.daemon.store import queries
 from fleettrio.daemon.store.history import index
 from fleettrio.daemon.store.history.texts import Text, fold, read_texts
@@ -27,8 +27,12 @@ MAX_PAGE_BYTES = 2 * 1024 * 1024
 
 _BLOCKS = index.BLOCKS_BEFORE.format("tags, iif(?3, words, x'')") + " AND coalesce(newest >= ?2, true)"
 _BODIES = "SELECT rowid, body FROM bus WHERE rowid >= ? AND rowid < ? AND typeof(body) = 'blob'"
-# A broadcast is represented by its parent row, which has no host, and a pool's task by its latest row.
-_SENT = f"SELECT {OUTBOX.columns} FROM outbox WHERE msg_id = ? ORDER BY to_host <> '', at DESC LIMIT 1"
+# A broadcast is represented by its parent row, which has no host.
+_SENT = f"SELECT {OUTBOX.columns} FROM outbox WHERE msg_id = ? AND sender = ? ORDER BY to_host <> '' LIMIT 1"
+_REPLIES = (
+    "SELECT re, sender FROM outbox WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM outbox WHERE ts >= ?"
+    " AND trace_id IN (SELECT value FROM json_each(?))) AND re IS NOT NULL AND state <> 'failed'"
+)
 _COPIES = "SELECT rowid FROM bus WHERE msg_id = ? AND +rowid >= ?"
 _NAMED = "SELECT gid FROM former_agent WHERE name = ?1 AND (?2 IN (host, '') OR host = '' AND ?3)"
 _NAMES = "SELECT gid, name FROM former_agent WHERE gid IN (SELECT value FROM json_each(?))"
@@ -49,10 +53,12 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Entry(NamedTuple):
-    """A message, with the recipient's row if this host received it and otherwise the sender's."""
+    """A message, with the sender's row if the viewer may see it, and otherwise the recipient's."""
 
     row: InboxRow | SentRow
     body: bytes
+    is_answered: bool = False
+    """Whether this is a recipient's row, and the recipient has replied."""
 
 
 class Page(NamedTuple):
@@ -80,12 +86,22 @@ def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
             if len(found) == limit or size >= MAX_PAGE_BYTES:
                 before = text.position + 1
                 break
-            if row := _intact_row(connection, text):
+            if row := _intact_row(connection, text, wanted.viewer):
                 found[key] = Entry(row, text.body)
                 size += len(text.body)
             else:
                 damaged.append(text.msg_id)
-    return Page([*reversed(found.values())], before, damaged)
+    replied = _replied_to(connection, [entry.row for entry in found.values() if isinstance(entry.row, InboxRow)])
+    entries = [entry._replace(is_answered=entry.row.key in replied) for entry in reversed(found.values())]
+    return Page(entries, before, damaged)
+
+
+def _replied_to(connection: sqlite3.Connection, rows: Sequence[InboxRow]) -> set[Key]:
+    """Return the keys of those received messages that have a reply. The ledger records this only for push delivery."""
+    if not rows:
+        return set()
+    earliest, traces = min(row.arrived_at for row in rows), json.dumps([row.trace_id for row in rows])
+    return set(connection.execute(_REPLIES, (earliest, traces))) & {row.key for row in rows}
 
 
 def _candidates(connection: sqlite3.Connection, wanted: Filter, words: Sequence[bytes]) -> Generator[Text]:
@@ -131,14 +147,18 @@ def _copies_from(connection: sqlite3.Connection, text: Text, position: int) -> l
     return [copy for copy in read_texts(connection, later) if copy.sender == text.sender] if later else []
 
 
-def _intact_row(connection: sqlite3.Connection, text: Text) -> InboxRow | SentRow | None:
-    """Return the row of a text, or None if the text does not have that row's hash."""
+def _intact_row(connection: sqlite3.Connection, text: Text, viewer: Gid | None) -> InboxRow | SentRow | None:
+    """Return the row that describes a text to `viewer`, or None if the text does not have its hash.
+
+    The sender's row is preferred, because only it has the reply and a pool task's final recipient.
+    """
+    values = connection.execute(_SENT, (text.msg_id, text.sender)).fetchone()
+    sent = OUTBOX.row(values) if values and viewer in (None, text.sender) else None
     if text.gid == SENT_TEXT:
-        row = OUTBOX.row(connection.execute(_SENT, (text.msg_id,)).fetchone())
-        return row if queries.is_intact(row.header, text.body, row.leaf) else None
+        return sent if sent and queries.is_intact(sent.header, text.body, sent.leaf) else None
     keys = [(text.msg_id, text.gid)]
     _, damaged = queries.messages(connection, keys)
-    return None if damaged else queries.received(connection, keys)[0]
+    return None if damaged else sent or queries.received(connection, keys)[0]
 
 
 def former_agents(connection: sqlite3.Connection, name: str, host: str, is_local: bool) -> list[Gid]:

@@ -50,6 +50,7 @@ async def api(tmp_path):
 
 async def test_local_messages_appear_once_and_only_to_their_parties(api):
     task = await api.send("lead", "worker", b"task")
+    await api.call("worker", "pull")
     await api.call("worker", "reply", re=task.msg_id, body=b"done")
     await api.call("lead", "broadcast", group="team", body=b"news")
     conversation = [("lead@alpha", "worker@alpha", "task"), ("worker@alpha", "lead@alpha", "done")]
@@ -57,6 +58,7 @@ async def test_local_messages_appear_once_and_only_to_their_parties(api):
     assert news[::2] == ("lead@alpha", "news")
     for name in ("lead", "worker", "human"):
         assert await api.lines(name) == [*conversation, news]
+        assert (await api.call(name, "history")).messages[0].state == "answered"
     assert await api.lines("human", trace=task.short) == conversation
     for filters in ({"search": "task"}, {"trace": task.trace_id}):
         assert await api.lines("stranger", **filters) == []
