@@ -189,6 +189,7 @@ def test_batch_outlives_the_daemon(fleet, alpha, lead, stop):
         alpha.up()
         code, results = ended(batch)
     assert (code, texts(results)) == (0, {n: [f"JOB {n}"] for n in range(1, count + 1)})
+    assert {result["messages"][0]["state"] for result in results.values()} == {"answered"}
     assert len(received) == count
     assert inbox(alpha, lead) == []
 
@@ -303,3 +304,11 @@ def test_batch_that_starts_offline_fails_fast_unless_a_line_is_queued(fleet, alp
 def test_only_the_operator_sets_a_budget(alpha, lead):
     name, _ = new_agent(alpha)
     assert [alpha.cli("send", name, "x", "--budget", "80", token=token).code for token in (lead, None)] == [3, 0]
+
+
+def test_cancel_says_when_it_is_too_late(alpha, lead):
+    name, worker = new_agent(alpha)
+    sent = send(alpha, name, token=lead)
+    take(alpha, worker)
+    done = alpha.cli("cancel", sent.short, token=lead)
+    assert (done.code, done.err.startswith("error:")) == (3, True)

@@ -18,7 +18,7 @@ from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, p
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
 from fleettrio.client.rivals import losers
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
-from fleettrio.states import state_label
+from fleettrio.states import state_label, state_word
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -68,8 +68,8 @@ def describe(message: MessageView) -> str:
         due = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(message.at / 1000))
         delay = _duration((message.at - message.ts) / 1000)
         return f"{one_line(message.recipient, 40)}  scheduled for {due} (in {delay})"
-    if message.state == "queued":  # it has not left this host, and the status text says why
-        return f"{one_line(message.recipient, 40)}  {one_line(message.sentence, 300)}"
+    if message.state == "queued":  # it has not left this host, and the status text says why, and for whom
+        return one_line(message.sentence, 300)
     return f"{one_line(message.recipient, 40)}  {one_line(state_label(message.state, message.reason), 28)}"
 
 
@@ -266,7 +266,9 @@ class Waiter:
             elif view in failed:
                 print_error(f"{view.short} to {view.recipient}: {view.sentence}", f"fleettrio show {view.short}")
             elif _key(view) in self._pending:
-                note(f"still waiting: {view.short} to {view.recipient}: {view.sentence}")
+                is_explained = state_word(view.state, view.reason) == "held" and _key(view) in self._reasons
+                status = state_label(view.state, view.reason) if is_explained else view.sentence
+                note(f"still waiting: {view.short} to {view.recipient}: {status}")
             elif view.answered_by and self._until == "answer" and _key(view) not in self._received:
                 from fleettrio.ids import short_id
 

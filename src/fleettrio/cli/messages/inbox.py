@@ -11,7 +11,7 @@ from fleettrio.cli.common.body import flush, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import print_details, print_messages
 from fleettrio.cli.common.options import DURATION, json_option
-from fleettrio.cli.common.output import echo, note, print_json
+from fleettrio.cli.common.output import echo, note, print_error, print_json
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.schema import (
@@ -147,7 +147,9 @@ def cancel(message_id: str, as_json: bool) -> int:
     with connect() as client:
         shown: Shown = client.call("cancel", Cancel(message_id))
     print_details(shown, as_json=as_json)
-    return _cancel_exit_code(shown.messages)
+    if (code := _cancel_exit_code(shown.messages)) == FAILED:
+        print_error(f"too late to cancel {shown.messages[0].short}: it was already delivered or had failed")
+    return code
 
 
 def _cancel_exit_code(views: Sequence[MessageView]) -> int:

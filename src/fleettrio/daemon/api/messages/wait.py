@@ -194,11 +194,17 @@ class WaitMethods:
 
     async def _views(self, rows: Sequence[SentRow], caller: Caller) -> list[schema.MessageView]:
         """Build the views of awaited messages, which also show a hold on the reply."""
+        rows = [self._with_reply_recorded(row) for row in rows]
         views, now = await self._viewer.sent(rows, tools=caller.uses_tools), self._executor.clock.now()
         return [
             with_hold(view, row, self._gateway, now, tools=caller.uses_tools)
             for view, row in zip(views, in_order(rows), strict=True)
         ]
+
+    def _with_reply_recorded(self, row: SentRow) -> SentRow:
+        """Update a row that the core returned with its reply, just before it recorded the message as answered."""
+        latest = self._gateway.outbox.latest(row)
+        return latest if row.answered_by and latest.answered_by == row.answered_by else row
 
     async def _stored_replies(self, rows: Sequence[SentRow], offered: set[Key]) -> list[Key]:
         """Return the keys of the replies that were delivered to another call. A failed one must not be used."""
