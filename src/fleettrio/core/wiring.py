@@ -141,7 +141,7 @@ class Components:
         self.loader = RowLoader(self.ledger, self.outbox)
 
     def _build_inbound(self, settings: Settings, restored: RestoredState) -> None:
-        self.depths = Depths(settings.me)
+        self.depths = Depths(settings.me, self._count_injection)
         self.loop_guard = LoopGuard(settings, self.depths, self.ledger, self.roster, self.outbox.get)
         self.inbox = Inbox(
             self.ledger,
@@ -430,6 +430,9 @@ class Components:
             on_failed=self.pools.suspend,
             on_recovered=(self.spawns.recovered, self.stops.recovered, self.bridge.start, self.pools.start),
         )
+
+    def _count_injection(self, gid: Gid) -> None:
+        self.inbox.push_delivery.count_injection(gid)
 
     def _undo_job(self, action: RecordJob, now: Now) -> None:
         (self.nudges.undo if action.row.what == NUDGE else self.scheduler.undo_record)(action, now)

@@ -55,6 +55,8 @@ class _AgentState(msgspec.Struct):
     since: WallMs = WallMs(0)
     answered: Key | None = None
     """A message that the agent replied to before its injection finished."""
+    counted: Key | None = None
+    """The message that was last passed to `on_delivered`."""
     may_have_screen_holds: bool = True
 
 
@@ -219,7 +221,7 @@ class PushDelivery:
         actions: list[Action] = []
         if row is not None and row.state is InboxState.INJECTING:
             if event.outcome != "nothing-written":
-                self._on_delivered(row)
+                self._count(row)
             match "submitted" if self._agent(gid).answered == (msg_id, gid) else event.outcome:
                 case "submitted":
                     actions = self._ledger.finish(row, now, InboxState.INJECTED, via=via, detail=detail)
@@ -233,6 +235,17 @@ class PushDelivery:
             self.not_ready(gid, detail, now)
             return actions
         return [*actions, *self._next(gid, now)]
+
+    def count_injection(self, gid: Gid) -> None:
+        """Count the message that is being injected, because a quick agent can send before the transport reports."""
+        if row := self.current_injection(gid):
+            self._count(row)
+
+    def _count(self, row: InboxRow) -> None:
+        agent = self._agent(row.gid)
+        if agent.counted != row.key:
+            agent.counted = row.key
+            self._on_delivered(row)
 
     def _unconfirmed_reason(self, row: InboxRow) -> str:
         """Return the reason code for `unconfirmed`. Text typed mid-turn may still be withdrawn by the operator."""

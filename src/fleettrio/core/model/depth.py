@@ -15,7 +15,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
@@ -58,8 +58,10 @@ class _Turns(msgspec.Struct):
 class Depths:
     """Tracks the messages that each local agent receives, to compute the depth of those that it sends."""
 
-    def __init__(self, me: GatewayIdentity) -> None:
+    def __init__(self, me: GatewayIdentity, on_sending: Callable[[Gid], None]) -> None:
         self._me = me
+        self._on_sending = on_sending
+        """Records a delivery that the agent may already be acting on, although its transport has not reported it."""
         self._turns: dict[Gid, _Turns] = {}
 
     def start(self, rows: Iterable[InboxRow]) -> None:
@@ -75,6 +77,7 @@ class Depths:
         """Return the depth and trace of a message that the local entity `sender` sends now."""
         if sender == self._me.human:
             return ORIGIN
+        self._on_sending(sender)
         deepest = self._turns[sender].deepest if sender in self._turns else ORIGIN
         return HopContext(deepest.depth + 1, deepest.trace_id)
 

@@ -297,3 +297,19 @@ def test_identical_pool_tasks_sent_as_calls_are_neither_held_nor_delayed(fleet):
         beta.reply(task, "two")
         world.settle()
         assert collect(world, alpha, alpha.await_answer(task, "one"))
+
+
+def test_budget_holds_agents_that_answer_before_their_transport_reports_the_delivery() -> None:
+    world, alpha, beta = agent_pair()
+    sides = [(beta, "two", "one@alpha"), (alpha, "one", "two@beta")]
+    msg_id = alpha.send("two@beta", sender="one")
+    for number in range(200):
+        host, name, peer = sides[number % 2]
+        world.settle()
+        if host.row(msg_id, name).held:
+            break
+        world.clock.advance(2)  # stay below the rate limit
+        host.ready(msg_id, name)
+        received, msg_id = msg_id, host.send(peer, sender=name)
+        host.finish_write(received, name)
+    assert number == 50
