@@ -99,7 +99,7 @@ def test_batch_outlasts_a_late_worker_a_killed_one_and_a_restart_of_the_sender(f
 
 def test_command_that_outlasts_its_daemon_keeps_its_task_and_its_reply(tmp_path):
     script = f"""cat >> {tmp_path}/ran; while [ -e {tmp_path}/hold ]; do sleep 0.05; done; touch {tmp_path}/done
-    exec {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" result"""
+    {shlex.join(COMMAND)} show "$FLEETTRIO_MSG_ID" --body | {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" -"""
     with Fleet(None, "solo") as fleet:
         solo = fleet["solo"]
         lead = attach(solo, "lead")

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 
 from fleettrio import __version__
-from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
+from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
+from fleettrio.client.link import RECONNECT_S
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,22 +21,33 @@ if TYPE_CHECKING:
 
     _L = TypeVar("_L", bound=Link)
 
-__all__ = ("attach_with_env", "connect", "connect_as", "reload_daemon", "try_connect")
+__all__ = ("attach_with_env", "connect", "connect_as", "is_unattended", "reload_daemon", "try_connect")
 
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 
 
-def connect(*, warns: bool = True) -> Client:
+def connect(*, warns: bool = True, waits: bool = True) -> Client:
     """Connect to the daemon. Raise `DaemonMissing` (exit code 7) if it is not running."""
     from fleettrio.client.connection import Client
     from fleettrio.config.paths import resolve_paths
 
-    return connect_as(Client, resolve_paths(os.environ).socket, warns=warns)
+    return connect_as(Client, resolve_paths(os.environ).socket, warns=warns, waits=waits)
 
 
-def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = True) -> _L:
-    """Connect to the socket at `path` with the given kind of client. If `warns`, report a daemon of another version."""
-    client = kind.connect(path, os.environ.get(TOKEN_VARIABLE, ""))
+def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = True, waits: bool = True) -> _L:
+    """Connect to the socket at `path` with the given kind of client. If `warns`, report a daemon of another version.
+
+    If `waits`, an unattended command waits for a daemon that is restarting.
+    """
+    deadline = time.monotonic() + (RECONNECT_S if waits and is_unattended() else 0.0)
+    while True:
+        try:
+            client = kind.connect(path, os.environ.get(TOKEN_VARIABLE, ""))
+            break
+        except (DaemonMissing, DaemonEnded):
+            if time.monotonic() >= deadline:
+                raise
+        time.sleep(0.1)
     if warns and client.welcome.version != __version__:
         print(
             f"note: the daemon is version {client.welcome.version} but this command is {__version__}; "
@@ -44,10 +57,15 @@ def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = Tr
     return client
 
 
+def is_unattended() -> bool:
+    """Return whether this runs within the command of a `--command` agent, where nobody could repeat it."""
+    return "FLEETTRIO_MSG_ID" in os.environ
+
+
 def try_connect(*, warns: bool = True) -> Client | None:
     """Connect to the daemon, or return None if it is not running."""
     try:
-        return connect(warns=warns)
+        return connect(warns=warns, waits=False)
     except DaemonMissing:
         return None
 

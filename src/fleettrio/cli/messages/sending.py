@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
-import time
 
+from fleettrio.cli.common.connect import is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, worst_exit
-from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
-from fleettrio.client.link import RECONNECT_S
+from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
 from fleettrio.errors import UNKNOWN
 
 TYPE_CHECKING = False
@@ -91,20 +91,16 @@ def _submit_call(client: Link, request: dict[str, Any]) -> SendResult:
 
 
 def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str) -> SendResult:
-    """Send a reply. In the command of a `--command` agent, nobody could repeat it, so wait for a restarting daemon."""
-    is_unattended = "FLEETTRIO_MSG_ID" in os.environ
-    request = {"re": re, "body": body, "key": key or (os.urandom(16).hex() if is_unattended else "")}
-    deadline = time.monotonic() + (RECONNECT_S if is_unattended else 0.0)
-    first_loss: ConnectionLost | None = None
-    while True:
-        try:
-            with connect() as client:
+    """Send a reply. An unattended command repeats the request once if the daemon stops before it responds."""
+    request = {"re": re, "body": body, "key": key or (os.urandom(16).hex() if is_unattended() else "")}
+    try:
+        with connect() as client:
+            return submit(client, "reply", request)
+    except ConnectionLost as unknown:
+        if is_unattended() and isinstance(unknown.__context__, DaemonEnded):
+            with contextlib.suppress(DaemonMissing), connect() as client:
                 return submit(client, "reply", request)
-        except (DaemonMissing, ConnectionLost) as problem:
-            first_loss = first_loss or (problem if isinstance(problem, ConnectionLost) else None)
-            if time.monotonic() >= deadline or isinstance(problem.__context__, KeyboardInterrupt):
-                raise first_loss or problem from None
-        time.sleep(0.1)
+        raise
 
 
 def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: float, as_json: bool) -> int:
