@@ -200,7 +200,7 @@ def test_expiry_is_raised_by_a_request_and_reported_after_a_send(host, connect):
     failures = []
     caller, worker = connect(host, on_failure=failures.append), connect(host)
     with pytest.raises(fleettrio.MessageExpired):
-        caller.request(worker.address, "one", expires_s=0.05)
+        caller.request(worker.address, "one", expires_s=0.5)
     sent = caller.send(worker.address, "two", expires_s=0.2)
     wait_until("the failure is reported", lambda: caller.receive(0.05) or failures)
     assert [line.split()[0] for line in failures] == [sent.deliveries[0].short]

@@ -136,8 +136,7 @@ def test_final_output_is_sent_as_automatic_reply(host: Host, room: TmuxRoom, lea
     (reply,) = wait_until("the lead has an answer", lambda: replies(host, lead, short))
 
     assert "I looked: all is well." in host.ok("show", reply.short, "--body", token=lead).text
-    wait_state(host, short, "answered")
-    assert "answered (auto)" in host.ok("show", short).text
+    assert wait_state(host, short, "answered").reason == "auto"
 
 
 def test_automatic_reply_reaches_lead_on_another_host(fleet: Fleet, room: TmuxRoom) -> None:

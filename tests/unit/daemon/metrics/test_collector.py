@@ -7,6 +7,7 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fleettrio.core.inbound import push
 from fleettrio.core.model.events import StoreFailed
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.state.ledger import RecipientQueue
@@ -59,6 +60,7 @@ async def test_only_the_fullest_inboxes_are_named_but_all_are_in_the_totals(tmp_
     names = [f"w{number}" for number in range(MAX_NAMED + 10)]
     agents = [agent(name, "alpha", takes="pull", transport="pull") for name in (*names, "large")]
     limits = InboxLimits(messages=10, bytes=1_000)
+    monkeypatch.setattr(push, "HOLD_REPORT_S", 3_600.0)  # that timer may walk the queues
     async with running("alpha", tmp_path, MemoryBroker(), agents, connected=False, limits=limits) as host:
         for number, name in enumerate([*names, *names[5:]]):
             await host.send(name, str(number).encode())
