@@ -247,6 +247,7 @@ class Components:
             self.loader,
             self.timers,
             self.hold_reports,
+            is_withdrawal=self._is_withdrawal,
         )
         self.peer_tracker = PeerTracker(
             me,
@@ -280,6 +281,7 @@ class Components:
             Members(self.roster, self.links),
             self.outbound,
             self.outbox,
+            self.ledger,
             self.calls,
             self.timers,
             (job for job in restored.jobs if job.what == TASK),
@@ -433,6 +435,9 @@ class Components:
 
     def _count_injection(self, gid: Gid) -> None:
         self.inbox.push_delivery.count_injection(gid)
+
+    def _is_withdrawal(self, row: SentRow) -> bool:
+        return self.pools.may_hand_out(row)
 
     def _undo_job(self, action: RecordJob, now: Now) -> None:
         (self.nudges.undo if action.row.what == NUDGE else self.scheduler.undo_record)(action, now)

@@ -191,6 +191,8 @@ class QuestionItem(Record, frozen=True, kw_only=True):
     gid: Annotated[Gid, a_gid]
     leaf: Annotated[Leaf, a_leaf]
     expires_at: Annotated[WallMs, a_number]
+    if_unseen: Annotated[bool, a_flag] = False
+    """In a RECALL: leave the message as it is if a client has ever fetched it."""
 
 
 class Question(Body, frozen=True, kw_only=True):

@@ -161,6 +161,11 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def key(self) -> Key:
         return self.msg_id, self.gid
 
+    @property
+    def may_be_seen(self) -> bool:
+        """Whether a client may have fetched this open message."""
+        return self.state is InboxState.OFFERED or self.repeat
+
 
 class SentState(enum.StrEnum):
     """The state of `(msgId, gid)` at the sender. `docs/reference/states.md` lists the transitions."""

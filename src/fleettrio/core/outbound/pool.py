@@ -10,7 +10,7 @@ member that gets it. A job holds the request for as long as the task may be hand
 Invariants:
 1. A task returns to the queue only if no copy of it can be delivered: a timeout never suffices.
 2. A task that has waited in a member's inbox for `OVERDUE_S` is withdrawn with a recall, if a member that is known to
-   be running has nothing to do. The recall fails if a client has fetched the task.
+   be running has nothing to do. One that a client has ever fetched stays, so that it is still redelivered there.
 3. A task never goes again to a member whose host has recorded an outcome for it, since that host would refuse the id.
 4. A task whose publish has no result, or that the broker lost, is resent to the same member.
 5. The wait for the reply to an `unconfirmed` task ends when its member is seen not to work on it, so that a batch
@@ -36,6 +36,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.pool_members import HOLD_S, Members
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.outbound.stored_send import load_request, restore_send, store_send
+from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import SLOW_LINK, Outbox
 from fleettrio.core.state.outcomes import is_open, refusal_reason
 from fleettrio.errors import FAILED, MalformedEnvelope
@@ -75,6 +76,7 @@ class Pools:
         members: Members,
         outbound: Sender,
         outbox: Outbox,
+        ledger: Ledger,
         calls: CallRegistry,
         timers: Timers,
         jobs: Iterable[ScheduledJob],
@@ -84,6 +86,7 @@ class Pools:
         self.members = members
         self._outbound = outbound
         self._outbox = outbox
+        self._ledger = ledger
         self._calls = calls
         self._timers = timers
         self._tasks: dict[MsgId, _Task] = {}
@@ -167,6 +170,10 @@ class Pools:
             return []
         self._dequeue(task)
         return [DropJob(task.job)]
+
+    def may_hand_out(self, row: SentRow) -> bool:
+        """Return whether `row` is a task that would go to another member if it were recalled."""
+        return row.msg_id in self._tasks
 
     def position(self, row: SentRow) -> int:
         """Return how many tasks of the same sender and pool are ahead of a queued one."""
@@ -270,7 +277,9 @@ class Pools:
             if now.mono < check_at or is_being_sent or row.recalling or not self.members.is_reachable(row, now):
                 continue
             task, self._handed_out[msg_id] = self._tasks[msg_id], Seconds(now.mono + OVERDUE_S)
-            if row.reason != LOOP and self._has_taker(task, reserved, now):
+            received = self._ledger.get(row.key)
+            must_stay = row.reason == LOOP or (received is not None and received.may_be_seen)
+            if not must_stay and self._has_taker(task, reserved, now):
                 actions += self._outbound.cancel(CancelRequested(NO_CALL, row), now)
             elif row.state is SentState.OUTCOME_UNKNOWN or self._outbox.is_absent(row):
                 resend = RetryRequested(NO_CALL, row, load_request(task.job.request)["body"])

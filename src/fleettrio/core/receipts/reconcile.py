@@ -15,7 +15,7 @@ could only be answered `absent`, so it omits messages that still await the broke
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -66,6 +66,8 @@ class Reconciler:
         loader: RowLoader,
         timers: Timers,
         hold_reports: HoldReports,
+        *,
+        is_withdrawal: Callable[[SentRow], bool],
     ) -> None:
         self._timers = timers
         self._retry_delays: dict[tuple[str, HostId], float] = {}
@@ -79,6 +81,8 @@ class Reconciler:
         self._loader = loader
         self._recall_limiter = RateLimiter(RECALL_RATE)
         self._hold_reports = hold_reports
+        self._is_withdrawal = is_withdrawal
+        """Whether a recall serves to give a pool task to another member, which only an unseen one allows."""
         self.timer_handlers: TimerHandlers = {
             **hold_reports.timer_handlers,
             "bound": self._on_deadline,
@@ -161,10 +165,16 @@ class Reconciler:
         actions: list[Action] = []
         for start in range(0, len(rows), MAX_RECEIPTS_PER_BATCH):
             batch = rows[start : start + MAX_RECEIPTS_PER_BATCH]
-            items = tuple(QuestionItem(msg_id=r.msg_id, gid=r.gid, leaf=r.leaf, expires_at=r.expires_at) for r in batch)
+            items = tuple(self._item(kind, row) for row in batch)
             envelope = control(self._me, kind, host, trace_id=batch[0].trace_id, now=now)
             actions.append(self._links.publish(ForControl(), envelope, Question(items=items).to_bytes()))
         return actions
+
+    def _item(self, kind: Kind, row: SentRow) -> QuestionItem:
+        if_unseen = kind == Kind.RECALL and self._is_withdrawal(row)
+        return QuestionItem(
+            msg_id=row.msg_id, gid=row.gid, leaf=row.leaf, expires_at=row.expires_at, if_unseen=if_unseen
+        )
 
     # --- answering requests
 
@@ -203,7 +213,7 @@ class Reconciler:
                     self._inbox.ledger.recent.put(key, row)
                     actions.append(RecordInbox(row))
                     row = marker_for_host(row, host)
-                elif row is not None:
+                elif row is not None and not (item.if_unseen and row.may_be_seen):
                     row, more = self._inbox.recall(row, now)
                     actions += more
                 outcomes.append(self._outcome(item, row, host, now))

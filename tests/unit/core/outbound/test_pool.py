@@ -207,14 +207,17 @@ def test_task_is_withdrawn_from_a_stopped_client_only_for_one_that_is_running(ho
 
 
 @pytest.mark.parametrize("host", ["alpha", "beta"])
-def test_task_that_a_client_has_fetched_goes_to_nobody_else(host: str) -> None:
+def test_task_that_a_client_has_fetched_stays_with_it_until_it_is_cancelled(host: str) -> None:
     fleet = Pool(f"slow@{host}", takes="pull")
     (task,) = fleet.send()
     fleet.hosts["slow"].pull("slow")
     fleet.join("other@beta")
     fleet.wait(30)
     fleet.hosts["slow"].run(ask.CallEnded(None, "s", gone=True))
-    fleet.wait(5)
+    fleet.wait(130)  # the recall is repeated
+    assert (fleet.holder(task), fleet.hosts["slow"].state(task, "slow")) == ("slow", "waiting")
+    fleet.alpha.cancel(task)
+    fleet.wait(1)
     assert (fleet.holder(task), fleet.alpha.sent_state(task)) == ("slow", "unconfirmed(offered)")
 
 
