@@ -122,6 +122,7 @@ def test_budget_survives_restarts_and_the_waiting_caller_is_told_of_the_hold(fle
     assert [(view.state, view.reason) for view in waited.messages] == [("held", "loop")]
     with alpha.popen("wait", task.msg_id, token=one_token) as waiting:
         assert any(b"fleettrio resume" in line and b"beta" in line for line in waiting.stderr)
+        assert alpha.cli("resume", task.msg_id).code == 3  # beta holds it, and has granted alpha nothing
         beta.ok("resume", task.msg_id)
         take(beta, two_token)
         call(beta, "reply", two_token, re=task.msg_id, body=b"agreed")

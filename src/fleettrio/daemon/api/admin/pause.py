@@ -17,6 +17,7 @@ from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.views import reasons
+from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR, hold_of
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.reasons import NOT_GRANTED, refusal_of, why_refused
 from fleettrio.daemon.runtime.calls import CallFailed
@@ -85,7 +86,19 @@ class PauseMethods:
             )
             for host in hosts
         ]
+        holders = set() if on else self._holders(target)
+        for result in results:
+            if result.state == "refused" and result.host in holders:
+                result.state = "failed"
+                result.sentence = f"it still holds a message, so run this command there; {result.sentence}"
         return schema.Paused(label, results)
+
+    def _holders(self, target: str) -> set[str]:
+        """Return the hosts that are known to hold a message from this one, in the trace `target` or in any."""
+        now = self._executor.clock.now()
+        rows = (row for row in self._gateway.outbox.open_rows() if target in (ALL, row.trace_id))
+        holds = ((row.to_host, hold_of(row, self._gateway, now)) for row in rows)
+        return {host for host, held in holds if held and not held.queued and held.reason in NEEDS_OPERATOR}
 
     async def _check_budget_support(self, trace_id: str) -> None:
         """Raise `CallError` if a host that takes part in the trace would ignore a budget."""
