@@ -146,7 +146,7 @@ class ProcessTransport:
                 if os.lseek(source, 0, os.SEEK_CUR) >= size or status == 0:
                     return Delivery(DeliveryOutcome.SUBMITTED, f"process {child.pid}", saw_work=True)
                 if status is not None:
-                    return Delivery.unconfirmed(f"the command exited with code {status} before reading the message")
+                    return Delivery.unconfirmed(f"the command exited with code {status} without reading its input")
                 await backoff.pause()
         return Delivery.unconfirmed(f"the command did not read the message within {self._read_bound_s:g} s")
 

@@ -127,7 +127,8 @@ def attach(
     again = "" if attached.is_new else " again, with its previous id and inbox"
     if attached.found and not as_json:
         note(one_line(f"found: {attached.found}", 300))
-    return _print_token(attached, f"is attached{again}; run the line above in its shell", as_json=as_json)
+    advice = "its command gets this token by itself" if command else "run the line above in its shell"
+    return _print_token(attached, f"is attached{again}; {advice}", as_json=as_json)
 
 
 def _resolve_pane(pane: str, *, here: bool) -> str:

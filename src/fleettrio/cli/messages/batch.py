@@ -31,7 +31,7 @@ from fleettrio.client.connection import CallFailed, Client, ConnectionLost, Daem
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.client.pool import Pool
 from fleettrio.config.paths import resolve_paths
-from fleettrio.errors import FAILED, UNKNOWN, USAGE, WAITING
+from fleettrio.errors import FAILED, UNKNOWN, USAGE, WAITING, is_failure
 from fleettrio.ids import MsgId, short_id
 from fleettrio.schema import MessageView, NotSent, SentStatus, Show, Wait
 
@@ -229,7 +229,7 @@ class _Runner:
             codes.add(FAILED)
         self._printed += [reply.msg_id for reply in task.replies]
         self._codes.append(worst_code(codes))
-        self._failed += bool(self._codes[-1])
+        self._failed += is_failure(self._codes[-1])
 
     def _finish(self) -> int:
         """Print the results that remain, and return the exit code."""
@@ -245,6 +245,8 @@ class _Runner:
         run(self._pool.close())
         if self._failed and self._as_json:
             note(f"{self._failed} of {self.total} failed; {FAILURE_HINT}")
+        if (unknown := self._codes.count(UNKNOWN)) and self._as_json:
+            note(f"{unknown} of {self.total} may or may not have been delivered")
         if ids := sorted({msg_id for task in unfinished for msg_id, _ in task.open}):
             listed = " ".join(short_id(MsgId(msg_id)) for msg_id in ids) if len(ids) <= _MAX_HINTED else "ID..."
             note(f"still waiting for {len(unfinished)} of {self.total}; to continue: fleettrio wait {listed}")

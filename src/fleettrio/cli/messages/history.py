@@ -74,7 +74,7 @@ def history(agent: str, search: str, since: int | None, trace: str, limit: int |
         print_json(result)
         return 0
     if result.more:
-        note(f"showing the newest {len(result.messages)} messages; use --limit 0 to see all")
+        note("older messages are not shown; use --limit 0 to see all")
     if not result.messages:
         note("no matching messages" if agent or search or trace or since else "no messages")
     _print(result.messages)

@@ -151,7 +151,7 @@ def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
     if not to:
         raise ValueError("to: at least one recipient is required")
     if ("text" in fields) is ("body" in fields):
-        raise ValueError("exactly one of `text` and `body` is required")
+        raise ValueError(f"exactly one of `text` and `body` is required, but the keys are: {', '.join(fields)[:200]}")
     name = "text" if "text" in fields else "body"
     if not isinstance(content := fields[name], str):
         raise ValueError(f"{name}: must be a string")

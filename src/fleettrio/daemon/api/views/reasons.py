@@ -35,8 +35,8 @@ __all__ = (
     "why_refused",
 )
 
-_COMMANDS = {"retry": "`fleettrio send --retry {id}`", "list": "`fleettrio list`"}
-_TOOLS = {"retry": "fleet_send", "list": "fleet_list"}
+_COMMANDS = {"retry": "`fleettrio send --retry {id}`", "list": "`fleettrio list`", "queue": "--queue"}
+_TOOLS = {"retry": "fleet_send", "list": "fleet_list", "queue": "queue=true"}
 
 FAILED: Mapping[str, str] = {
     "abandoned": "the asker stopped waiting",
@@ -44,7 +44,8 @@ FAILED: Mapping[str, str] = {
     "bridge-unavailable": "the bridge's spool could not be written; run `fleettrio doctor`, then resend with {retry}",
     "bridge-untrusted": "the message was not sent",
     "broker-blocked": "the broker has a memory or disk alarm; once it clears, resend with {retry}",
-    "broker-unreachable": "the broker was unreachable, so the message never left this host; resend with {retry}",
+    "broker-unreachable": "the broker was unreachable, so the message never left this host; resend with {retry}, or "
+    "send with {queue} to wait for the broker",
     "busy": "too many messages were queued for the broker; resend with {retry}",
     "claim-undecided": "the message's claim could not be decided",
     "crash-suspect": "{host} crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",
@@ -107,7 +108,7 @@ REFUSALS: Mapping[str, str] = {
 
 HELD: Mapping[str, str] = {
     "claim": "the claim has not been granted to any recipient yet",
-    "loop": "agents are replying to each other in a loop; to continue, run `fleettrio resume {id}` on {host}",
+    "loop": "the messages look like a loop; to continue, run `fleettrio resume {id}` on {host}",
     "not-ready": "it cannot be delivered yet",
     "paused": "delivery is paused; `fleettrio status` on {host} shows who paused it and how to resume",
     "screen": "delivery is blocked; run `fleettrio doctor` on {host}",
