@@ -1,4 +1,4 @@
-"""What an agent writes while its host has no broker arrives once, even after a crash."""
+"""Messages written without a broker connection arrive once, even after a crash."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ __all__ = ("MAX_BYTES", "MAX_MESSAGES", "Backlog")
 MAX_MESSAGES, MAX_BYTES = 10_000, 256 * 1024 * 1024
 """The limits past which `send --queue` is refused. A reply never is."""
 WINDOW = 256
-"""How many stored messages may await a confirm."""
+"""The maximum number of stored messages that await a confirm."""
 RETRY_S = 10.0
 _UNSENT = AWAITING_CONFIRM | {SentState.QUEUED, SentState.OUTCOME_UNKNOWN}
 _LINK_DOWN = ("broker-unreachable", "broker-blocked")

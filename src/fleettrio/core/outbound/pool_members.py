@@ -28,7 +28,7 @@ __all__ = ("HOLD_S", "Members")
 HOLD_S = 10.0
 MAX_REST_S = 60.0
 STATUS_LAG_S = DEBOUNCE_S + 0.5
-"""How long a remote agent may still be announced as working after its turn."""
+"""The time after its turn for which a remote agent may still be announced as working."""
 _MAX_RECORDS = 4_096
 
 

@@ -1,4 +1,4 @@
-"""What `send` passes to the daemon for pools, queued sends, calls and retries."""
+"""The requests that `send` makes for pools, queued sends, calls and retries."""
 
 import msgspec
 import pytest
