@@ -149,8 +149,7 @@ def test_automatic_reply_reaches_lead_on_another_host(fleet: Fleet, room: TmuxRo
 
     (reply,) = wait_until("the lead has an answer", lambda: replies(alpha, token, short))
     assert "seen from afar" in alpha.ok("show", reply.short, "--body", token=token).text
-    wait_state(alpha, short, "answered")
-    assert "answered (auto)" in alpha.ok("show", short).text
+    assert wait_state(alpha, short, "answered").reason == "auto"
 
 
 def test_interrupt_is_detected_from_session_file_and_sends_no_reply(host: Host, room: TmuxRoom, lead: str) -> None:

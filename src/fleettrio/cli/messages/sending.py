@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 
 from fleettrio.cli.common.connect import is_unattended
@@ -97,10 +96,13 @@ def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str) -> S
         with connect() as client:
             return submit(client, "reply", request)
     except ConnectionLost as unknown:
-        if is_unattended() and isinstance(unknown.__context__, DaemonEnded):
-            with contextlib.suppress(DaemonMissing), connect() as client:
+        if not (is_unattended() and isinstance(unknown.__context__, DaemonEnded)):
+            raise
+        try:
+            with connect() as client:
                 return submit(client, "reply", request)
-        raise
+        except DaemonMissing:
+            raise unknown from None
 
 
 def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: float, as_json: bool) -> int:
