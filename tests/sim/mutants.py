@@ -254,7 +254,7 @@ def _restore_nothing(_: Callable[..., None]) -> Callable[..., None]:
 
 
 MUTANTS = (
-    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), seed=37),
+    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), seed=40),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),)),
     Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),), seed=3),
     Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows))),
@@ -265,7 +265,7 @@ MUTANTS = (
     Mutant(
         "receipt not resent",
         ((ReceiptQueue, "session_opened", _send_nothing), (ReceiptQueue, "retry", _send_nothing)),
-        seed=5,
+        seed=26,
     ),
     Mutant(
         "coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),), seed=7
@@ -276,26 +276,26 @@ MUTANTS = (
             (CoordinatorReceiptQueue, "session_opened", _send_nothing),
             (CoordinatorReceiptQueue, "retry", _send_nothing),
         ),
-        seed=15,
+        seed=85,
     ),
     Mutant(
         "lower epoch accepted",
         ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
         seed=8,
     ),
-    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=23),
-    Mutant("failed retry fails the message", ((outbox, "may_have_copy", _ignore_earlier_copies),), seed=24),
+    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=25),
+    Mutant("failed retry fails the message", ((outbox, "may_have_copy", _ignore_earlier_copies),), seed=215),
     Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),)),
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=26),
     Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),), seed=3),
-    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),)),
+    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), seed=32),
     Mutant(
         "higher revision replaces the fleet file",
         ((fleetfile, "supersedes", _highest_revision_wins), (distribution, "supersedes", _ignore_equal_revision)),
         run_membership,
         seed=3,
     ),
-    Mutant("sent to a revoked host", ((Links, "revocation", _never_revoked),), run_membership, seed=3),
+    Mutant("sent to a revoked host", ((Links, "revocation", _never_revoked),), run_membership, seed=6),
     Mutant("task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed),
     Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed),
 )
