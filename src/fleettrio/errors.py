@@ -55,6 +55,7 @@ __all__ = (
     "StoreError",
     "TlsMismatch",
     "TopologyMissing",
+    "Undecryptable",
     "UnsupportedVersion",
     "VirtualHostRefused",
     "WireError",
@@ -108,6 +109,12 @@ class UnsupportedVersion(WireError):
     """A message uses a newer major version of the wire format."""
 
     reason = "version"
+
+
+class Undecryptable(WireError):
+    """A sealed message cannot be opened, or its content does not match its signed header."""
+
+    reason = "undecryptable"
 
 
 class BrokerUnavailable(FleetTrioError):

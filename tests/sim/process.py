@@ -19,6 +19,7 @@ from fleettrio.daemon.runtime.realm import CoordinatorRealm
 from fleettrio.daemon.runtime.tasks.store_reads import read
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Gid, Now, Seconds
+from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Signer, Verifier
 from tests.sim.delivery import DeliveryWorker
 from tests.sim.disk import SyncStore
@@ -83,13 +84,13 @@ class Process:
             stall_detector=self._stall_detector,
             calls=self.calls,
         )
-        signer = Signer(FLEET, host.name, 1, seed_of(host.name))
-        self.links = [Sessions(self, self.executor, host.broker, signer, Verifier(host.fleet))]
+        signer, opener = Signer(FLEET, host.name, 1, seed_of(host.name)), Opener([seed_of(host.name)])
+        self.links = [Sessions(self, self.executor, host.broker, signer, Verifier(host.fleet, opener))]
         if host.coordinator is not None:
             leads = host.coordinator.fleet
             signer = Signer(leads.fleet_id, host.name, 1, seed_of(host.name))
             realm = CoordinatorRealm(self.executor)
-            self.links.append(Sessions(self, realm, host.world.leads, signer, Verifier(leads)))
+            self.links.append(Sessions(self, realm, host.world.leads, signer, Verifier(leads, opener)))
         self.workers: dict[Gid, DeliveryWorker] = {}
         self._frozen_until = 0.0
         self._sweep_at: float | None = None

@@ -33,6 +33,7 @@ from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
 from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker, MemorySession
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
+from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Signer, Verifier
 from tests.support.core.builders import FLEET, TRACE, agent, fleet_of, gid_of, operator_entity, seed_of
 
@@ -165,7 +166,7 @@ class RuntimeHost:
         self.executor = Executor(
             gateway, store, clock, watch_send, read_send, drift_checks=drift_send, **executor_options
         )
-        self.verifier = Verifier(gateway.fleet)
+        self.verifier = Verifier(gateway.fleet, Opener([seed_of(name)]))
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.panes: dict[Gid, Pane] = {}
         self.stopping = trio.Event()

@@ -67,6 +67,8 @@ class Bridge:
     def _spooled(self, event: Spooled, now: Now) -> list[Action]:
         purpose, publish = self._link.complete(event.id)
         kind = publish.envelope.kind
+        if event.leaf:
+            self._outbox.written([row.key for row in publish.sent], event.leaf)
         if event.result == "confirmed":
             for row in publish.sent:
                 self._outbox.set_bridge_stage(row.key, BridgeStage.SPOOLED)

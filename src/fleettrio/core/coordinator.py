@@ -24,6 +24,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
@@ -225,7 +226,9 @@ class Coordination:
         loader: RowLoader,
         outbound: Sender,
         calls: CallRegistry,
+        encryption: Encryption,
     ) -> None:
+        self._encryption = encryption
         self._leads = leads
         self.link = link
         self._links = links
@@ -343,17 +346,21 @@ class Coordination:
         self.link.record_activity(now.mono)
         envelope = event.message.envelope
         try:
-            if isinstance(event.owner, LeadQueue):
-                return [*self._accept(event.owner, event.message, now), AtCoordinator(Ack(event.tag))]
-            if envelope.kind in _RECEIPT_KINDS:
-                return self._on_receipts(event.tag, event.message, now)
-            raise Refused("unknown-kind", f"{envelope.kind} is not accepted through the coordinator's broker")
+            self._encryption.check(envelope)
+            return [*self._route(event, now), *self._encryption.on_accepted(envelope)]
         except MalformedEnvelope as error:
             reason, detail = "malformed", str(error)
         except Refused as refused:
             reason, detail = refused.reason, refused.detail
         refusal = Refusal(reason, detail, envelope, event.message.leaf, True, envelope.host, envelope.trace_id)
         return self._refuse(event.tag, refusal, now)
+
+    def _route(self, event: Arrived, now: Now) -> list[Action]:
+        if isinstance(event.owner, LeadQueue):
+            return [*self._accept(event.owner, event.message, now), AtCoordinator(Ack(event.tag))]
+        if (kind := event.message.envelope.kind) not in _RECEIPT_KINDS:
+            raise Refused("unknown-kind", f"{kind} is not accepted through the coordinator's broker")
+        return self._on_receipts(event.tag, event.message, now)
 
     def _accept(self, owner: LeadQueue, verified: VerifiedEnvelope, now: Now) -> list[Action]:
         envelope = verified.envelope
@@ -385,7 +392,7 @@ class Coordination:
             is_party = False
             for receipt, loaded in zip(receipts, rows, strict=True):
                 row = self._outbox.get(receipt.key) or loaded
-                is_ours = row is not None and row.kind == Kind.COORD and row.leaf == receipt.leaf
+                is_ours = row is not None and row.kind == Kind.COORD and row.has_leaf(receipt.leaf)
                 source = receipt_source(receipt, row, verified.envelope, grants) if row and is_ours else ""
                 if row is None or not source:
                     trace_id, state = verified.envelope.trace_id, receipt.state[:64]

@@ -45,6 +45,8 @@ class Gateway:
         self.roster = components.roster
         self.link = components.link
         self.links = components.links
+        self.encryption = components.encryption
+        self.coordinator_encryption = components.coordinator_encryption
         self.ledger = components.ledger
         self.outbox = components.outbox
         self.leads = components.leads

@@ -29,6 +29,7 @@ from fleettrio.core.control.trace import Traces
 from fleettrio.core.coordinator import Coordination, CoordinatorReceiptQueue, LeadDirectory
 from fleettrio.core.dispatch import Dispatcher
 from fleettrio.core.fleet.directory import Directories
+from fleettrio.core.fleet.encryption import ANNOUNCED, Encryption, setting_name
 from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.links import Links
@@ -77,6 +78,8 @@ from fleettrio.wire.envelope import Kind
 
 __all__ = ("Components",)
 
+_ANNOUNCED_KINDS = (*SUPPORTED_KINDS, ANNOUNCED)
+
 
 class Components:
     """The components of one gateway, constructed in dependency order."""
@@ -123,7 +126,10 @@ class Components:
         self.leads = LeadDirectory(settings, self.roster)
         self.link = BrokerLink(self.timers, standalone=settings.standalone)
         self.coordinator_link = BrokerLink(self.timers, standalone=not self.leads.is_configured, is_coordinator=True)
-        self.links = Links(self.link, self.coordinator_link, settings.bridged)
+        self._build_encryption(settings, restored)
+        self.links = Links(
+            self.link, self.coordinator_link, settings.bridged, (self.encryption, self.coordinator_encryption)
+        )
         self.outbox = Outbox(restored.sent, self.roster, self.calls, self.timers, callbacks=self)
         self.coordinator_receipts = CoordinatorReceiptQueue(
             self.leads.me, Links(self.coordinator_link), self.timers, self.roster, by_kind={}, callbacks=self
@@ -139,6 +145,23 @@ class Components:
         )
         self.ledger = Ledger(self.roster, self.receipts, self.timers, settings.limits)
         self.loader = RowLoader(self.ledger, self.outbox)
+
+    def _build_encryption(self, settings: Settings, restored: RestoredState) -> None:
+        self.encryption = Encryption(
+            settings.me.host,
+            lambda: self.trust.fleet,
+            setting_name(settings.me.fleet_id),
+            settings.opens,
+            restored.peers,
+            is_required=settings.requires_encryption,
+        )
+        self.coordinator_encryption = Encryption(
+            settings.me.host,
+            lambda: self.leads.fleet,
+            setting_name(self.leads.me.fleet_id, is_coordinator=True),
+            settings.coordinator.opens if settings.coordinator else "",
+            is_required=settings.requires_encryption,
+        )
 
     def _build_inbound(self, settings: Settings, restored: RestoredState) -> None:
         self.depths = Depths(settings.me, self._count_injection)
@@ -173,7 +196,7 @@ class Components:
             self.epochs,
             version=settings.version,
             trace_id=settings.trace_id,
-            kinds=SUPPORTED_KINDS,
+            kinds=_ANNOUNCED_KINDS,
             profiles=tuple(profile.name for profile in settings.profiles),
         )
 
@@ -256,8 +279,10 @@ class Components:
             self.timers,
             self.presence,
             self.offsets,
+            self.encryption,
             trace_id=settings.trace_id,
             on_peer_online=self._peer_online,
+            on_forget=self._forget_encryption,
         )
         self.outbound = Sender(
             me,
@@ -361,7 +386,7 @@ class Components:
 
     def _build_bridge(self, settings: Settings) -> None:
         self.directories = Directories(
-            settings, self.roster, self.links, self.timers, self.epochs, kinds=SUPPORTED_KINDS
+            settings, self.roster, self.links, self.timers, self.epochs, self.encryption, kinds=_ANNOUNCED_KINDS
         )
         self.bridge = Bridge(
             self.links.bridge,
@@ -394,6 +419,7 @@ class Components:
             self.loader,
             self.outbound,
             self.calls,
+            self.coordinator_encryption,
         )
 
     def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
@@ -430,7 +456,14 @@ class Components:
                 DropBody: self.backlog.undo_drop,
             },
             on_failed=self.pools.suspend,
-            on_recovered=(self.spawns.recovered, self.stops.recovered, self.bridge.start, self.pools.start),
+            on_recovered=(
+                self.spawns.recovered,
+                self.stops.recovered,
+                self.bridge.start,
+                self.pools.start,
+                self.encryption.record,
+                self.coordinator_encryption.record,
+            ),
         )
 
     def _count_injection(self, gid: Gid) -> None:
@@ -449,6 +482,9 @@ class Components:
     def _peer_online(self, host: HostId, now: Now) -> list[Action]:
         return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now)]
 
+    def _forget_encryption(self, host: HostId) -> list[Action]:
+        return [*self.encryption.forget(host), *self.coordinator_encryption.forget(host)]
+
     def _dispatcher(self) -> Dispatcher:
         receipts = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME, Kind.NO_WAITER, Kind.TOO_LATE)
         return Dispatcher(
@@ -457,6 +493,7 @@ class Components:
             self.loader,
             self.control_server,
             self.refusals,
+            self.encryption,
             messages={Kind.ASK: self.responder.arrive},
             responses={Kind.ANSWER: self.pending_asks.receive_answer},
             control={

@@ -31,7 +31,7 @@ from fleettrio.bridge.amq.root import Root
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.control import pause
-from fleettrio.core.fleet import epochs
+from fleettrio.core.fleet import encryption, epochs
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.inbound import budgets
 from fleettrio.core.model import actions as do
@@ -157,7 +157,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         )
         verifier = Verifier(identity.fleet)
         trust = TrustReloader(config, identity, verifier, executor)
-        rotator = KeyRotator(config.paths, identity, executor, trust.reload)
+        rotator = KeyRotator(config.paths, identity, executor, verifier.opener, trust.reload)
         stopping = trio.Event()
         _apply_problems(identity, gateway, store)
         token = read_operator_token(config.paths) or ""
@@ -281,18 +281,19 @@ def _gateway_identity(identity: Identity, fleet_id: FleetId) -> GatewayIdentity:
     )
 
 
-def _coordinator(config: Config, identity: Identity) -> CoordinatorSettings | None:
+def _coordinator(config: Config, identity: Identity, stored: Mapping[str, str]) -> CoordinatorSettings | None:
     """Return this host's coordinator settings, or None if it has no coordinator or lacks that fleet file."""
     section, fleet = config.coordinator, load_fleet(config.paths.of_coordinator)
     if not section.uris or fleet is None:
         return None
     me = _gateway_identity(identity, fleet.fleet_id)
-    return CoordinatorSettings(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet)
+    opens = stored.get(encryption.setting_name(fleet.fleet_id, is_coordinator=True), "")
+    return CoordinatorSettings(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet, opens=opens)
 
 
 def build_gateway(config: Config, identity: Identity, contents: StoreContents, now: WallMs) -> Gateway:
     """Build this host's gateway from its configuration, its identity and the contents of its store."""
-    me, coordinator = _gateway_identity(identity, identity.fleet_id), _coordinator(config, identity)
+    me, coordinator = _gateway_identity(identity, identity.fleet_id), _coordinator(config, identity, contents.settings)
     is_missing = bool(config.coordinator.uris) and coordinator is None
     no_coordinator = "the coordinator's fleet file has not been imported yet" if is_missing else ""
     entities = {entity.gid: entity for entity in contents.entities}
@@ -315,6 +316,8 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             receipt_delay_s=RECEIPT_DELAY_S,
             limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes),
             budgets=contents.settings.get(budgets.SETTING, ""),
+            opens=contents.settings.get(encryption.setting_name(me.fleet_id), ""),
+            requires_encryption=config.host.encryption == "required",
             loops=LoopLimits(
                 budget=config.loops.budget,
                 repeats=config.loops.repeats,

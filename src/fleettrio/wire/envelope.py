@@ -87,6 +87,11 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
     repeats: int | None = None
     budget: int | None = None
     budget_at: WallMs | None = None
+    opens: int | None = None
+    """The version of `wire.sealing` that the signing host can open."""
+    blind: bytes | None = None
+    sealed: bytes | None = None
+    """If the body is an encrypted message, the leaf of that message."""
     extra: Mapping[str, Value] = msgspec.field(default_factory=dict)
     """Fields of a later minor version: covered by the signature, otherwise ignored."""
 
@@ -141,6 +146,9 @@ _FIELDS = (
     Field("repeats", "repeats", Form.NUMBER, "0 to 65536", maximum=2**16),
     Field("budget", "budget", Form.NUMBER, f"1 to {MAX_BUDGET}", minimum=1, maximum=MAX_BUDGET),
     Field("budgetAt", "budget_at", Form.NUMBER, "0 to 2^53", maximum=2**53),
+    Field("opens", "opens", Form.NUMBER, "1 to 65536", minimum=1, maximum=2**16),
+    Field("blind", "blind", Form.BYTES, "16 bytes", minimum=16, maximum=16),
+    Field("sealed", "sealed", Form.BYTES, "32 bytes", minimum=32, maximum=32),
 )
 
 _REQUIRED = ("kind", "msgId", "traceId", "from", "fromSalt", "to", "host", "keyGen", "ts", "expiresAt")

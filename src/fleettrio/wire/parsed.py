@@ -12,6 +12,7 @@ from fleettrio.ids import Leaf
 from fleettrio.wire.envelope import Envelope, decode_envelope
 from fleettrio.wire.gids import is_name, is_trace_id
 from fleettrio.wire.headers import RawHeaders
+from fleettrio.wire.sealing import MAX_OVERHEAD
 
 __all__ = ("Parsed", "Refusal", "parse_delivery", "parse_many")
 
@@ -25,10 +26,16 @@ class Parsed(msgspec.Struct, frozen=True, gc=False):
     sig: bytes
     proof: bytes
     leaf: Leaf
+    """The hash of the signed bytes, which refusals and dead-letter reports quote."""
     headers: RawHeaders
     root: bytes
     count: int
     """The number of messages in the signed batch."""
+
+    @property
+    def message_leaf(self) -> Leaf:
+        """The hash that identifies the message. Unlike `leaf`, it is the same each time that the message is sealed."""
+        return Leaf(self.envelope.sealed or self.leaf)
 
 
 class Refusal(msgspec.Struct, frozen=True):
@@ -48,7 +55,7 @@ class Refusal(msgspec.Struct, frozen=True):
 
 
 def parse_delivery(headers: RawHeaders, body: bytes, *, body_limit: int) -> Parsed | Refusal:
-    """Parse a delivery without verifying its signature. `body_limit` is in bytes.
+    """Parse a delivery without verifying its signature. `body_limit` is in bytes, before encryption.
 
     Returns a `Refusal` with the reason `malformed` for invalid data, or `version` for a newer major version.
     """
@@ -62,7 +69,7 @@ def parse_many(deliveries: Iterable[tuple[RawHeaders, bytes]], *, body_limit: in
     messages: list[tuple[bytes, bytes, bytes]] = []
     for headers, body in deliveries:
         header, sig = headers.fleet, headers.sig
-        if headers.problem or header is None or sig is None or len(body) > body_limit:
+        if headers.problem or header is None or sig is None or len(body) > body_limit + MAX_OVERHEAD:
             results.append(_unreadable(headers, body, body_limit))
         else:
             complete.append((len(results), headers, sig))
@@ -77,7 +84,9 @@ def parse_many(deliveries: Iterable[tuple[RawHeaders, bytes]], *, body_limit: in
         except (MalformedEnvelope, UnsupportedVersion) as error:
             results[index] = msgspec.structs.replace(_malformed(str(error), header, leaf), reason=error.reason)
             continue
-        if len(hashed) == 3:
+        if len(body) > body_limit and envelope.sealed is None:
+            results[index] = _unreadable(headers, body, body_limit)
+        elif len(hashed) == 3:
             results[index] = Parsed(envelope, header, body, sig, proof, leaf, headers, hashed[1], hashed[2])
         else:
             results[index] = _malformed(hashed[1], header, leaf)

@@ -11,6 +11,7 @@ from typing import Annotated, ClassVar
 
 from fleettrio.wire.gids import is_name
 from fleettrio.wire.records import Body, Record, a_number, a_word, bytes_of, bytes_up_to, form, list_of, one_of
+from fleettrio.wire.sealing import MAX_OVERHEAD
 
 __all__ = (
     "MAX_CONNECTIONS",
@@ -69,7 +70,7 @@ class InnerMessage(Record, frozen=True, kw_only=True):
     fleet: Annotated[bytes, bytes_up_to(4096)]
     sig: Annotated[bytes, bytes_of(64)]
     proof: Annotated[bytes, bytes_up_to(260)] = b""
-    body: Annotated[bytes, bytes_up_to(MAX_INNER_BODY)]
+    body: Annotated[bytes, bytes_up_to(MAX_INNER_BODY + MAX_OVERHEAD)]
     trail: Annotated[tuple[Region, ...], list_of(MAX_TTL)] = ()
     """The regions that the message visited before the packet's, if it is following a host that has moved."""
 

@@ -6,6 +6,7 @@
 2. Only a `VerifiedEnvelope` is processed further, and only the verifier creates one. The exception is `of_neighbour`,
    for senders on this host, where local caller identification replaces the signature.
 3. Nothing is cached before it is verified. Only valid signatures are cached, and only until the fleet changes.
+4. A sealed message is opened last, and a `VerifiedEnvelope` holds the message that was inside it.
 """
 
 from __future__ import annotations
@@ -25,12 +26,13 @@ from fleettrio._accel import (
     merkle,
     verify_many,
 )
-from fleettrio.errors import ProtocolMisuse
+from fleettrio.errors import ProtocolMisuse, Undecryptable
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, WallMs
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.fleet import Fleet, grant_for
 from fleettrio.wire.gids import derive_gid, is_fleet_id
 from fleettrio.wire.parsed import Parsed, Refusal, parse_delivery, parse_many
+from fleettrio.wire.sealing import SEALED_KINDS, Opener, Sealer
 
 __all__ = (
     "MAX_BATCH",
@@ -64,6 +66,7 @@ REFUSAL_REASONS = (
     "conflict",
     "expired",
     "future",
+    "undecryptable",
 )
 """All refusal reasons, in the order in which they are checked."""
 
@@ -73,7 +76,7 @@ SKEW_MS = 30_000
 KnownLeaf = bytes
 """The hash of the message already stored under the same msgId and queue owner."""
 
-_SEAL = object()
+_TOKEN = object()
 _KINDS = frozenset(Kind)
 
 
@@ -95,6 +98,7 @@ class Signer:
         self.fleet_id = fleet_id
         self.host = host
         self.key_gen = key_gen
+        self.sealer = Sealer()
         self._secret_keys: dict[int, bytes] = {}
         self.add_key(key_gen, seed)
 
@@ -136,19 +140,20 @@ class VerifiedEnvelope(msgspec.Struct, frozen=True, gc=False):
     header: bytes
     body: bytes
     sig: bytes
+    """Empty, like `proof`, for a local message and for one that was sealed, whose signature covers other bytes."""
     proof: bytes
     leaf: Leaf
-    seal: object
+    token: object
 
     def __post_init__(self) -> None:
-        if self.seal is not _SEAL:
+        if self.token is not _TOKEN:
             raise ProtocolMisuse("only the verifier may create a VerifiedEnvelope")
-        msgspec.structs.force_setattr(self, "seal", None)  # so that a modified copy fails this check
+        msgspec.structs.force_setattr(self, "token", None)  # so that a modified copy fails this check
 
     @classmethod
     def of_neighbour(cls, envelope: Envelope, header: bytes, body: bytes) -> VerifiedEnvelope:
         """Wrap an unsigned message from a sender on this host, whom the local API has already identified."""
-        return cls(envelope, header, body, b"", b"", Leaf(leaf_of(header, body)), _SEAL)
+        return cls(envelope, header, body, b"", b"", Leaf(leaf_of(header, body)), _TOKEN)
 
 
 class Duplicate(msgspec.Struct, frozen=True):
@@ -165,9 +170,10 @@ Judgement = VerifiedEnvelope | Refusal | Duplicate
 
 
 class Verifier:
-    """Verifies deliveries against the current fleet file."""
+    """Verifies deliveries against the current fleet file, and opens the sealed ones with `opener`."""
 
-    def __init__(self, fleet: Fleet) -> None:
+    def __init__(self, fleet: Fleet, opener: Opener | None = None) -> None:
+        self.opener = opener or Opener()
         self.set_fleet(fleet)
 
     def set_fleet(self, fleet: Fleet) -> None:
@@ -189,13 +195,12 @@ class Verifier:
         The three sequences have one item per delivery. `known` holds the hash of the message already stored under the
         same msgId and queue owner, or None. All signatures are verified in one call, and a shared one only once.
         """
-        signed = iter(
-            self._check_signatures([item for item, leaf in zip(parsed, known, strict=True) if leaf != item.leaf])
-        )
+        new = [item for item, leaf in zip(parsed, known, strict=True) if leaf is None or leaf != item.message_leaf]
+        signed = iter(self._check_signatures(new))
         return [
-            Duplicate(item.envelope, item.leaf)
-            if leaf == item.leaf
-            else self._verify(item, owner, leaf, now_ms, next(signed))
+            self._verify(item, owner, leaf, now_ms, next(signed))
+            if leaf is None or leaf != item.message_leaf
+            else Duplicate(item.envelope, item.message_leaf)
             for item, owner, leaf in zip(parsed, owners, known, strict=True)
         ]
 
@@ -242,8 +247,15 @@ class Verifier:
             if signed
             else self._signature_problem(item)
         )
+        if problem is None and envelope.sealed is None:
+            return VerifiedEnvelope(envelope, item.header, item.body, item.sig, item.proof, item.leaf, _TOKEN)
         if problem is None:
-            return VerifiedEnvelope(envelope, item.header, item.body, item.sig, item.proof, item.leaf, _SEAL)
+            try:
+                inner, header, body = self.opener.open(envelope, item.header, item.body)
+            except Undecryptable as error:
+                problem = error.reason, str(error)
+            else:
+                return VerifiedEnvelope(inner, header, body, b"", b"", item.message_leaf, _TOKEN)
         reason, detail = problem
         return Refusal(reason, detail, envelope, item.leaf, signed, envelope.host, envelope.trace_id)
 
@@ -286,6 +298,8 @@ class Verifier:
             return "wrong-recipient", f"{envelope.to} is not a routing key of this queue"
         if envelope.kind not in _KINDS:
             return "unknown-kind", envelope.kind
+        if envelope.sealed is not None and envelope.kind not in SEALED_KINDS:
+            return "malformed", f"{envelope.kind} is never sealed"
         cache_key = envelope.host, envelope.kind
         allowed = self._allowed.get(cache_key)
         if allowed is None:

@@ -59,7 +59,7 @@ class MemberProcess(Process):
         verifier = Verifier(host.fleet)
         self.trust = _Reloader(host.config, host.identity, verifier, self.executor)
         self.trust.host, self.distributor = host, self.trust.distributor
-        self.rotator = KeyRotator(host.paths, host.identity, self.executor, self.trust.reload)
+        self.rotator = KeyRotator(host.paths, host.identity, self.executor, verifier.opener, self.trust.reload)
         self.links = [_MemberSessions(self, self.executor, host.broker, self.rotator.signer(FLEET), verifier)]
         self.calls.result = self._assume_confirmed
 

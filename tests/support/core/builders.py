@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.model import actions as do
@@ -161,7 +162,7 @@ class Host:
         """Actions dispatched to the agents' delivery workers."""
         self.results: dict[int, object] = {}
         self.resolved: Counter[int] = Counter()
-        self.store_broken = False
+        self.store_broken = self.requires_encryption = False
         self._calls = itertools.count(1)
         self._tags = itertools.count(1)
         self._entropy = itertools.count(1)
@@ -187,6 +188,8 @@ class Host:
             highest_wall=WallMs(int(self.settings.get("highest-wall", "0"))),
             paused=self.settings.get("paused", ""),
             budgets=self.settings.get("budgets", ""),
+            opens=self.settings.get(setting_name(FLEET), ""),
+            requires_encryption=self.requires_encryption,
             limits=self.limits,
             bridged=self.bridged,
             profiles=self.profiles,

@@ -364,7 +364,7 @@ class AutoReplier:
                 VerifiedEnvelope.of_neighbour(envelope, header, body), task.sender, now
             )
             return [RecordSent(row), *arrived]
-        if revoked := self._links.revocation(row.to_host, row.kind):
+        if barrier := self._links.barrier(row.to_host, row.kind):
             self._outbox.accept(row, now)
-            return [RecordSent(row, body=body), *self._outbox.fail(row.key, *revoked, now)]
+            return [RecordSent(row, body=body), *self._outbox.fail(row.key, *barrier, now)]
         return self._backlog.add(row, body, now)[1]

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import msgspec
 
+from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -47,6 +48,7 @@ class Directories:
         links: Links,
         timers: Timers,
         epochs: Epochs,
+        encryption: Encryption,
         *,
         kinds: tuple[str, ...],
     ) -> None:
@@ -55,6 +57,7 @@ class Directories:
         self._links = links
         self._timers = timers
         self._epochs = epochs
+        self._encryption = encryption
         self._kinds = kinds
         self._checked_rev = -1
         self._addresses: list[object] = []
@@ -143,7 +146,8 @@ class Directories:
             has_left=False,
         )
         stored = RecordPeerEntities(host, self._roster.of_host(host), replace=True)
-        return [stored, self._record_seen(peer, message.envelope, now)]
+        learnt = self._encryption.on_new_epoch(message.envelope) if known.epoch != body.epoch else []
+        return [stored, self._record_seen(peer, message.envelope, now), *learnt]
 
     def on_message(self, envelope: Envelope, now: Now) -> list[Action]:
         """Advance the last-seen time of the host that signed a verified parcel."""

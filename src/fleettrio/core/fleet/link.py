@@ -264,13 +264,13 @@ class BrokerLink:
         self._pending[publish_id] = _PendingPublish(purpose, lane)
         return publish_id
 
-    def mark_written(self, ids: tuple[int, ...], now: Now) -> list[Purpose]:
-        """Mark publishes as handed to their lane, start the confirm timer and return their purposes."""
+    def mark_written(self, ids: tuple[int, ...], now: Now) -> list[Purpose | None]:
+        """Mark publishes as handed to their lane, start the confirm timer and return the purpose of each."""
         purposes = []
         for publish_id in ids:
             if entry := self._pending.get(publish_id):
                 entry.written_at = now.mono
-                purposes.append(entry.purpose)
+            purposes.append(entry.purpose if entry else None)
         self._timers.set_if_unset(self._timer, Seconds(now.mono + CONFIRM_LIMIT_S))
         return purposes
 

@@ -1,16 +1,18 @@
 """Select the link that carries a message: the fleet's broker, the coordinator's broker or the bridge.
 
-No link carries anything but receipts and recalls to a revoked host, or from this host once it is revoked.
+No link carries anything but receipts and recalls to a revoked host, or from this host once it is revoked. None
+carries a message to a host that may get no plaintext and cannot decrypt (`core.fleet.encryption`).
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 import msgspec
 
+from fleettrio.core.fleet.encryption import NOT_ENCRYPTED, Encryption
 from fleettrio.core.fleet.link import BrokerLink, ForSent, Purpose
 from fleettrio.core.model.actions import AtCoordinator, Fail, Publish, RecordKey
 from fleettrio.core.model.events import BridgeStatus
@@ -20,6 +22,7 @@ from fleettrio.errors import FAILED, NO_BROKER, ProtocolMisuse
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.sealing import SEALED_KINDS
 
 __all__ = ("HOST_REVOKED", "NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links", "send_failure")
 
@@ -32,6 +35,8 @@ def send_failure(call: int, problem: tuple[str, str], hint: str) -> Fail:
     """Return the failure for a link's `send_error`. `hint` is the advice for a link that is merely down."""
     if problem[0] in (HOST_REVOKED, "revoked"):
         return Fail(call, FAILED, *problem, "`fleettrio host list` shows the trusted hosts")
+    if problem[0] == NOT_ENCRYPTED:
+        return Fail(call, FAILED, *problem, "update fleettrio on that host; `fleettrio doctor` has the details")
     return Fail(call, NO_BROKER, *problem, NOT_LIVE_HINT if problem[0] == NOT_LIVE else hint)
 
 
@@ -128,8 +133,8 @@ class _BridgeRoute(msgspec.Struct, frozen=True):
         return self.bridge.publish(self.host, purpose, envelope, body, rows, key_record)
 
 
-class _RevokedRoute(msgspec.Struct, frozen=True):
-    """A `Link` that a revocation has closed. It still carries the response to a request that was accepted before."""
+class _ClosedRoute(msgspec.Struct, frozen=True):
+    """A `Link` with a `Links.barrier`. It still carries the response to a request that was accepted before."""
 
     link: Link
     error: tuple[str, str]
@@ -151,8 +156,14 @@ class Links:
     """The links of one realm. Every message for a single host gets its link from `link_for`."""
 
     def __init__(
-        self, broker: BrokerLink, coordinator: BrokerLink | None = None, bridged: frozenset[HostId] = frozenset()
+        self,
+        broker: BrokerLink,
+        coordinator: BrokerLink | None = None,
+        bridged: frozenset[HostId] = frozenset(),
+        encryption: Sequence[Encryption] = (),
     ) -> None:
+        """`encryption` is that of the fleet and of the coordinator. Links for receipts alone need none."""
+        self._encryption = encryption
         self.broker = broker
         self.bridge = BridgeLink(bridged)
         self._coordinator = coordinator or broker
@@ -167,9 +178,14 @@ class Links:
         self._revoked = {key: error for key, error in self._revoked.items() if key[1] is not is_coordinator}
         self._revoked |= {(host, is_coordinator): error for host, error in errors.items() if host != me}
 
-    def revocation(self, host: HostId, kind: str) -> tuple[str, str] | None:
-        """Return the reason code and error text if a revocation keeps `kind` from being sent to `host`."""
-        return None if kind in OUTLASTS_TRUST else self._revoked.get((host, kind == Kind.COORD))
+    def barrier(self, host: HostId, kind: str) -> tuple[str, str] | None:
+        """Return the reason code and error text if `kind` cannot be sent to `host` even when its link is up."""
+        if kind in OUTLASTS_TRUST:
+            return None
+        is_coordinator = kind == Kind.COORD
+        if self._revoked and (error := self._revoked.get((host, is_coordinator))):
+            return error
+        return self._encryption[is_coordinator].send_error(host) if kind in SEALED_KINDS and self._encryption else None
 
     def link_for(self, host: HostId, kind: str) -> Link:
         """Return the link that carries messages of `kind` to `host`."""
@@ -180,7 +196,7 @@ class Links:
             link = _BridgeRoute(self.bridge, host, kind)
             if host in self.bridge.untrusted:
                 return link
-        return _RevokedRoute(link, error) if self._revoked and (error := self.revocation(host, kind)) else link
+        return _ClosedRoute(link, error) if (error := self.barrier(host, kind)) else link
 
     def knows_presence(self, host: HostId, now: Now) -> bool:
         """Return whether missing heartbeats mean that `host` is offline."""

@@ -15,6 +15,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterable
 
+from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.epochs import STALE_EPOCH, format_number
 from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.offsets import ClockOffsets
@@ -52,10 +53,13 @@ class PeerTracker:
         timers: Timers,
         presence: HeartbeatSender,
         offsets: ClockOffsets,
+        encryption: Encryption,
         *,
         trace_id: TraceId,
         on_peer_online: Callable[[HostId, Now], list[Action]],
+        on_forget: Callable[[HostId], list[Action]],
     ) -> None:
+        """`on_forget` clears what only the operator's request may clear."""
         self._me = me
         self._roster = roster
         self._link = link
@@ -63,6 +67,8 @@ class PeerTracker:
         self._on_peer_online = on_peer_online
         self._presence = presence
         self._offsets = offsets
+        self._encryption = encryption
+        self._on_forget = on_forget
         self._trace_id = trace_id
         self._next_part: dict[HostId, tuple[int, int]] = {}
         """The revision and index of the roster part expected next from each host."""
@@ -114,6 +120,7 @@ class PeerTracker:
     def _on_heartbeat(self, host: HostId, message: VerifiedEnvelope, now: Now) -> list[Action]:
         body = GatewayPresence.from_bytes(message.body)
         self._check_number(host, body, now)
+        before = self._roster.peers.get(host)
         was_offline = self._roster.is_offline(host, now.wall)
         offset_ms, probe = self._offsets.estimate(message.envelope, now)
         peer = Peer(
@@ -136,6 +143,8 @@ class PeerTracker:
         self._roster.note_digest(host, body.trust_digest)
         self._timers.set_if_unset(("forget",), Seconds(now.mono + FORGET_AFTER_S))
         actions: list[Action] = [RecordPeer(known), *probe]
+        if before is None or before.epoch != body.epoch:
+            actions += self._encryption.on_new_epoch(message.envelope)
         if known.has_left:
             return actions
         if rev_differs:
@@ -165,8 +174,8 @@ class PeerTracker:
         return [action for host in old for action in self._forget(host)]
 
     def _forget_requested(self, event: ForgetRequested, now: Now) -> list[Action]:
-        if event.host in self._roster.peers:
-            return [*self._forget(event.host), Resolve(event.call, None)]
+        if (cleared := self._on_forget(event.host)) or event.host in self._roster.peers:
+            return [*cleared, *self._forget(event.host), Resolve(event.call, None)]
         text = f"unknown host {event.host!r}"
         return [Fail(event.call, FAILED, "no-such-host", text, "fleettrio list", tool_hint="fleet_list")]
 

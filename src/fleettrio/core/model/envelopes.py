@@ -7,6 +7,7 @@ ids of all other envelopes.
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable
 
 import msgspec
 
@@ -19,6 +20,7 @@ from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, Now, TraceId, WallM
 from fleettrio.wire.envelope import Envelope, Kind, default_lifetime_ms, longest_lifetime_ms
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS
+from fleettrio.wire.sealing import OPENS, SEALED_KINDS, new_blind
 
 __all__ = (
     "EXPIRY_SLACK_MS",
@@ -33,6 +35,7 @@ __all__ = (
     "human_of",
     "message",
     "presence",
+    "report",
     "sent_row",
 )
 
@@ -55,6 +58,8 @@ class GatewayIdentity(msgspec.Struct):
     gid: Gid
     human: Gid
     key_gen: int
+    new_blind: Callable[[], bytes] = new_blind
+    """Supplies the secret `blind` of each message that may be sealed."""
 
     def switch_key(self, key_gen: int) -> None:
         """Name this key generation in new envelopes."""
@@ -85,6 +90,8 @@ def message(
         key_gen=me.key_gen,
         ts=now.wall,
         expires_at=WallMs(now.wall + expires_in_ms),
+        opens=OPENS,
+        blind=me.new_blind() if kind in SEALED_KINDS else None,
         **fields,  # type: ignore[arg-type]
     )
 
@@ -122,6 +129,11 @@ def control(
     me: GatewayIdentity, kind: Kind, to_host: HostId, *, trace_id: TraceId, now: Now, re: MsgId | None = None
 ) -> Envelope:
     """Build the envelope of a control message or receipt for another gateway."""
+    return _gateway_envelope(me, kind, to_host, trace_id, now, re, me.new_blind() if kind in SEALED_KINDS else None)
+
+
+def report(me: GatewayIdentity, kind: Kind, to_host: HostId, *, trace_id: TraceId, now: Now, re: MsgId) -> Envelope:
+    """Build the envelope of a refusal or dead-letter report. A receipt without a `blind` is not encrypted."""
     return _gateway_envelope(me, kind, to_host, trace_id, now, re)
 
 
@@ -167,7 +179,7 @@ def exchange_for(kind: str) -> str:
 
 
 def _gateway_envelope(
-    me: GatewayIdentity, kind: Kind, to: str, trace_id: TraceId, now: Now, re: MsgId | None
+    me: GatewayIdentity, kind: Kind, to: str, trace_id: TraceId, now: Now, re: MsgId | None, blind: bytes | None = None
 ) -> Envelope:
     return Envelope(
         kind=kind,
@@ -181,6 +193,8 @@ def _gateway_envelope(
         ts=now.wall,
         expires_at=WallMs(now.wall + default_lifetime_ms(kind)),
         re=re,
+        opens=OPENS,
+        blind=blind,
     )
 
 

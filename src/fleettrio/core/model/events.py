@@ -175,6 +175,8 @@ class PublishWritten(Event, frozen=True):
     """These publishes were handed to their lane, so they may reach the broker, unless `PublishNotWritten` follows."""
 
     ids: tuple[int, ...]
+    leaves: tuple[bytes, ...] = ()
+    """The hash of the signed bytes of each."""
 
 
 class PublishNotWritten(Event, frozen=True):
@@ -208,6 +210,8 @@ class Spooled(Event, frozen=True):
     id: int
     result: str
     detail: str = ""
+    leaf: bytes = b""
+    """The hash of the signed bytes, if the parcel was written."""
 
 
 class ParcelsSeen(Event, frozen=True):

@@ -252,10 +252,23 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The recipient sent a receipt for a broadcast, but was not a known member when it was published."""
     pool: str = ""
     """The address of a task sent with `any`."""
+    wire_leaf: bytes = b""
+    """The hash of the bytes that the latest attempt signed. It differs from `leaf` if they were encrypted."""
 
     @property
     def key(self) -> Key:
         return self.msg_id, self.gid
+
+    @property
+    def is_encrypted(self) -> bool | None:
+        """Whether the latest attempt was encrypted, or None if the message never left this host."""
+        if self.wire_leaf:
+            return self.wire_leaf != self.leaf
+        return False if self.sig else None  # signed by an earlier release
+
+    def has_leaf(self, leaf: bytes) -> bool:
+        """Return whether `leaf` names this message. A host that has not opened it quotes the wire leaf."""
+        return leaf == self.leaf or (bool(leaf) and leaf == self.wire_leaf)
 
     @property
     def is_head(self) -> bool:

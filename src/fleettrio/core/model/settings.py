@@ -53,6 +53,8 @@ class CoordinatorSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The name of the local agent that acts as the lead."""
     fleet: Fleet
     """The coordinator's fleet file, which pairs coordIds with hosts."""
+    opens: str = ""
+    """Like `Settings.opens`, for the coordinator's fleet."""
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +76,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The pauses in force when the previous process ended (`core.control.pause`)."""
     budgets: str = ""
     """The budgets of single traces when the previous process ended (`core.inbound.budgets`)."""
+    opens: str = ""
+    """Which hosts could decrypt when the previous process ended (`core.fleet.encryption`)."""
+    requires_encryption: bool = False
     limits: InboxLimits = InboxLimits()
     loops: LoopLimits = LoopLimits()
     body_limit: int = 256 * 1024

@@ -79,7 +79,7 @@ class Backlog:
     def covers(self, row: SentRow) -> bool:
         """Return whether the message goes through a broker that this host may reach again."""
         has_broker = self._roster.needs_broker(row.to_host) and not self._links.broker.is_standalone
-        return has_broker and not self._links.revocation(row.to_host, row.kind)
+        return has_broker and not self._links.barrier(row.to_host, row.kind)
 
     def must_wait(self, row: SentRow) -> bool:
         """Return whether a new message has to wait for its link, or behind earlier messages."""
@@ -131,9 +131,12 @@ class Backlog:
         row = self._outbox.get(key) or stored
         if row.state is SentState.QUEUED and row.expires_at <= now.wall:
             return self._outbox.end_queued(row, SentState.EXPIRED, now)
+        barrier = self._links.barrier(row.to_host, row.kind)
+        if row.state is SentState.QUEUED and barrier:
+            return self._outbox.end_queued(row, SentState.FAILED, now, *barrier)
         is_unsent = row.state in _UNSENT or (row.state is SentState.FAILED and row.said_by == "own")
         is_wanted = now.wall < row.expires_at and not row.recalling
-        if not (is_unsent and is_wanted) or self._links.revocation(row.to_host, row.kind):
+        if not (is_unsent and is_wanted) or barrier:
             return self._release(row, now)
         if not self._links.link_for(row.to_host, row.kind).is_open:
             return []

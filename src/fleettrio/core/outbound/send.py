@@ -43,6 +43,7 @@ from fleettrio.wire.envelope import (
     longest_lifetime_ms,
 )
 from fleettrio.wire.kinds import format_duration_ms
+from fleettrio.wire.sealing import OPENS
 
 __all__ = ("Recipients", "Sender", "not_resent")
 
@@ -108,7 +109,7 @@ class Recipients:
             return Fail(call, NO_BROKER, NOT_LIVE, text, "omit --live to queue the message for the bridge")
         if self._links.broker.is_settling(now):
             return None
-        targets = [target for target in targets if not self._links.revocation(target.host, Kind.SEND)]  # these fail
+        targets = [target for target in targets if not self._links.barrier(target.host, Kind.SEND)]  # these fail
         host = next((target.host for target in targets if self._roster.is_offline(target.host, now.wall)), None)
         if host is None:
             return None
@@ -233,6 +234,8 @@ class Sender:
             claim=event.claim or None,
             call=event.is_call or None,
             budget=event.budget,
+            opens=OPENS,
+            blind=self._me.new_blind(),
         )
         return self._with_snapshot(envelope, event.worktree, event) if event.worktree else envelope
 

@@ -7,6 +7,7 @@ Results that nothing waits for, such as those of heartbeats, are ignored.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import zip_longest
 
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S, BrokerLink, ForAbandon, ForCall, ForReceipt, ForSent, Purpose
 from fleettrio.core.model.actions import Action, Resolve, with_body
@@ -49,9 +50,9 @@ class ConfirmHandler:
 
     def on_written(self, event: PublishWritten, now: Now) -> list[Action]:
         """Record that publishes were signed, stored and handed to their lane."""
-        for purpose in self._link.mark_written(event.ids, now):
+        for purpose, leaf in zip_longest(self._link.mark_written(event.ids, now), event.leaves):
             if isinstance(purpose, ForSent):
-                self._outbox.written(purpose.keys)
+                self._outbox.written(purpose.keys, leaf)
         return []
 
     def on_not_written(self, event: PublishNotWritten, now: Now) -> list[Action]:

@@ -20,8 +20,9 @@ Invariants:
 from __future__ import annotations
 
 from fleettrio.core.fleet.link import BrokerLink, ForCall
+from fleettrio.core.model import envelopes
 from fleettrio.core.model.actions import Action, AppendJournal, Republish, Resolve
-from fleettrio.core.model.envelopes import GatewayIdentity, control, gateway_of
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.kinds import REPORTED_KINDS
 from fleettrio.core.model.requests import ReportRequested, RepublishRequested
@@ -97,7 +98,9 @@ class DeadLetterReporter:
             REPORTED, report.msg_id, report.gid, report.trace_id, report.host, report.reason, report.detail
         )
         body = Failed(gid=report.gid, leaf=report.leaf, reason=report.reason, detail=report.detail, at=now.wall)
-        envelope = control(self._me, Kind.FAILED, report.host, trace_id=report.trace_id, now=now, re=report.msg_id)
+        envelope = envelopes.report(
+            self._me, Kind.FAILED, report.host, trace_id=report.trace_id, now=now, re=report.msg_id
+        )
         return [self._link.publish(ForCall(event.call, journal_entry), envelope, body.to_bytes())]
 
     def _republish(self, event: RepublishRequested, now: Now) -> list[Action]:

@@ -122,7 +122,9 @@ class ReceiptHandler:
         """Create the outbox row for a broadcast member that was unknown at send time but is now in the roster."""
         parent = parents.get((receipt.msg_id, self._me.gid))
         member = self._roster.remote_entities.get(receipt.gid)
-        if parent is None or not parent.is_head or parent.leaf != receipt.leaf or member is None or member.host != host:
+        if parent is None or not (parent.is_head and parent.has_leaf(receipt.leaf)):
+            return None
+        if member is None or member.host != host:
             return None
         row = msgspec.structs.replace(
             parent,
@@ -172,7 +174,7 @@ def receipt_source(receipt: Receipt, row: SentRow, envelope: Envelope, grants: f
 def _matches(receipt: Receipt, row: SentRow) -> bool:
     if receipt.turn_id:
         return (row.turn_id, row.kind) == (receipt.turn_id, _KIND_BY_REASON[receipt.reason])
-    return row.leaf == receipt.leaf
+    return row.has_leaf(receipt.leaf)
 
 
 def decode_receipts(message: VerifiedEnvelope) -> list[Receipt]:

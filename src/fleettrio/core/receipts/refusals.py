@@ -24,7 +24,7 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.offsets import ClockOffsets
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
-from fleettrio.core.model.envelopes import GatewayIdentity, control
+from fleettrio.core.model.envelopes import GatewayIdentity, report
 from fleettrio.core.model.events import RefusedArrival
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.kinds import NEVER_REPORTED, SHORT_LIVED
@@ -162,7 +162,7 @@ class Refusals:
         if not is_proven:
             self._hold_back(host, [], now)
         body = Failed(gid=gid, leaf=leaf, reason=reason, detail=refusal.detail[:MAX_SINGLE_DETAIL], at=now.wall)
-        receipt = control(self._me, Kind.FAILED, host, trace_id=envelope.trace_id, now=now, re=envelope.msg_id)
+        receipt = report(self._me, Kind.FAILED, host, trace_id=envelope.trace_id, now=now, re=envelope.msg_id)
         return [self._links.publish(ForControl(), receipt, body.to_bytes())]
 
     def _hold_back(self, host: HostId, backlog: list[OutcomeEntry], now: Now) -> None:
@@ -185,6 +185,6 @@ class Refusals:
             batch = tuple(backlog[start : start + MAX_OUTCOMES])
             # A batch gets a trace of its own: under that of a clock probe, it would only count as the probe's response.
             trace_id = TraceId(batch[0].leaf[:16].hex())
-            receipt = control(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=batch[0].msg_id)
+            receipt = report(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=batch[0].msg_id)
             actions.append(self._links.publish(ForControl(), receipt, Outcome(fates=batch).to_bytes()))
         return actions

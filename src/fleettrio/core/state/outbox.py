@@ -272,12 +272,12 @@ class Outbox:
 
     # --- publish results
 
-    def written(self, keys: Iterable[Key]) -> None:
+    def written(self, keys: Iterable[Key], wire_leaf: bytes | None) -> None:
         """Mark rows as handed to their lane. This is not stored: at start-up, `accepted` is treated as written."""
         for key in keys:
-            row = self.rows.get(key)
-            if row and row.state is SentState.ACCEPTED:
-                self.rows[key] = msgspec.structs.replace(row, state=SentState.WRITTEN)
+            if row := self.rows.get(key):
+                state = SentState.WRITTEN if row.state is SentState.ACCEPTED else row.state
+                self.rows[key] = msgspec.structs.replace(row, state=state, wire_leaf=wire_leaf or row.wire_leaf)
 
     def on_publish_result(self, key: Key, result: str, detail: str, now: Now) -> list[Action]:
         row = self.get(key)
@@ -345,9 +345,9 @@ class Outbox:
                 actions += self._change(row, now, said_by=_without_source(row), **outcome)
         return actions
 
-    def end_queued(self, row: SentRow, state: SentState, now: Now, reason: str = "") -> list[Action]:
+    def end_queued(self, row: SentRow, state: SentState, now: Now, reason: str = "", detail: str = "") -> list[Action]:
         """Finish a message that never left this host."""
-        return self._change(row, now, state=state, reason=reason, detail="", said_by="own")
+        return self._change(row, now, state=state, reason=reason, detail=detail, said_by="own")
 
     def end_replies(self, awaited: Iterable[SentRow], now: Now) -> list[Action]:
         """Record that no reply can come to those of the delivered messages whose host a revocation has cut off."""

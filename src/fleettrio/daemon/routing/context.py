@@ -15,6 +15,7 @@ from fleettrio.wire.envelope import Envelope, encode_envelope
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import GATEWAY_SALT, new_msg_id
 from fleettrio.wire.relay import MAX_REGIONS
+from fleettrio.wire.sealing import OPENS
 from fleettrio.wire.signing import Signer, Verifier
 
 __all__ = ("Context",)
@@ -92,6 +93,7 @@ class Context:
             ts=self.now.wall,
             expires_at=WallMs(self.now.wall + lifetime_ms),
             re=re,
+            opens=OPENS,
         )
         header = encode_envelope(envelope)
         [(sig, _)] = self._signer.sign_leaves([leaf_of(header, body)], envelope.key_gen)

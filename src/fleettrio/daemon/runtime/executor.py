@@ -25,6 +25,7 @@ import msgspec
 import trio
 
 from fleettrio._util.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger, is_debug_logged, log_context
+from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
@@ -227,6 +228,10 @@ class Executor:
     def fleet(self) -> Fleet:
         """The trusted hosts, as listed in the fleet file."""
         return self.gateway.fleet
+
+    @property
+    def encryption(self) -> Encryption:
+        return self.gateway.encryption
 
     def storage_gid(self, gid: Gid) -> Gid:
         """Return the gid under which messages addressed to `gid` are stored."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
+from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Event, FromCoordinator, StoreFailed
@@ -47,6 +48,10 @@ class Realm(Protocol):
     @property
     def fleet(self) -> Fleet:
         """The hosts that this realm trusts."""
+
+    @property
+    def encryption(self) -> Encryption:
+        """Which of those hosts can decrypt."""
 
     @property
     def may_consume(self) -> bool: ...
@@ -91,6 +96,10 @@ class CoordinatorRealm:
     @property
     def fleet(self) -> Fleet:
         return self.gateway.leads.fleet
+
+    @property
+    def encryption(self) -> Encryption:
+        return self.gateway.coordinator_encryption
 
     @property
     def may_consume(self) -> bool:

@@ -25,6 +25,7 @@ from fleettrio.ids import FleetId
 from fleettrio.schema.rotation import Rotate, RotationStatus
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.rotation import ROTATE_KEY, apply_request, from_line, read_request, to_line
+from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Signer
 
 __all__ = ("KeyRotator",)
@@ -40,11 +41,21 @@ log = get_logger("rotation")
 
 
 class KeyRotator:
-    """Creates the daemon's signers and moves them all to the next key at once. `reload` applies the fleet files."""
+    """Creates the daemon's signers and moves them all to the next key at once. `reload` applies the fleet files.
+
+    `opener` is given the current key, the next one, which peers use as soon as it is listed, and the unretired ones.
+    """
 
     def __init__(
-        self, paths: Paths, identity: Identity, executor: Executor, reload: Callable[[], Awaitable[object]]
+        self,
+        paths: Paths,
+        identity: Identity,
+        executor: Executor,
+        opener: Opener,
+        reload: Callable[[], Awaitable[object]],
     ) -> None:
+        self._opener = opener
+        self._seeds: list[bytes] = []
         self._paths = paths
         self._identity = identity
         self._executor = executor
@@ -59,6 +70,7 @@ class KeyRotator:
         """Return this host's signer in a fleet."""
         if fleet_id not in self._signers:
             key, rotation = self._read()
+            self._open_with(key, rotation)
             signer = self._signers[fleet_id] = Signer(fleet_id, self._identity.host, key.gen, key.seed_bytes)
             for old in rotation.old:
                 signer.add_key(old.key.gen, old.key.seed_bytes)
@@ -131,6 +143,7 @@ class KeyRotator:
         """Take every step that is possible now, and return the resulting state."""
         while True:
             key, rotation = self._read()
+            self._open_with(key, rotation)
             self._use(key)
             status = self._status(key, rotation)
             if status.request and self._is_owner():
@@ -158,6 +171,12 @@ class KeyRotator:
         else:
             return False
         return True
+
+    def _open_with(self, key: HostKeyFile, rotation: Rotation) -> None:
+        seeds = [each.seed_bytes for each in (key, rotation.next, *(old.key for old in rotation.old)) if each]
+        if seeds != self._seeds:
+            self._seeds = seeds
+            self._opener.set_seeds(seeds)
 
     def _use(self, key: HostKeyFile) -> None:
         """Sign new messages with `key`."""

@@ -183,7 +183,7 @@ OUTBOX = MessageTable(
         "owes",
         "stale",
     ),
-    kept_if_empty=("leaf", "header", "sig", "proof"),
+    kept_if_empty=("leaf", "header", "sig", "proof", "wire_leaf"),
 )
 ENTITY = Table("entity", Entity)
 CLAIM = Table("claim", Claim)

@@ -22,6 +22,7 @@ from fleettrio.daemon.runtime.supervisor import run_supervisor
 from fleettrio.ids import HostId, MsgId
 from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker
 from fleettrio.transports.text.frame import unframe
+from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Signer, Verifier
 from tests.support.core.builders import TRACE, agent, seed_of
 from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
@@ -48,7 +49,7 @@ async def coordinator_session(shell: RuntimeHost, leads: MemoryBroker) -> AsyncI
         open_lanes=leads.open_lanes,
         realm=CoordinatorRealm(shell.executor),
         signer=Signer(LEADS, shell.name, 1, seed_of(shell.name)),
-        verifier=Verifier(FILE),
+        verifier=Verifier(FILE, Opener([seed_of(shell.name)])),
         body_limit=2**18,
         beat_s=0.2,
         grace_s=1.0,

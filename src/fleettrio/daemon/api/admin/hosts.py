@@ -83,7 +83,7 @@ class TrustReloader:
         self._verifier = verifier
         self._executor = executor
         coordinator = executor.gateway.settings.coordinator
-        self.coordinator = Verifier(coordinator.fleet) if coordinator else None
+        self.coordinator = Verifier(coordinator.fleet, verifier.opener) if coordinator else None
         """Verifies messages from the coordinator's broker."""
         self.logins = LoginReconciler(config, executor)
         self.distributor = Distributor(

@@ -98,10 +98,10 @@ class Spool:
         try:
             sync_folder(self._new)
         except OSError as error:  # the courier can see the parcels, but they may not survive a power failure
-            return [Spooled(r.id, "outcome-unknown", str(error)) if r.result == "confirmed" else r for r in results]
-        for (publish, _, _), result in zip(batch, results, strict=True):
-            if publish.envelope.kind == Kind.RECALL and result.result == "confirmed":
-                self._delete_cancelled(Question.from_bytes(publish.body), now)
+            return [Spooled(r.id, "outcome-unknown", str(error), r.leaf) if r.leaf else r for r in results]
+        for signed, result in zip(batch, results, strict=True):
+            if signed.publish.envelope.kind == Kind.RECALL and result.result == "confirmed":
+                self._delete_cancelled(Question.from_bytes(signed.publish.body), now)
         return results
 
     def _delete_cancelled(self, recall: Question, now: WallMs) -> None:
@@ -116,13 +116,13 @@ class Spool:
         (self._new / name).with_suffix(".dest").unlink(missing_ok=True)
 
     def _write(self, signed: Signed, now: WallMs) -> Spooled:
-        publish, fleet, (sig, proof) = signed
+        publish = signed.publish
         envelope, host = publish.envelope, publish.bridge_to
         if is_full(self.backlog.get(host, Backlog()), envelope.kind):
             return Spooled(publish.id, "bridge-full", f"the limit is {MAX_PARCELS:,} parcels or {MAX_BYTES >> 20} MiB")
         self._sequence = max(self._sequence + 1, now * 1_000_000)
         header, data = format_parcel(
-            Parcel(fleet, sig, proof, publish.body),
+            Parcel(signed.header, signed.sig, signed.proof, signed.body),
             f"{self._sequence:020}-{envelope.msg_id}",
             envelope,
             envelope.ts + RETENTION_MS if publish.sent else envelope.expires_at,
@@ -132,7 +132,7 @@ class Spool:
         except OSError as error:
             return Spooled(publish.id, "bridge-unavailable", str(error))
         self._add(f"{header.id}.md", _Unsent(header, host, len(data), [row.key for row in publish.sent]))
-        return Spooled(publish.id, "confirmed")
+        return Spooled(publish.id, "confirmed", leaf=signed.leaf)
 
     def refresh(self, now: WallMs) -> Stages:
         """Delete obsolete parcels, and return the new stages of those that have left the spool."""

@@ -89,7 +89,7 @@ class BridgeTask:
         now = self._executor.clock.now()
         with commit_deadline():
             try:
-                signed = await sign_and_record(batch, self._executor.store, self._signer, now)
+                signed = await sign_and_record(batch, self._executor, self._signer, now)
             except StoreError as error:
                 results = [Spooled(publish.id, "store", str(error)) for publish in batch]
             else:

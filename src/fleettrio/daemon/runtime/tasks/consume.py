@@ -1,4 +1,4 @@
-"""Consume broker deliveries in batches: parse, deduplicate and verify them, then pass them to the core.
+"""Consume broker deliveries in batches: parse, deduplicate, verify and open them, then pass them to the core.
 
 A batch holds whatever has arrived, up to 256 deliveries; the consumer never waits for it to fill. Each batch takes one
 store query, one verification call and one transaction. If the store cannot be read, the session ends and the broker
@@ -236,6 +236,10 @@ class Consumer:
                     events.append(DuplicateArrived(raw.tag, request))
                 case Refusal():
                     events.append(RefusedArrival(raw.tag, owner, result))
+                case _ if len(result.body) > self._body_limit:  # the exact size is not for an unencrypted refusal
+                    detail, outer = f"body: over the limit of {self._body_limit} bytes", item.envelope
+                    refusal = Refusal("malformed", detail, outer, item.leaf, True, outer.host, outer.trace_id)
+                    events.append(RefusedArrival(raw.tag, owner, refusal))
                 case _:
                     if FAILPOINT_ARMED:
                         _failpoints(owner, item.envelope)
@@ -251,7 +255,7 @@ class Consumer:
 
     async def _is_known(self, raw: RawDelivery, owner: QueueOwner, item: Parsed) -> bool:
         (row,) = await self._known([(raw, owner, item)])
-        return row is not None and row.leaf == item.leaf
+        return row is not None and row.leaf == item.message_leaf
 
     def _ledger_key(self, owner: QueueOwner, item: Parsed) -> tuple[MsgId, Gid] | None:
         """Return the deduplication key: the message id with the recipient's gid, or the gateway's for a request."""

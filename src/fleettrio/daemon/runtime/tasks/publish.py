@@ -1,4 +1,4 @@
-"""Sign, store and publish outgoing messages, in that order, and report the broker's confirms to the core.
+"""Seal, sign, store and publish outgoing messages, in that order, and report the broker's confirms to the core.
 
 A batch holds whatever is queued, up to 256 messages, under one signature and in one commit. The publisher never waits
 for a batch to fill. Each lane has its own publisher. A message is stored before it waits for the lane's window, so it
@@ -26,7 +26,6 @@ from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
 from fleettrio.daemon.runtime.executor import COMMIT_LIMIT_S, backlog_full
 from fleettrio.daemon.runtime.realm import Realm
 from fleettrio.daemon.runtime.window import PublishWindow
-from fleettrio.daemon.store.store import Store
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
 from fleettrio.wire.envelope import encode_envelope
@@ -46,10 +45,18 @@ __all__ = (
     "sign_and_record",
 )
 
-Signed = tuple[Publish, bytes, tuple[bytes, bytes]]
-"""A publish, its encoded header, and its signature and proof."""
-
 log = get_logger("publish")
+
+
+class Signed(msgspec.Struct, frozen=True, gc=False):
+    """A publish with the bytes that go on the wire, and their leaf."""
+
+    publish: Publish
+    header: bytes
+    body: bytes
+    leaf: bytes
+    sig: bytes
+    proof: bytes
 
 
 class PublishQueue:
@@ -140,35 +147,51 @@ async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Real
             return
     now = realm.clock.now()
     try:
-        signed = await sign_and_record(batch, realm.store, signer, now)
+        signed = await sign_and_record(batch, realm, signer, now)
     except StoreError as error:
         await realm.handle(*(PublishNotWritten(p.id, "store", str(error)) for p in batch))
         return
-    messages = [(tier_of(p.envelope.kind), _raw(p, header, *signature, signer, now)) for p, header, signature in signed]
+    messages = [(tier_of(each.publish.envelope.kind), _raw(each, signer, now)) for each in signed]
     dropped = window.publish(messages, realm.clock.now().mono)
-    await realm.handle(*map(backlog_full, dropped), PublishWritten(tuple(publish.id for publish in batch)))
+    written = PublishWritten(tuple([publish.id for publish in batch]), tuple([each.leaf for each in signed]))
+    await realm.handle(*map(backlog_full, dropped), written)
 
 
-async def sign_and_record(batch: list[Publish], store: Store, signer: Signer, now: Now) -> list[Signed]:
-    """Sign a batch and commit its outbox rows and their text, or raise `StoreError`."""
+async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, now: Now) -> list[Signed]:
+    """Seal and sign a batch and commit its outbox rows and their text, or raise `StoreError`."""
     batch = [publish if publish.sent else _with_msg_id(publish, now) for publish in batch]
-    headers = [publish.sent[0].header if publish.sent else encode_envelope(publish.envelope) for publish in batch]
-    leaves = [p.sent[0].leaf if p.sent else leaf_of(header, p.body) for p, header in zip(batch, headers, strict=True)]
-    signed = _sign(signer, leaves, [publish.envelope.key_gen for publish in batch])
+    readers = realm.encryption.readers
+    encoded = [_encode(publish, readers(publish), signer, now) for publish in batch]
+    signatures = _sign(signer, [leaf for _, _, leaf in encoded], [publish.envelope.key_gen for publish in batch])
+    signed: list[Signed] = []
     records: list[StoreAction] = []
-    for publish, (sig, proof) in zip(batch, signed, strict=True):
-        body = publish.body
-        records += [RecordSent(msgspec.structs.replace(row, sig=sig, proof=proof), body=body) for row in publish.sent]
+    for publish, (header, body, leaf), (sig, proof) in zip(batch, encoded, signatures, strict=True):
+        signed.append(Signed(publish, header, body, leaf, sig, proof))
+        for row in publish.sent:
+            stored = msgspec.structs.replace(row, sig=sig, proof=proof, wire_leaf=leaf)
+            records.append(RecordSent(stored, body=publish.body))
         if publish.key_record:
             records.append(publish.key_record)
     if records:
         try:
-            await store.submit(records, now.wall).done()
+            await realm.store.submit(records, now.wall).done()
         except StoreError:
             COUNTERS.count("store-failed")
             raise
         failpoint("S1-recorded")
-    return list(zip(batch, headers, signed, strict=True))
+    return signed
+
+
+def _encode(
+    publish: Publish, readers: tuple[bytes, ...] | None, signer: Signer, now: Now
+) -> tuple[bytes, bytes, bytes]:
+    """Return the header, body and leaf to sign. Each attempt is sealed afresh, for the current keys."""
+    header = publish.sent[0].header if publish.sent else encode_envelope(publish.envelope)
+    leaf = publish.sent[0].leaf if publish.sent else leaf_of(header, publish.body)
+    if readers is None:
+        return header, publish.body, leaf
+    header, body = signer.sealer.seal(publish.envelope, header, publish.body, leaf, readers, now.mono)
+    return header, body, leaf_of(header, body)
 
 
 def _sign(signer: Signer, leaves: Sequence[bytes], generations: list[int]) -> list[tuple[bytes, bytes]]:
@@ -188,7 +211,8 @@ def _with_msg_id(publish: Publish, now: Now) -> Publish:
     return msgspec.structs.replace(publish, envelope=envelope)
 
 
-def _raw(publish: Publish, header: bytes, sig: bytes, proof: bytes, signer: Signer, now: Now) -> RawPublish:
+def _raw(signed: Signed, signer: Signer, now: Now) -> RawPublish:
+    publish = signed.publish
     envelope = publish.envelope
     return RawPublish(
         id=publish.id,
@@ -198,8 +222,8 @@ def _raw(publish: Publish, header: bytes, sig: bytes, proof: bytes, signer: Sign
         persistent=publish.persistent,
         expiration_ms=expiration_ms(envelope, now),
         content_type=CONTENT_TYPE,
-        headers=table_for(header, sig, proof, hints=header_hints(signer.fleet_id, envelope)),
-        body=publish.body,
+        headers=table_for(signed.header, signed.sig, signed.proof, hints=header_hints(signer.fleet_id, envelope)),
+        body=signed.body,
         queue=_expected_queue(publish),
     )
 

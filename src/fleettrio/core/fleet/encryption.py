@@ -1,0 +1,166 @@
+"""Decide which messages are encrypted, and for which keys. `wire.sealing` encrypts them.
+
+Invariants:
+1. A host gets plaintext only if this host has accepted messages from it and none had `opens`. That takes a signature
+   which only a release without encryption makes, so nobody on the path can cause it. No failure causes it either.
+2. A host that has signed `opens` never gets plaintext again, until the operator forgets it.
+3. With `required`, no host gets plaintext.
+4. A host that may get no plaintext but cannot decrypt is sent no messages. Its own are refused, because it could not
+   read their receipts.
+5. Refusals and dead-letter reports are never encrypted, because the sender's key may be unknown.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from fleettrio.core.model.actions import Action, AppendJournal, Publish, RecordSetting
+from fleettrio.core.model.handlers import Refused
+from fleettrio.core.model.rows import Peer
+from fleettrio.ids import FleetId, HostId, Now
+from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
+from fleettrio.wire.fleet import Fleet, needs_grant
+from fleettrio.wire.sealing import OPENS, SEALED_KINDS
+
+__all__ = ("ANNOUNCED", "NOT_ENCRYPTED", "Encryption", "Support", "setting_name")
+
+NOT_ENCRYPTED = "not-encrypted"
+ANNOUNCED = "SEALED"
+"""Listed among a host's kinds, which earlier releases store too. After an upgrade it tells their peers apart."""
+_UNSUPPORTED, _ROLLED_BACK = 0, -1
+
+
+class Support(enum.StrEnum):
+    """What this host knows about another host's ability to decrypt."""
+
+    ENCRYPTED = "encrypted"
+    UNKNOWN = "unknown"
+    UNSUPPORTED = "unsupported"
+    ROLLED_BACK = "rolled-back"
+
+
+def setting_name(fleet_id: FleetId, *, is_coordinator: bool = False) -> str:
+    """Return the name under which the store keeps a realm's record."""
+    return f"{'coordinator-' if is_coordinator else ''}opens:{fleet_id}"
+
+
+def _restore(stored: str, peers: Iterable[Peer]) -> dict[HostId, int]:
+    """Decode the record. The first start after an upgrade has none, and a damaged one leaves every host unknown."""
+    if not stored:
+        return {peer.host: OPENS if ANNOUNCED in peer.kinds else _UNSUPPORTED for peer in peers if peer.kinds}
+    try:
+        return msgspec.json.decode(stored, type=dict[HostId, int])
+    except msgspec.DecodeError:
+        return {}
+
+
+class Encryption:
+    """The highest `opens` that each other host of one realm has signed. `stored` is the value of `setting`."""
+
+    def __init__(
+        self,
+        me: HostId,
+        fleet: Callable[[], Fleet],
+        setting: str,
+        stored: str,
+        peers: Iterable[Peer] = (),
+        *,
+        is_required: bool,
+    ) -> None:
+        self.is_required = is_required
+        self._me = me
+        self._current_fleet = fleet
+        self._setting = setting
+        self._opens = _restore(stored, peers)
+        self._fleet: Fleet | None = None
+        self._keys: dict[HostId, tuple[bytes]] = {}
+        self._trusted_keys: tuple[bytes, ...] = ()
+
+    def support(self, host: HostId) -> Support:
+        opens = self._opens.get(host)
+        if opens is None:
+            return Support.UNKNOWN
+        return {_UNSUPPORTED: Support.UNSUPPORTED, _ROLLED_BACK: Support.ROLLED_BACK}.get(opens, Support.ENCRYPTED)
+
+    # --- sending
+
+    def send_error(self, host: HostId) -> tuple[str, str] | None:
+        """Return the reason code and error text if `host` can be sent nothing that needs encryption."""
+        opens = self._opens.get(host)
+        if opens == _ROLLED_BACK:
+            return NOT_ENCRYPTED, f"{host} was rolled back to a release that cannot decrypt messages"
+        if opens == _UNSUPPORTED and self.is_required:
+            return NOT_ENCRYPTED, f"{host} runs a release that cannot decrypt messages, and encryption is required"
+        return None
+
+    def readers(self, publish: Publish) -> tuple[bytes, ...] | None:
+        """Return the public keys for which to seal a message, or None if it is published as it is."""
+        envelope = publish.envelope
+        if envelope.kind not in SEALED_KINDS or (envelope.blind is None and envelope.kind in RECEIPT_KINDS):
+            return None
+        if (fleet := self._current_fleet()) is not self._fleet:
+            self._select_keys(fleet)
+        if envelope.kind == Kind.BROADCAST and not publish.bridge_to:  # groups are open, and members may be unknown
+            hosts = {row.to_host for row in publish.sent}
+            is_plain = any(self._gets_plaintext(host) and fleet.trusts(host) for host in hosts)
+            return None if is_plain else self._trusted_keys
+        host = publish.bridge_to or (publish.sent[0].to_host if publish.sent else HostId(envelope.to))
+        return None if self._gets_plaintext(host) else self._keys.get(host, ())
+
+    def _gets_plaintext(self, host: HostId) -> bool:
+        return self._opens.get(host) == _UNSUPPORTED and not self.is_required
+
+    def _select_keys(self, fleet: Fleet) -> None:
+        """Select each host's newest valid key. A revoked host has none, but can still read its receipts."""
+        self._fleet = fleet
+        self._keys = {
+            host: (max(entry.keys, key=lambda key: ((key.host, key.gen) not in fleet.revoked, key.gen)).key,)
+            for host, entry in fleet.hosts.items()
+            if entry.keys
+        }
+        self._trusted_keys = tuple(key for host, (key,) in self._keys.items() if fleet.trusts(host))
+
+    # --- receiving
+
+    def check(self, envelope: Envelope) -> None:
+        """Raise `Refused` for a verified message whose sender could not be told its outcome (invariant 4)."""
+        if envelope.opens or not needs_grant(envelope.kind):
+            return
+        opens = self._opens.get(envelope.host, _UNSUPPORTED)
+        if opens == _ROLLED_BACK:
+            raise Refused(NOT_ENCRYPTED, f"run `fleettrio host forget {envelope.host}` there to allow plaintext again")
+        if opens == _UNSUPPORTED and self.is_required:
+            raise Refused(NOT_ENCRYPTED, f"that host requires encryption; update fleettrio on {envelope.host}")
+
+    def on_accepted(self, envelope: Envelope) -> list[Action]:
+        """Learn from a verified message that is neither a duplicate nor refused."""
+        known, opens = self._opens.get(envelope.host), envelope.opens or _UNSUPPORTED
+        return self._set(envelope.host, opens) if known is None or _ROLLED_BACK < known < opens else []
+
+    def on_new_epoch(self, envelope: Envelope) -> list[Action]:
+        """Learn from the first heartbeat or directory of a daemon, which alone shows the release that runs now."""
+        host, known = envelope.host, self._opens.get(envelope.host, _UNSUPPORTED)
+        if envelope.opens:
+            return self._set(host, envelope.opens) if known != envelope.opens else []
+        if known < OPENS:
+            return []
+        text = f"{host} no longer decrypts; update it, or allow plaintext with `fleettrio host forget {host}`"
+        alarm = AppendJournal("encryption", None, None, envelope.trace_id, host, Support.ROLLED_BACK, text, alarm=True)
+        return [*self._set(host, _ROLLED_BACK), alarm]
+
+    def forget(self, host: HostId) -> list[Action]:
+        """Clear the record of `host`. Return no actions if there is none."""
+        return [] if self._opens.pop(host, None) is None else self.record()
+
+    def record(self, _: Now | None = None) -> list[Action]:
+        """Store the record, which is kept in memory even if a write fails."""
+        return [RecordSetting(self._setting, msgspec.json.encode(self._opens).decode())]
+
+    def _set(self, host: HostId, opens: int) -> list[Action]:
+        if host == self._me:
+            return []
+        self._opens[host] = opens
+        return self.record()
