@@ -26,7 +26,17 @@ from fleettrio.errors import Undecryptable, WireError
 from fleettrio.wire.envelope import Envelope, decode_envelope, encode_envelope
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("KEY_LIFETIME_S", "MAX_OVERHEAD", "OPENS", "SEALED_KINDS", "Opener", "Sealer", "new_blind")
+__all__ = (
+    "KEY_LIFETIME_S",
+    "MAX_OVERHEAD",
+    "OPENS",
+    "SEALED_KINDS",
+    "UNOBTAINABLE_CLAIM",
+    "Opener",
+    "Sealer",
+    "is_reader",
+    "new_blind",
+)
 
 OPENS = 1
 """The value of `opens` in every header that this release signs."""
@@ -35,7 +45,7 @@ MAX_OVERHEAD = 256 * 1024
 """The number of bytes by which a sealed body may exceed the limit on bodies."""
 KEY_LIFETIME_S = 600.0
 
-_UNOBTAINABLE_CLAIM = "upgrade-fleettrio-to-read-encrypted-messages:x"
+UNOBTAINABLE_CLAIM = "upgrade-fleettrio-to-read-encrypted-messages:x"
 """Makes a release without encryption fail the message instead of delivering ciphertext.
 
 A recipient that is known to decrypt gets it too, because its host may be rolled back while the message is queued.
@@ -60,6 +70,17 @@ def new_blind() -> bytes:
     return sodium.randombytes(16)
 
 
+def is_reader(sealed: bytes, public_key: bytes) -> bool:
+    """Return whether a sealed body lists a copy of its content key for this Ed25519 key."""
+    return any(sealed[at : at + _ID_BYTES] == public_key[:_ID_BYTES] for at in _entries(sealed))
+
+
+def _entries(sealed: bytes) -> range:
+    """Return the offsets of the content key's copies. The nonce is at `stop`."""
+    end = _COUNT_BYTES + int.from_bytes(sealed[:_COUNT_BYTES], "big") * _ENTRY_BYTES
+    return range(_COUNT_BYTES, min(end, len(sealed)), _ENTRY_BYTES)
+
+
 class Sealer:
     """Seals messages with one random content key for each set of readers."""
 
@@ -74,7 +95,7 @@ class Sealer:
         if now_s >= self._replace_at:
             self._keys, self._replace_at = {}, now_s + KEY_LIFETIME_S
         key, entries = self._keys.get(readers) or self._keys.setdefault(readers, _new_content_key(readers))
-        depth, claim = (0, _UNOBTAINABLE_CLAIM) if envelope.kind in MESSAGE_KINDS else (None, None)
+        depth, claim = (0, UNOBTAINABLE_CLAIM) if envelope.kind in MESSAGE_KINDS else (None, None)
         outer = Envelope(*_VISIBLE(envelope), depth=depth, claim=claim, opens=OPENS, sealed=leaf)  # type: ignore[misc]
         outer_header, nonce = encode_envelope(outer), sodium.randombytes(_NONCE_BYTES)
         padding = bytes(-(_LENGTHS.size + len(header) + len(body)) % _BLOCK_BYTES)
@@ -117,13 +138,13 @@ class Opener:
 
         The error goes to the sender unencrypted, so it never quotes the inner message.
         """
-        nonce_at = _COUNT_BYTES + int.from_bytes(sealed[:_COUNT_BYTES], "big") * _ENTRY_BYTES
-        text_at = nonce_at + _NONCE_BYTES
+        entries = _entries(sealed)
+        text_at = entries.stop + _NONCE_BYTES
         if len(sealed) < text_at + _TAG_BYTES + _LENGTHS.size:
             raise Undecryptable("the encrypted body is too short")
         try:
             plain = sodium.crypto_aead_xchacha20poly1305_ietf_decrypt(
-                sealed[text_at:], outer_header, sealed[nonce_at:text_at], self._content_key(sealed, nonce_at)
+                sealed[text_at:], outer_header, sealed[entries.stop : text_at], self._content_key(sealed, entries)
             )
         except CryptoError:
             raise Undecryptable("the encrypted body is damaged, or belongs to another message") from None
@@ -141,8 +162,8 @@ class Opener:
         # A message that an earlier release stored has no `opens`, which must not make its sender look outdated.
         return inner if inner.opens else msgspec.structs.replace(inner, opens=OPENS), header, body
 
-    def _content_key(self, sealed: bytes, end: int) -> bytes:
-        for at in range(_COUNT_BYTES, end, _ENTRY_BYTES):
+    def _content_key(self, sealed: bytes, entries: range) -> bytes:
+        for at in entries:
             if key_pair := self._key_pairs.get(sealed[at : at + _ID_BYTES]):
                 entry = sealed[at : at + _ENTRY_BYTES]
                 if entry not in self._content_keys:

@@ -625,9 +625,9 @@ def pair(**options: object) -> tuple[World, Host, Host]:
 
 
 def summarise(actions: Iterable[do.Action]) -> list[str]:
-    """Summarise each action as a string, omitting updates of the clock and reported-failure high-water marks."""
-    summaries = [_summary(action) for action in actions]
-    return [summary for summary in summaries if summary not in ("setting highest-wall", "setting failures-told")]
+    """Summarise each action as a string, omitting the high-water marks of the clock, reported failures and `opens`."""
+    omitted = ("setting highest-wall", "setting failures-told", "setting opens", "setting coordinator-opens")
+    return [summary for summary in map(_summary, actions) if not summary.startswith(omitted)]
 
 
 def _state(row: InboxRow | SentRow) -> str:

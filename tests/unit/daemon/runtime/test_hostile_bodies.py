@@ -7,14 +7,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from fleettrio.core.model.topology import InboxQueue
+from fleettrio._accel import leaf_of
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.text.frame import MARK, unframe
 from fleettrio.transports.text.sanitise import clean
-from fleettrio.wire.headers import RawHeaders
-from fleettrio.wire.signing import Parsed, VerifiedEnvelope, parse_delivery
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
 from tests.support.hostile_corpus import HOSTILE, frame_lookalikes, leaks
@@ -48,12 +46,8 @@ async def test_remote_body_is_stored_verbatim_and_typed_sanitised(tmp_path: Path
             stored = await beta.store.message(msg_id, worker)
             assert stored is not None
             assert stored.body == body, name
-            headers = RawHeaders(fleet=stored.header, sig=stored.sig, proof=stored.proof or None)
-            parsed = parse_delivery(headers, stored.body, body_limit=2**18)
-            assert isinstance(parsed, Parsed), name
-            owner = InboxQueue(worker, ())
-            (result,) = beta.verifier.judge([parsed], [owner], [None], beta.executor.clock.now().wall)
-            assert isinstance(result, VerifiedEnvelope), name
+            sent = await alpha.store.sent(msg_id, worker)
+            assert leaf_of(stored.header, stored.body) == sent.leaf, name
 
 
 async def test_hook_delivery_is_sanitised_and_fits_its_limit(tmp_path: Path) -> None:

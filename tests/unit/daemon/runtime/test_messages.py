@@ -226,9 +226,8 @@ async def test_core_exception_affects_only_the_message_that_caused_it(
         row = await alpha.store.sent(bad, beta.gid("worker"))
         assert row is not None
         assert row.reason == "refused: internal-error at beta"
-        assert [dead.body for dead in memory.dead if dead.headers["x-first-death-exchange"] == "fleet.msg"] == [
-            b"poison"
-        ]
+        letters = [dead for dead in memory.dead if dead.headers["x-first-death-exchange"] == "fleet.msg"]
+        assert [dead.headers["msgId"] for dead in letters] == [bad]
 
 
 async def test_full_inbox_leaves_the_backlog_on_the_broker_until_there_is_room(
