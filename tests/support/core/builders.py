@@ -339,7 +339,7 @@ class Host:
                     self.remote_entities = {g: e for g, e in self.remote_entities.items() if e.host != host}
                 self.remote_entities.update((e.gid, e) for e in entities)
             case do.ForgetPeer(host):
-                del self.peers[host]
+                self.peers.pop(host, None)
                 self.remote_entities = {g: e for g, e in self.remote_entities.items() if e.host != host}
             case do.RecordSetting(key, value):
                 self.settings[key] = value

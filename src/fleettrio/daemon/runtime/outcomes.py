@@ -47,7 +47,8 @@ _SENT = {
     "unconfirmed": f"{_RECEIVED['unconfirmed']} host-removed",
     "failed": f"{_RECEIVED['failed']} bridge-full bridge-unavailable bridge-untrusted broker-blocked "
     "broker-unreachable busy crash-suspect delivery-limit host-silent inbox-full ledger-lost loop lost-with-broker "
-    "nacked no-route overflow queue-unavailable refused spawn-failed spawn-interrupted store ttl unroutable",
+    "nacked no-route not-encrypted overflow queue-unavailable refused spawn-failed spawn-interrupted store ttl "
+    "unroutable",
 }
 
 
