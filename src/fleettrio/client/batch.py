@@ -29,7 +29,7 @@ from fleettrio.client.effects import Operation
 from fleettrio.client.errors import CallFailed
 from fleettrio.client.link import REQUEST_LIMIT
 from fleettrio.client.pool import Channel, Pool, Use
-from fleettrio.client.rivals import losers
+from fleettrio.client.rivals import ViewKey, view_key, without_losers
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema import InboxMessage, MessageView, NotSent
 from fleettrio.schema.messages import Ack, Watch, Watched
@@ -44,8 +44,6 @@ MAX_BYTES = REQUEST_LIMIT - 1_024
 """Maximum size of the messages in one `send_many` call."""
 _MAX_IDS, _MAX_ACKS = 1_000, 200
 
-_Key = tuple[str, str]
-
 
 @dataclasses.dataclass(eq=False)
 class Task:
@@ -59,9 +57,9 @@ class Task:
     attempts: int = 0
     """How often the request may have reached the daemon."""
     sent: schema.Sent = dataclasses.field(default_factory=schema.Sent)
-    views: dict[_Key, MessageView] = dataclasses.field(default_factory=dict)
+    views: dict[ViewKey, MessageView] = dataclasses.field(default_factory=dict)
     """The last known status of each message that has been reported."""
-    open: set[_Key] = dataclasses.field(default_factory=set)
+    open: set[ViewKey] = dataclasses.field(default_factory=set)
     replies: list[InboxMessage] = dataclasses.field(default_factory=list)
 
     @property
@@ -71,8 +69,7 @@ class Task:
     @property
     def outcomes(self) -> list[MessageView]:
         """The statuses, without those of the copies that lost a claim."""
-        lost = losers(self.views.values())
-        return [view for view in self.views.values() if view.msg_id not in lost]
+        return without_losers(self.views.values())
 
     @property
     def missing_replies(self) -> list[MessageView]:
@@ -82,16 +79,12 @@ class Task:
         return [view for view in answered if self.until == "answer" and view.answered_by not in received]
 
     def awaits(self, view: MessageView) -> bool:
-        return _key(view) in self.open
+        return view_key(view) in self.open
 
 
 def not_sent(problem: FleetTrioError, reason: str) -> schema.Sent:
     """Return the result of a request that failed with `problem`."""
     return schema.Sent(error=NotSent(reason, str(problem), problem.hint, problem.exit_code))
-
-
-def _key(view: MessageView) -> _Key:
-    return view.msg_id, view.gid if view.to else ""
 
 
 class Batch:
@@ -144,7 +137,7 @@ class Batch:
 
     def follow(self, number: int, views: Sequence[MessageView], until: str) -> None:
         """Add a message that was sent earlier."""
-        task = Task(number, until, views={_key(view): view for view in views if not view.is_head})
+        task = Task(number, until, views={view_key(view): view for view in views if not view.is_head})
         self._track(task, task.views)
 
     def step(self, limit_s: float, deadline: float = math.inf, *, sends: bool = True) -> Operation[bool]:
@@ -176,8 +169,8 @@ class Batch:
             params = schema.Wait(ids[start : start + _MAX_IDS], "delivered", 0.0, questions=False)
             for view in (yield from self._call("wait", params, 0.0)).messages:
                 for task in self._tasks[view.msg_id]:
-                    if _key(view) in task.open:
-                        task.views[_key(view)] = view
+                    if view_key(view) in task.open:
+                        task.views[view_key(view)] = view
 
     def _call(self, method: str, params: msgspec.Struct, deadline: float) -> Operation[Any]:
         return (yield from self._pool.run(Use.CALL, lambda channel: channel.call(method, params), deadline))
@@ -220,7 +213,7 @@ class Batch:
 
     # --- watching
 
-    def _track(self, task: Task, keys: Collection[_Key]) -> None:
+    def _track(self, task: Task, keys: Collection[ViewKey]) -> None:
         task.open = set(keys)
         for msg_id in dict.fromkeys(msg_id for msg_id, _ in keys):
             if msg_id not in self._tasks:
@@ -249,11 +242,11 @@ class Batch:
         return bool(self._unwatched or watched.outcomes)
 
     def _record(self, task: Task, view: MessageView, reply: InboxMessage | None) -> None:
-        if _key(view) not in task.open:
+        if view_key(view) not in task.open:
             return
-        task.views[_key(view)] = view
+        task.views[view_key(view)] = view
         task.replies += [reply] if reply and task.until == "answer" else []
-        closed = set(task.open) if view.claim and view.answered_by else {_key(view)}  # the other copies have lost
+        closed = set(task.open) if view.claim and view.answered_by else {view_key(view)}  # the other copies have lost
         task.open -= closed
         for msg_id in {msg_id for msg_id, _ in closed} - {msg_id for msg_id, _ in task.open}:
             self._tasks[msg_id].remove(task)

@@ -1,14 +1,26 @@
-"""The copies of a message that compete for one claim. Only the winner's outcome counts."""
+"""Tell the copies of a message apart. Of those that compete for one claim, only the winner's outcome counts."""
 
 from __future__ import annotations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
     from fleettrio.schema import MessageView
 
-__all__ = ("losers",)
+__all__ = ("ViewKey", "losers", "view_key", "without_losers")
+
+ViewKey = tuple[str, str]
+
+
+def view_key(view: MessageView) -> ViewKey:
+    """Identify a message to one recipient. Only a broadcast has several, and that of a pool's task can change."""
+    return view.msg_id, view.gid if view.to else ""
+
+
+def without_losers(views: Collection[MessageView]) -> list[MessageView]:
+    lost = losers(views)
+    return [view for view in views if view.msg_id not in lost]
 
 
 def losers(views: Iterable[MessageView]) -> set[str]:

@@ -305,7 +305,7 @@ class Coordination:
         row, actions = self._outbound.router.publish(row, envelope, event.body, keyed, now)
         if keyed and not self._outbox.rows.get(key):
             actions.insert(0, keyed)  # the send failed immediately, but the idempotency key still refers to it
-        self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or row}))
+        self._calls.add_send(SendCall(event.call, {key: self._outbox.latest(row)}))
         return actions
 
     def _validate(self, event: CoordRequested, lead: Entity | None) -> Fail | None:

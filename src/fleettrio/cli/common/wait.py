@@ -16,7 +16,7 @@ from fleettrio.cli.common.body import flush, quote_body, with_text, write_body
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
-from fleettrio.client.rivals import losers
+from fleettrio.client.rivals import ViewKey, losers, view_key, without_losers
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
 from fleettrio.states import state_label, state_word
 
@@ -123,14 +123,6 @@ def reconnect(client: Link, line: ProgressLine, deadline: float) -> None:
     note("reconnected")
 
 
-_Key = tuple[str, str]
-
-
-def _key(view: MessageView) -> _Key:
-    """Identify a message to one recipient. The recipient of a pool's task can change."""
-    return view.msg_id, "" if view.pool else view.gid
-
-
 class Waiter:
     """Tracks the messages that a command is waiting for. Call `run`, then `finish` to report the outcome."""
 
@@ -139,15 +131,15 @@ class Waiter:
         self._client = client
         self._until = until
         self._as_json = as_json
-        self._views = {_key(view): view for view in sent}
-        self._pending = {_key(view) for view in sent if not view.is_head and not is_failure(view.exit_code)}
-        self._initial_status = {_key(view): describe(view) for view in sent}
+        self._views = {view_key(view): view for view in sent}
+        self._pending = {view_key(view) for view in sent if not view.is_head and not is_failure(view.exit_code)}
+        self._initial_status = {view_key(view): describe(view) for view in sent}
         """Initial status lines, kept to avoid printing them twice."""
-        self._answered: set[_Key] = set()
-        self._received: set[_Key] = set()
+        self._answered: set[ViewKey] = set()
+        self._received: set[ViewKey] = set()
         """Messages whose reply was delivered to this command."""
         self._answers: list[InboxMessage] = []
-        self._reasons: dict[_Key, str] = {}
+        self._reasons: dict[ViewKey, str] = {}
         self._has_one_reply = len(sent) == 1 or all(view.claim for view in sent)
         self._cursor = 0
         self._started = time.monotonic()
@@ -181,8 +173,8 @@ class Waiter:
         for view in self._queued():
             # Status text can include an elapsed time, so a change in digits alone is not a new reason.
             reason = "".join(char for char in view.sentence if not char.isdigit())
-            if self._reasons.get(_key(view)) != reason:
-                self._reasons[_key(view)] = reason
+            if self._reasons.get(view_key(view)) != reason:
+                self._reasons[view_key(view)] = reason
                 self.line.clear()
                 note(f"{view.short}: {one_line(view.sentence, 600)}")
 
@@ -190,10 +182,10 @@ class Waiter:
         if waited.questions:
             self._show_questions(waited)
         for view in waited.messages:
-            if view.pool and view.gid and view.gid != self._views[_key(view)].gid:
+            if view.pool and view.gid and view.gid != self._views[view_key(view)].gid:
                 self.line.clear()
                 note(f"{view.short} to {view.recipient}")
-            self._views[_key(view)] = view
+            self._views[view_key(view)] = view
         if waited.answers:
             self.line.clear()
             self._cursor = waited.cursor
@@ -203,9 +195,9 @@ class Waiter:
                     self._print_answer(answer)
                 self._confirm(self._cursor)
         self._received |= {key for answer in waited.answers for key in self._views if self._is_answer(answer, key)}
-        self._answered |= self._received | {_key(view) for view in waited.messages if view.answered_by}
+        self._answered |= self._received | {view_key(view) for view in waited.messages if view.answered_by}
         self._pending -= self._answered
-        self._pending -= {_key(view) for view in waited.messages if is_failure(view.exit_code)}
+        self._pending -= {view_key(view) for view in waited.messages if is_failure(view.exit_code)}
         lost = losers(self._views.values())
         self._pending = {key for key in self._pending if key[0] not in lost}
 
@@ -215,7 +207,7 @@ class Waiter:
             print_question(question)
         self._confirm(waited.cursor)
 
-    def _is_answer(self, answer: InboxMessage, key: _Key) -> bool:
+    def _is_answer(self, answer: InboxMessage, key: ViewKey) -> bool:
         """Return whether `answer` replies to this message and recipient. A broadcast's recipients share one id."""
         return answer.re == key[0] and (not self._views[key].to or answer.sender_gid == key[1])
 
@@ -257,25 +249,24 @@ class Waiter:
             print_json({**progress, "cursor": self._cursor, "questions": []})
             if self._answers:
                 self._confirm(self._cursor)
-        lost = losers(views)
-        views = [view for view in views if view.msg_id not in lost]
-        failed = [view for view in views if _key(view) not in self._answered and worst_exit([view])]
+        views = without_losers(views)
+        failed = [view for view in views if view_key(view) not in self._answered and worst_exit([view])]
         for view in views:
             if view.to and not view.is_head:
                 self._print_recipient(view)
             elif view in failed:
                 print_error(f"{view.short} to {view.recipient}: {view.sentence}", f"fleettrio show {view.short}")
-            elif _key(view) in self._pending:
-                is_explained = state_word(view.state, view.reason) == "held" and _key(view) in self._reasons
+            elif view_key(view) in self._pending:
+                is_explained = state_word(view.state, view.reason) == "held" and view_key(view) in self._reasons
                 status = state_label(view.state, view.reason) if is_explained else view.sentence
                 note(f"still waiting: {view.short} to {view.recipient}: {status}")
-            elif view.answered_by and self._until == "answer" and _key(view) not in self._received:
+            elif view.answered_by and self._until == "answer" and view_key(view) not in self._received:
                 from fleettrio.ids import short_id
 
                 note(f"{view.recipient} replied, but not to this command: fleettrio show {short_id(view.answered_by)}")
             elif self._until == "delivered" and not self._as_json:
                 echo(f"{view.short}  {describe(view)}", indent=" " * 10)
-            elif view.is_head and not self._as_json and self._initial_status[_key(view)] != describe(view):
+            elif view.is_head and not self._as_json and self._initial_status[view_key(view)] != describe(view):
                 note(f"{view.short}  {describe(view)}")
         print_retry_hints(failed)
         if self._pending:
@@ -289,7 +280,7 @@ class Waiter:
         line = f"  {describe(view)}"
         if self._until == "delivered":
             echo(line, indent=" " * 10)
-        elif _key(view) not in self._answered:
+        elif view_key(view) not in self._answered:
             note(line)
 
     def print_follow_up_hints(self) -> None:

@@ -232,7 +232,7 @@ class PendingAsks:
             elif row.kind == Kind.ANSWER and is_open(row):
                 self._maybe_lost.add(row.key)
             elif row.kind == Kind.ASK and is_open(row):
-                actions += self._close(self._outbox.get(row.key) or row, ABANDONED, "restarted", now)
+                actions += self._close(self._outbox.latest(row), ABANDONED, "restarted", now)
         return actions
 
     def session_closed(self) -> None:
@@ -262,7 +262,7 @@ class PendingAsks:
         key = event.row.key
         ask = self._asks.get(key)
         ended = self._end(ask, ABANDONED, "", now) if ask else []
-        return [*ended, Resolve(event.call, Accepted((self._outbox.get(key) or event.row,)))]
+        return [*ended, Resolve(event.call, Accepted((self._outbox.latest(event.row),)))]
 
     def on_timer(self, name: tuple[str, ...], now: Now) -> list[Action]:
         """End an ask that has expired or whose client has stopped polling. Otherwise restart its timer."""
@@ -298,7 +298,7 @@ class PendingAsks:
         if not reason:
             return self._outbox.finish_ask(question, SentState.EXPIRED, "", "", now)
         closed = self._outbox.finish_ask(question, SentState.FAILED, reason, detail, now, owes=ABANDONED)
-        return [*closed, *self._abandon_notifier.notify(self._outbox.get(question.key) or question, now)]
+        return [*closed, *self._abandon_notifier.notify(self._outbox.latest(question), now)]
 
 
 class Asker:

@@ -97,7 +97,7 @@ class ImmediateSender:
             self._outbox.forget(key)
             reason = refused.reason if isinstance(refused, Refused) else "malformed"
             return [Fail(call, FAILED, reason, str(refused))]
-        latest = self._outbox.get(key) or row
+        latest = self._outbox.latest(row)
         self._calls.add_send(SendCall(call, {key: latest}))
         keyed = register_key({key: latest})
         return [*([keyed] if keyed else []), RecordSent(row), *actions]

@@ -33,7 +33,7 @@ from fleettrio.wire.causal import read_causal
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Intake",)
+__all__ = ("DEFAULT_PRIORITY", "Intake")
 
 DEFAULT_PRIORITY = 4
 

@@ -113,7 +113,7 @@ class Broadcasts:
         rows: dict[Key, SentRow] = {}
         for row in [*remote, *local]:
             key = row.key
-            rows[key] = self._outbox.get(key) or row
+            rows[key] = self._outbox.latest(row)
         if keyed := self._outbound.keys.register(event.key, event.sender, rows):
             actions.insert(0, keyed)
         self._calls.add_send(SendCall(event.call, rows))
@@ -121,7 +121,7 @@ class Broadcasts:
 
     def retry(self, event: BroadcastRetryRequested, now: Now) -> list[Action]:
         """Resend identical bytes to the same routing key. Members that already have the message drop the duplicate."""
-        rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
+        rows = {r.key: self._outbox.latest(r) for r in event.rows}
         parent = next(row for row in rows.values() if row.is_head)
         if parent.expires_at <= now.wall:
             if any(may_have_copy(row) for row in rows.values()):
@@ -146,7 +146,7 @@ class Broadcasts:
         for row in local:
             actions += self._deliver_locally(row, envelope, parent.header, event.body, now)
         actions += self._publish(tuple(remote), envelope, event.body, now)
-        latest = {key: self._outbox.get(key) or row for key, row in rows.items()}
+        latest = {key: self._outbox.latest(row) for key, row in rows.items()}
         self._calls.add_send(SendCall(event.call, latest))
         return actions
 

@@ -25,6 +25,7 @@ from collections.abc import Iterable
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
+from fleettrio.core.inbound.intake import DEFAULT_PRIORITY
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.actions import Action, DropJob, Fail, RecordJob, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, CallRegistry, SendCall
@@ -51,7 +52,6 @@ MAX_TASKS, MAX_BYTES = 10_000, 256 * 1024 * 1024
 TICK_S = 1.0
 OVERDUE_S = 2.0
 _TIMER = ("pools",)
-_DEFAULT_PRIORITY = 4
 _MEMBER_GONE = ("recipient-gone", "stopped")
 
 _Pool = tuple[tuple[str, ...], Gid]
@@ -314,7 +314,7 @@ class Pools:
         except MalformedEnvelope:
             return  # its row expires
         self._forget(job.id)
-        rank = -request.get("priority", _DEFAULT_PRIORITY), job.id
+        rank = -request.get("priority", DEFAULT_PRIORITY), job.id
         self._tasks[job.id] = _Task(job, (tuple(request["to"]), job.sender), rank, frozenset(request.get("tried", ())))
         self._bytes += len(job.request)
 

@@ -7,6 +7,8 @@ commits. The file is hidden, so that `cp store.db* …` does not roll it back to
 Such a store has forgotten deliveries that took place, so everything from before now counts as possibly done.
 """
 
+# ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
+
 from __future__ import annotations
 
 import contextlib
@@ -16,6 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from fleettrio.core.model.rows import CALL, COPIES, DEFERRED
+from fleettrio.core.outbound.pool import TASK
 from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, SETTING
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.lock import open_store_file
@@ -51,9 +54,9 @@ _DOUBT_SENT = (
 # A pool task may have gone to any member, which would not recognise a copy that went to another.
 _DOUBT_TASKS = (
     "UPDATE outbox SET state = 'unconfirmed', reason = ?, detail = '', said_by = ?, recalling = 0"
-    " WHERE msg_id IN (SELECT id FROM due WHERE what = 'task')"
+    f" WHERE msg_id IN (SELECT id FROM due WHERE what = '{TASK}')"
 )
-_DROP_TASKS = "DELETE FROM due WHERE what = 'task'"
+_DROP_TASKS = f"DELETE FROM due WHERE what = '{TASK}'"
 _DOUBT_QUEUED = "UPDATE outbox SET state = 'outcome-unknown', reason = ?, detail = '' WHERE state = 'queued'"
 _DOUBT_RETRIED = "UPDATE outbox SET said_by = ? WHERE said_by = ''"
 # A host grants far fewer than one claim per millisecond, so the time exceeds every fencing token that it has forgotten.

@@ -13,7 +13,18 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.core.model.rows import Claim, Entity, InboxRow, Key, Peer, PeerEntity, ScheduledJob, SentRow, SpawnRow
+from fleettrio.core.model.rows import (
+    RESEND,
+    Claim,
+    Entity,
+    InboxRow,
+    Key,
+    Peer,
+    PeerEntity,
+    ScheduledJob,
+    SentRow,
+    SpawnRow,
+)
 from fleettrio.core.notify.failures import REPORTED_PREFIX
 from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.daemon.store import queries
@@ -146,7 +157,7 @@ _WAITING = (
 )
 _UNSENT = (
     "SELECT (SELECT count(*) FROM due WHERE what = 'send')"
-    " + (SELECT count(*) FROM outbox WHERE state = 'queued' OR owes = 'words')"
+    f" + (SELECT count(*) FROM outbox WHERE state = 'queued' OR owes = '{RESEND}')"
 )
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import trio
 
-from fleettrio.client.rivals import losers
+from fleettrio.client.rivals import view_key, without_losers
 from fleettrio.core.inbound.push import SCREEN
 from fleettrio.daemon.api.mcp.context import Call, ToolResult
 from fleettrio.daemon.api.mcp.formatting import (
@@ -67,7 +67,7 @@ class Progress:
         self._has_question = False
 
     def add(self, waited: Waited) -> None:
-        self._views |= {(view.msg_id, view.gid if view.to else ""): view for view in waited.messages}
+        self._views |= {view_key(view): view for view in waited.messages}
         self._messages += [*waited.answers, *waited.questions]
         self.room -= sum(len(answer.body) + _REPLY_OVERHEAD for answer in waited.answers)
         self._cursor = max(self._cursor, waited.cursor)
@@ -77,8 +77,7 @@ class Progress:
     @property
     def views(self) -> list[MessageView]:
         """The latest statuses, without those of the copies that lost a claim."""
-        lost = losers(self._views.values())
-        return [view for view in self._views.values() if view.msg_id not in lost]
+        return without_losers(self._views.values())
 
     @property
     def pending(self) -> list[MessageView]:
