@@ -24,13 +24,17 @@ class Sent:
     state: str
     deliveries: tuple[MessageView, ...] = dataclasses.field(repr=False)
     warnings: tuple[str, ...] = dataclasses.field(default=(), repr=False)
-    """Problems that did not prevent the send."""
+    """Problems that did not prevent the send, such as a recipient that cannot decrypt."""
+    encrypted: bool | None = dataclasses.field(default=None, repr=False)
+    """Whether it was encrypted end to end; None if it has not left this host."""
 
     @classmethod
     def of(cls, views: Sequence[MessageView], warnings: Sequence[str] = ()) -> Sent:
         first = views[0]
         deliveries = tuple(view for view in views if not view.is_head)
-        return cls(first.msg_id, first.trace_id, first.state, deliveries, tuple(warnings))
+        if first.encryption_warning:
+            warnings = (*warnings, first.encryption_warning)
+        return cls(first.msg_id, first.trace_id, first.state, deliveries, tuple(warnings), first.encrypted)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

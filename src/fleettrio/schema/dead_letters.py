@@ -29,10 +29,13 @@ class DeadLetter(msgspec.Struct, kw_only=True):
     at: int
     """When the message was dead-lettered, or 0 if unknown."""
     size: int
+    """Body size in bytes at the broker, including the overhead of encryption."""
     expires_at: int
     trace_id: str
     is_reported: bool
     """Whether a host with the `report` grant has processed it."""
+    encrypted: bool = False
+    """Whether the body is encrypted end to end."""
 
 
 class ListLetters(msgspec.Struct, forbid_unknown_fields=True):
@@ -69,10 +72,15 @@ class ShownLetter(msgspec.Struct):
 
     letter: DeadLetter
     body: bytes
+    """Empty if `withheld` is set."""
     text: str
     """The body, sanitised for display."""
     sentence: str
     """Status text that explains the failure and what to do."""
+    withheld: str = ""
+    """Why an encrypted body is not returned: `unverified` (no trusted host signed it) or `undecryptable`."""
+    withheld_text: str = ""
+    """The same for display, with the hosts for which it is encrypted."""
 
 
 class RetryLetter(msgspec.Struct, forbid_unknown_fields=True):

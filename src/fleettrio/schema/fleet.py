@@ -8,6 +8,7 @@ from fleettrio.schema.agents import AgentView
 from fleettrio.schema.base import Done, Empty, Line, Methods
 
 __all__ = (
+    "CANNOT_DECRYPT",
     "CLOCK_WARN_MS",
     "KEPT_OFF",
     "BridgeView",
@@ -28,6 +29,8 @@ KEPT_OFF = "kept-off"
 """The value of `Status.broker` while the daemon deliberately stays disconnected, as in safe mode."""
 CLOCK_WARN_MS = 5_000
 """A clock offset above this is reported as a problem."""
+CANNOT_DECRYPT = ("unsupported", "rolled-back")
+"""The values of `HostView.encryption` for a host that runs a release without encryption."""
 
 
 class BridgeView(msgspec.Struct):
@@ -71,6 +74,10 @@ class HostView(msgspec.Struct, kw_only=True):
     """How the host gets a new fleet file: `automatic`, `manual` (`host import`) or `unknown` (never seen)."""
     fleet_conflict: bool = False
     """Whether the host's fleet file conflicts with the local one. For this host: it has conflicting revisions."""
+    encryption: str = ""
+    """`encrypted`, `unknown` (never seen; messages are encrypted), `unsupported` (an earlier release; messages are
+    unencrypted, or fail if encryption is required) or `rolled-back` (messages fail). Empty for this host and for
+    untrusted ones."""
 
 
 class LeadView(msgspec.Struct, kw_only=True):
@@ -87,6 +94,8 @@ class LeadView(msgspec.Struct, kw_only=True):
     """`open`, or the reason that the lead's queue is not being consumed."""
     others: list[str]
     """The ids of the other leads."""
+    encryption: dict[str, str] = {}
+    """For each of `others`, a value as in `HostView.encryption`."""
 
 
 class Fleet(msgspec.Struct):
@@ -98,6 +107,8 @@ class Fleet(msgspec.Struct):
     agents: list[AgentView]
     coordination: LeadView | None = None
     """Null if no coordinator is configured."""
+    requires_encryption: bool = False
+    """Whether `[host] encryption` is `required`."""
 
 
 class Status(msgspec.Struct, kw_only=True):
@@ -137,7 +148,7 @@ class Status(msgspec.Struct, kw_only=True):
 
 
 class ForgetHost(msgspec.Struct, forbid_unknown_fields=True):
-    """Remove a host and its agents from the local roster, without changing whether it is trusted."""
+    """Remove a host and its agents from the local roster, and forget whether it can decrypt. It remains trusted."""
 
     host: Line
 

@@ -94,6 +94,10 @@ class MessageView(msgspec.Struct, kw_only=True):
     """The address of a message sent with `any`. Until an agent has it, `recipient` is the same and `gid` is empty."""
     claim: str = ""
     """The claim that the recipient of a sent message must win."""
+    encrypted: bool | None = None
+    """Whether this host sent the message encrypted end to end. Null if it has not left this host, or was received."""
+    encryption_warning: str = ""
+    """Why the message was sent unencrypted, for display. A broadcast has it only on its parent record."""
 
 
 # Requests with fields newer than release 0.1.0 omit their defaults, because its daemon may still be running.

@@ -17,7 +17,7 @@ class Rotate(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     force: bool = False
     """Switch to the next key once the fleet file lists it, without waiting for other hosts."""
     retire: bool = False
-    """Revoke the old keys right after the switch. Messages that they signed are refused from then on."""
+    """Revoke the old keys right after the switch. Messages signed with them or encrypted for them are refused."""
 
 
 class RotationStatus(msgspec.Struct, kw_only=True):

@@ -152,6 +152,7 @@ class SentStatus(msgspec.Struct, omit_defaults=True):
     recipient: str = ""
     answered_by: str = ""
     """This and `recipient` are set only by commands that wait for the outcome."""
+    encrypted: bool | None = None
 
 
 class NotSent(msgspec.Struct):
@@ -169,7 +170,7 @@ class Sent(msgspec.Struct, omit_defaults=True):
     messages: list[SentStatus] = []
     error: NotSent | None = None
     warnings: list[str] = []
-    """As in `SendResult`."""
+    """As in `SendResult`, followed by the `encryption_warning` of each message that has one."""
 
 
 class SentMany(msgspec.Struct):

@@ -246,7 +246,8 @@ def test_dead_letter_is_shown_and_retried(fleet, page):
         letter = page.locator(f"[data-letter='{msg_id}']")
         expect(letter.locator(".route bdi")).to_have_text(["human@alpha", worker.address])
         press(letter, "toggle")
-        expect(letter.locator("pre")).to_have_text(MARKUP[0])
+        expect(letter.locator(".withheld")).to_contain_text("beta")  # only the recipient's host can decrypt it
+        expect(letter.locator("pre")).to_have_count(0)
         as_admin(delete_queue)
     finally:
         fleet["beta"].up()

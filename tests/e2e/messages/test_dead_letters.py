@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from fleettrio._accel import leaf_of
 from fleettrio.client.connection import CallFailed
 from fleettrio.core.model.topology import CONTROL, DLX, MSG
 from fleettrio.schema.dead_letters import DeadLetter, ListLetters
@@ -16,10 +17,11 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, field, properties, table
 from fleettrio.testing.waiting import wait_until
-from fleettrio.wire.envelope import Kind
+from fleettrio.wire.envelope import Kind, decode_envelope
+from fleettrio.wire.sealing import Sealer
 from tests.support.e2e.broker_admin import ExchangeTap, fetch_and_requeue, message_count, replace_queue
 from tests.support.e2e.calls import attach, call, outcome, view
-from tests.support.e2e.forger import valid_message
+from tests.support.e2e.forger import signer_of, valid_message
 
 TO_DLX: dict[str, str | int] = {"x-dead-letter-exchange": DLX}
 
@@ -115,13 +117,41 @@ def test_overflow_is_reported_once_and_can_be_retried(
     assert (letter.reason, letter.queue, letter.kind) == ("maxlen", queue, "SEND")
     assert _reported_reasons(fleet, receipts, msg_id) == ["overflow"]
     shown = fleet["alpha"].ok("dlq", "show", letter.short).text
-    assert "pushed out" in shown
+    assert "pushed out" not in shown
     assert queue in shown
     assert f"fleettrio dlq retry {letter.short}" in " ".join(shown.split())
     replace_queue(fleet, queue, TO_DLX, (MSG, gid))
     assert letter.short in fleet["alpha"].ok("dlq", "retry", letter.short).text
     assert msg_id not in _dead_letters(fleet)
     wait_until("the message is back in its queue", lambda: message_count(fleet, queue) == 1)
+
+
+def test_encrypted_body_is_withheld_from_a_host_that_is_not_a_recipient(fleet: Fleet, inbox: tuple[str, str]) -> None:
+    queue, gid = inbox
+    replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
+    msg_id = _send(fleet, "for gamma alone")
+    assert _wait_for_dead_letter(fleet, msg_id).encrypted
+    shown = fleet["alpha"].ok("dlq", "show", msg_id, "--json").json()
+    assert (shown["withheld"], shown["body"], shown["text"]) == ("undecryptable", "", "")
+    assert "gamma" in shown["withheld_text"]
+    refused = fleet["alpha"].cli("dlq", "show", msg_id, "--body")
+    assert (refused.code, refused.out) == (3, b"")
+
+
+@pytest.mark.parametrize(("seed", "withheld", "body"), [(b"", "", b"secret"), (bytes(32), "unverified", b"")])
+def test_recipient_opens_an_encrypted_body_only_if_it_is_signed(
+    fleet: Fleet, seed: bytes, withheld: str, body: bytes
+) -> None:
+    alpha, beta = fleet["alpha"], fleet["beta"]
+    envelope = decode_envelope(header := valid_message(beta, alpha.status().fleet.agents[0].gid).encode()[0])
+    readers = (signer_of(alpha).public_key,)
+    outer, sealed = Sealer().seal(envelope, header, b"secret", leaf_of(header, b"secret"), readers, 0.0)
+    ((sig, _),) = signer_of(beta, seed=seed).sign([(outer, sealed)])
+    with _raw_client(fleet) as raw:
+        raw.publish(DLX, "", properties(table(field("fleet", outer), field("sig", sig))), sealed)
+    _wait_for_dead_letter(fleet, envelope.msg_id)
+    shown = call(alpha, "dlq_show", id=envelope.msg_id)
+    assert (shown.withheld, shown.body, shown.text) == (withheld, body, body.decode())
 
 
 def test_delivery_limit_is_reported_once(fleet: Fleet, receipts: ExchangeTap, inbox: tuple[str, str]) -> None:

@@ -8,7 +8,7 @@ from fleettrio.cli.common.body import quote_body, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import echo, format_time, note, print_json, print_table
+from fleettrio.cli.common.output import echo, format_time, note, print_error, print_json, print_table
 from fleettrio.errors import FAILED
 from fleettrio.schema.dead_letters import DeadLetters, DropLetters, ListLetters, RetryLetter, ShowLetter, ShownLetter
 
@@ -65,18 +65,27 @@ def list_letters(limit: int, coordinator: bool, as_json: bool) -> int:
 @_COORDINATOR
 @json_option
 def show(message_id: str, body_only: bool, coordinator: bool, as_json: bool) -> int:
-    """Show a dead letter and why it was not delivered."""
+    """Show a dead letter and why it was not delivered.
+
+    An encrypted body is shown only on a recipient's host. Elsewhere, --body exits with 3.
+    """
     with connect() as client:
         shown: ShownLetter = client.call("dlq_show", ShowLetter(message_id, coordinator), limit_s=60)
     if as_json:
         print_json(shown)
+    elif body_only and shown.withheld:
+        print_error(shown.withheld_text)
+        return FAILED
     elif body_only:
         write_body(shown.body)
     else:
         letter = shown.letter
         echo(f"{letter.short} {letter.kind} from {letter.sender}: {shown.sentence}", indent="  ")
         echo(f"message {letter.msg_id}, trace {letter.trace_id}", indent="  ")
-        print(quote_body(shown.text))
+        if shown.withheld:
+            echo(shown.withheld_text, indent="  ")
+        else:
+            print(quote_body(shown.text))
     return 0
 
 

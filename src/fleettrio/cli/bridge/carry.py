@@ -51,7 +51,8 @@ class _Applied(msgspec.Struct):
 def export(host: str, out: Path, again: bool, root: Root, as_json: bool) -> int:
     """Write the messages for HOST to a folder, one signed file each.
 
-    The files are not encrypted. If they get lost, use --again: the receiver ignores those that it already has.
+    The files are not encrypted, apart from the fleet messages in them. If they get lost, use --again: the receiver
+    ignores those that it already has.
     """
     bridge = open_bridge(root)
     bridge.peer(host)

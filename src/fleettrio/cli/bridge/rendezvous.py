@@ -63,8 +63,8 @@ def _parse_prefix(_ctx: click.Context, _param: click.Parameter, value: str | Non
 def rendezvous(address: tuple[str, int], store: Path, prefix: str, cert: Path | None, key: Path | None) -> None:
     """Run a server that holds envelopes for couriers.
 
-    Prints its URL, without the prefix, once it is listening. Anyone who knows the full URL can read or discard
-    messages, but cannot forge them.
+    Prints its URL, without the prefix, once it is listening. Anyone who knows the full URL can discard messages
+    and read all that is not encrypted end to end, but cannot forge them.
     """
     if bool(cert) != bool(key):
         raise click.UsageError("--cert and --key must be used together")
@@ -80,7 +80,7 @@ def rendezvous(address: tuple[str, int], store: Path, prefix: str, cert: Path | 
         if not is_loopback(host) and not tls:
             note("warning: couriers require HTTPS; pass --cert and --key, or run behind a TLS proxy")
         if not is_loopback(host) and not prefix:
-            note(f"warning: anyone who can connect can read and discard messages; set {_PREFIX_VARIABLE}")
+            note(f"warning: anyone who can connect can fetch and discard messages; set {_PREFIX_VARIABLE}")
         name = f"[{host}]" if ":" in host else host
         print(f"listening on {'https' if tls else 'http'}://{name}:{listener.getsockname()[1]}", flush=True)
         serve(make_app(queues, prefix), listener, tls, BoundedConnection)

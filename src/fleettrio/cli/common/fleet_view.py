@@ -5,7 +5,7 @@ from __future__ import annotations
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_table
-from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, HostView, LeadView, Status
+from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, Fleet, HostView, LeadView, Status
 from fleettrio.schema.operator import ActivitySummary
 from fleettrio.transports.text.sanitise import one_line
 
@@ -59,12 +59,26 @@ def _print_activity(activity: ActivitySummary) -> None:
 
 
 def print_header(status: Status) -> None:
-    """Print the host, fleet, broker state and message counts."""
+    """Print the host, fleet, broker state, message counts and the peers that get plaintext."""
     fleet = "no fleet" if status.fleet_id.startswith("solo-") else f"fleet {status.fleet_id}"
     echo(f"{status.host} · {fleet} · broker: {format_broker(status)}", indent="  ")
     if status.fleet.coordination:
         echo(format_lead(status.fleet.coordination), indent="  ")
     echo(f"{status.waiting} queued on this host · {status.outstanding} sent and pending", indent="  ")
+    if peers := _unencrypted_peers(status.fleet):
+        echo(one_line(f"unencrypted until fleettrio is updated there: {', '.join(peers)}", 500), indent="  ")
+
+
+def _unencrypted_peers(fleet: Fleet) -> list[str]:
+    """Name the hosts and leads that get plaintext. Those that get nothing are among the daemon's problems."""
+    if fleet.requires_encryption:
+        return []
+    hosts = [host for host in fleet.hosts if host.encryption == "unsupported"]
+    leads = fleet.coordination.encryption if fleet.coordination else {}
+    return [
+        *(host.host + (f" (version {host.version})" if host.version else "") for host in hosts),
+        *(f"lead.{coord_id}" for coord_id, support in leads.items() if support == "unsupported"),
+    ]
 
 
 def format_lead(lead: LeadView) -> str:

@@ -92,6 +92,7 @@ def _fields(message: MessageView, latest: MessageView) -> list[tuple[str, str]]:
         ("state", one_line(state_label(latest.state, latest.reason), 68)),
         ("detail", one_line(message.detail, 300)),
         ("stale", one_line(message.stale, 400)),
+        ("privacy", "encrypted end to end" if message.encrypted else one_line(message.encryption_warning, 600)),
         *times,
         ("reply to", message.re or ""),
         ("reply", message.answered_by or ""),

@@ -14,7 +14,7 @@ import time
 
 from fleettrio.cli.common.body import flush, quote_body, with_text, write_body
 from fleettrio.cli.common.display import one_line
-from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json
+from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json, warn
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
 from fleettrio.client.rivals import ViewKey, losers, view_key, without_losers
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
@@ -34,6 +34,7 @@ __all__ = (
     "print_retry_hints",
     "reconnect",
     "wait_for",
+    "warn_unencrypted",
     "worst_code",
     "worst_exit",
 )
@@ -88,6 +89,15 @@ def print_retry_hints(messages: Iterable[MessageView]) -> None:
         note(f"hint: fleettrio send --retry {short}, once the inbox has room")
 
 
+def warn_unencrypted(messages: Iterable[MessageView], printed: set[str] | None = None) -> None:
+    """Warn about the messages that were sent unencrypted, once for each cause. Skip and update those in `printed`."""
+    printed = set() if printed is None else printed
+    for message in messages:
+        if message.encryption_warning and message.encryption_warning not in printed:
+            printed.add(message.encryption_warning)
+            warn(one_line(message.encryption_warning, 600))
+
+
 def print_question(question: InboxMessage) -> None:
     """Print an incoming question to standard error, since standard output is reserved for the replies."""
     sender, until = one_line(question.sender, 140), format_time(question.expires_at)
@@ -140,12 +150,14 @@ class Waiter:
         """Messages whose reply was delivered to this command."""
         self._answers: list[InboxMessage] = []
         self._reasons: dict[ViewKey, str] = {}
+        self._warnings: set[str] = set()
         self._has_one_reply = len(sent) == 1 or all(view.claim for view in sent)
         self._cursor = 0
         self._started = time.monotonic()
 
     def run(self, deadline: float) -> None:
         """Call `wait` repeatedly until no message is pending or the monotonic `deadline` passes."""
+        warn_unencrypted(self._views.values(), self._warnings)
         while self._pending and (remaining := deadline - time.monotonic()) > 0:
             self._show_state()
             limit = min(_REFRESH_S if self.line.is_enabled or self._queued() else _MAX_CALL_S, remaining)
@@ -186,6 +198,9 @@ class Waiter:
                 self.line.clear()
                 note(f"{view.short} to {view.recipient}")
             self._views[view_key(view)] = view
+            if view.encryption_warning:  # a queued message is sent during the wait
+                self.line.clear()
+                warn_unencrypted([view], self._warnings)
         if waited.answers:
             self.line.clear()
             self._cursor = waited.cursor

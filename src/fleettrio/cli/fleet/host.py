@@ -37,6 +37,7 @@ from fleettrio.identity import keys, owner
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT
 from fleettrio.ids import HostId
 from fleettrio.schema import Done, ForgetHost
+from fleettrio.schema.fleet import CANNOT_DECRYPT
 from fleettrio.wire.fingerprint import fingerprint, words
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
 from fleettrio.wire.gids import NAME_RULE, is_name
@@ -66,6 +67,8 @@ class HostRow(msgspec.Struct):
     needs_import: bool
     conflict: bool
     """Whether its fleet file conflicts with this host's, until the owner has merged them."""
+    encryption: str
+    """As in `status`; empty if the daemon is not running."""
 
 
 class HostTable(msgspec.Struct):
@@ -122,6 +125,8 @@ def list_hosts(as_json: bool) -> None:
             advice = " (needs a manual import)" if row.needs_import else ""
             advice += " (conflicting; see `fleettrio doctor`)" if row.conflict else ""
             click.echo(f"  revision: {'unknown' if row.rev is None else row.rev}{advice}")
+        if row.encryption in CANNOT_DECRYPT:
+            click.echo(f"  encryption: {row.encryption} (see `fleettrio doctor`)")
         if row.coord_id:
             click.echo(f"  lead id: {row.coord_id}")
     if any(row.needs_import for row in table.hosts):
@@ -315,6 +320,9 @@ def forget(host_id: str) -> None:
     """Remove a host and its agents from the local roster.
 
     This does not change whether HOST is trusted. It reappears when it is next online.
+
+    Also forgets that HOST, or a lead's host of that name, could decrypt. If it was rolled back to a release without
+    encryption, messages are then sent to it unencrypted instead of failing, unless `[host] encryption` is "required".
     """
     with connect() as client:
         done: Done = client.call("forget_host", ForgetHost(host_id))
@@ -349,6 +357,7 @@ def _table(me: identity.Identity, updates: Updates, *, is_owner: bool) -> HostTa
             updates=updates.method(entry.host),
             needs_import=updates.needs_import(entry.host),
             conflict=updates.has_conflict(entry.host),
+            encryption=updates.encryption(entry.host),
         )
         for entry in sorted(fleet.hosts.values(), key=lambda entry: entry.host)
     ]

@@ -41,12 +41,13 @@ _FINISHED = ("overlap", "idle")
 @click.option(
     "--retire",
     is_flag=True,
-    help="Revoke the old key at once, because it leaked. Messages that it signed and that are still in transit fail.",
+    help="Revoke the old key at once, because it leaked. Messages in transit fail: send those from this host again, "
+    "and have the senders of those to it use `send --retry`.",
 )
 @click.option("--accept", metavar="LINE", help="On the owner's host: grant a request that another host printed.")
 @json_option
 def rotate(status_only: bool, force: bool, retire: bool, accept: str | None, as_json: bool) -> int:
-    """Replace this host's signing key.
+    """Replace this host's key, which signs and decrypts.
 
     The fleet's owner adds the new key, and the daemon switches to it once every host has it. The old key is revoked 14
     days later, when all its messages have expired. Exits with 6 if the rotation is still waiting; the daemon then
@@ -70,6 +71,8 @@ def rotate(status_only: bool, force: bool, retire: bool, accept: str | None, as_
         _show(status)
         if not status_only and status.generation == before.generation and not status.next_generation:
             echo(f"note: generation {status.generation} was not replaced; if it leaked too, run this command again")
+        if retire and status.state == "idle":
+            echo("note: messages in transit to this host fail as `undecryptable`; their senders can use `send --retry`")
     if status_only or status.state in _FINISHED:
         return 0
     return FAILED if status.problem else WAITING

@@ -18,7 +18,7 @@ _NEXT_INDENT = " " * len("next: ")
 
 
 class Updates:
-    """What the configuration and the running daemon, if any, know about the fleet files of other hosts."""
+    """What the configuration and the running daemon, if any, know about other hosts and their fleet files."""
 
     def __init__(self, config: Config, fleet: Fleet) -> None:
         self._config = config
@@ -31,6 +31,10 @@ class Updates:
     def revision(self, host: str) -> int | None:
         """Return the revision that another host last announced."""
         return self._views[host].fleet_rev if host in self._views else None
+
+    def encryption(self, host: str) -> str:
+        """Return a host's `HostView.encryption`, or an empty string if no daemon reports one."""
+        return self._views[host].encryption if host in self._views else ""
 
     def has_conflict(self, host: str) -> bool:
         """Return whether a host's fleet file conflicts with this host's, or this host holds conflicting revisions."""

@@ -267,6 +267,7 @@ def _statuses(task: Task) -> list[SentStatus]:
             view.exit_code,
             recipient=view.recipient,
             answered_by=view.answered_by or "",
+            encrypted=view.encrypted,
         )
         for view in task.outcomes
     ]

@@ -7,7 +7,7 @@ import os
 from fleettrio.cli.common.connect import is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
-from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, worst_exit
+from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_exit
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
 from fleettrio.errors import UNKNOWN
 
@@ -133,6 +133,7 @@ def submit(client: Link, method: str, request: Params) -> SendResult:
 
 def report(result: SendResult, *, as_json: bool) -> int:
     """Print the status of a send and return the exit code. A queued message counts as success."""
+    warn_unencrypted(result.messages)
     if as_json:
         print_json(result)
     else:

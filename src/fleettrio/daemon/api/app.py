@@ -85,7 +85,7 @@ async def run_local_socket(
         AskMethods(executor, messages),
         SpawnMethods(executor),
         PruneMethods(executor, launcher),
-        DeadLetterMethods(executor),
+        DeadLetterMethods(executor, trust),
         PauseMethods(executor),
         OverviewMethods(executor),
         MetricsMethods(scrape),

@@ -7,7 +7,9 @@ import { badge, button, conversationUrl, count, empty, name, problemText, route,
 function details(id) {
   const shown = load("dead-letter", id);
   if (shown?.problem) return problemText(shown.problem);
-  return shown ? [h("pre", { dir: "auto" }, shown.text), h("div", { class: "hint" }, withCode(shown.sentence))] : empty("Loading…");
+  if (!shown) return empty("Loading…");
+  const body = shown.withheld ? h("div", { class: "hint withheld" }, withCode(shown.withheld_text)) : h("pre", { dir: "auto" }, shown.text);
+  return [body, h("div", { class: "hint" }, withCode(shown.sentence))];
 }
 
 function letterItem(letter) {

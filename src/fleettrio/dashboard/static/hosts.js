@@ -49,6 +49,7 @@ function hostCard({ host, rows }) {
   return h("article", { class: "card", "data-key": host.host, "data-host": host.host },
     h("div", { class: "title" },
       h("h3", {}, name(host.host)), badge(host.status), (isPaused || host.paused) && badge("paused"),
+      ["unsupported", "rolled-back"].includes(host.encryption) && badge(host.encryption, "no encryption"),
       h("span", { class: "hint" }, notes.filter(Boolean).join(" · ")),
       h("div", { class: "actions" }, pauseButton(isPaused, `@${host.host}`, `host ${host.host}`))),
     shown.length > 0 && h("table", { class: "agents" },

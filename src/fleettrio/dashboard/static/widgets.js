@@ -7,8 +7,8 @@ import { WORDS, WORDS_BY_REASON } from "./states.js";
 const TONES = {
   good: "up idle connected standalone injected drained answered done ready",
   busy: "working starting injecting offered bridged",
-  warn: "paused loop away unknown outcome-unknown unconfirmed connecting suspect ended full",
-  bad: "blocked failed expired down revoked refused-login kept-off stopped",
+  warn: "paused loop away unknown outcome-unknown unconfirmed connecting suspect ended full unsupported",
+  bad: "blocked failed expired down revoked refused-login kept-off stopped rolled-back",
 };
 
 export function badge(value, label = value === "left" ? "shut down" : value) {

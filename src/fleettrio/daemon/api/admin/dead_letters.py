@@ -4,6 +4,8 @@ Dead letters stay on the broker, in the fleet's virtual host or the coordinator'
 reporter permissions (`broker permissions --reporter`). A request fetches them without acknowledging and then requeues
 them. Requests run one at a time, because a fetched message is invisible to other requests.
 
+An encrypted message stays encrypted. `show` opens it if a trusted host signed it and this host has a recipient's key.
+
 RabbitMQ closes the connection if a fetch finds that a quorum queue's leader has just died. A request that has changed
 nothing yet then starts again on the next session.
 """
@@ -22,6 +24,7 @@ from fleettrio.core.model.kinds import is_persistent
 from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS
 from fleettrio.daemon.api.admin.doctor import reporter_permission_error
+from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, QueueForbidden, RawDelivery
@@ -29,12 +32,22 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.daemon.runtime.tasks.dead_letters import forwarding_headers
 from fleettrio.daemon.store.queries import MIN_ID_CHARS
-from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, NODE_DOWN_FIX, USAGE, QueueUnavailable, SessionLost
+from fleettrio.errors import (
+    EXPIRED,
+    FAILED,
+    NO_BROKER,
+    NODE_DOWN_FIX,
+    USAGE,
+    QueueUnavailable,
+    SessionLost,
+    Undecryptable,
+)
 from fleettrio.ids import short_id
 from fleettrio.schema import base
 from fleettrio.schema import dead_letters as schema
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.envelope import Envelope
+from fleettrio.wire.sealing import is_reader
 from fleettrio.wire.signing import Parsed, parse_delivery
 
 __all__ = ("DeadLetterMethods",)
@@ -52,8 +65,9 @@ _Method = Callable[[Any, Realm], Awaitable[Any]]
 class DeadLetterMethods:
     """Handlers for the dead-letter queue. Only the operator may call them."""
 
-    def __init__(self, executor: Executor) -> None:
+    def __init__(self, executor: Executor, trust: TrustReloader) -> None:
         self._executor = executor
+        self._trust = trust
         self._leads = CoordinatorRealm(executor)
         self._gateway = executor.gateway
         self._lock = trio.Lock()
@@ -81,11 +95,19 @@ class DeadLetterMethods:
     async def show(self, params: schema.ShowLetter, realm: Realm) -> schema.ShownLetter:
         async with self._session(realm) as broker:
             raw = await self._find(broker, params.id)
-        letter = self._letter(raw, realm)
-        summary = summarise_request(letter.kind, raw.body, self._gateway.roster)
-        return schema.ShownLetter(
-            letter, raw.body, one_line(summary, 200) or clean(raw.body), self._status_text(letter, realm)
-        )
+        letter, body = self._letter(raw, realm), raw.body
+        sentence = self._status_text(letter, realm)
+        if letter.encrypted and (parsed := self._parsed(raw)):
+            verifier = (realm is self._leads and self._trust.coordinator) or self._trust.verifier
+            if problem := verifier.distrust(parsed):
+                why = f"the body is encrypted, and was not opened because the sender cannot be verified ({problem})"
+                return schema.ShownLetter(letter, b"", "", sentence, "unverified", why)
+            try:
+                _, _, body = verifier.opener.open(parsed.envelope, parsed.header, parsed.body)
+            except Undecryptable as error:
+                return schema.ShownLetter(letter, b"", "", sentence, error.reason, self._who_can_read(parsed, realm))
+        summary = summarise_request(letter.kind, body, self._gateway.roster)
+        return schema.ShownLetter(letter, body, one_line(summary, 200) or clean(body), sentence)
 
     async def retry(self, params: schema.RetryLetter, realm: Realm) -> base.Done:
         """Republish a dead letter unchanged to its original address. Recipients discard duplicates."""
@@ -225,6 +247,21 @@ class DeadLetterMethods:
             expires_at=envelope.expires_at if envelope else 0,
             trace_id=envelope.trace_id if envelope else "",
             is_reported=True,
+            encrypted=envelope is not None and envelope.sealed is not None,
+        )
+
+    def _who_can_read(self, parsed: Parsed, realm: Realm) -> str:
+        """Name the hosts for which a verified message is encrypted, and where else its text is."""
+        fleet, envelope = realm.fleet, parsed.envelope
+        readers = [
+            f"a revoked key of {host}" if fleet.key(host, key.gen) == "revoked" else host
+            for host, entry in sorted(fleet.hosts.items())
+            for key in entry.keys
+            if is_reader(parsed.body, key.key)
+        ]
+        return (
+            f"the body is encrypted for {', '.join(readers) or 'an unknown key'}, and this host cannot decrypt it; "
+            f"to read it, run `fleettrio show {short_id(envelope.msg_id)} --body` on {envelope.host}, which sent it"
         )
 
     def _status_text(self, letter: schema.DeadLetter, realm: Realm) -> str:

@@ -17,6 +17,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.daemon.api.admin.bridge import bridge_checks
+from fleettrio.daemon.api.admin.encryption_checks import encryption_checks
 from fleettrio.daemon.api.admin.fleet_checks import fleet_file_problems
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.link_checks import QUEUE_FIXES, link_problem
@@ -107,6 +108,7 @@ class Diagnostics:
             detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
         checks += [check for check in self._route_checks() if check.ok]
+        checks += [check for check in encryption_checks(gateway) if check.ok]
         if not self._store_problems():
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         return checks
@@ -125,6 +127,7 @@ class Diagnostics:
             *self._clock_problems(),
             *disk_problems(self._config.paths.state_dir),
             *self._peer_problems(),
+            *(check for check in encryption_checks(self._gateway) if not check.ok),
             *fleet_file_problems(self._gateway, is_owner=self._config.paths.owner_key_file.exists()),
             *self._held_problems(),
             *self._agent_problems(),

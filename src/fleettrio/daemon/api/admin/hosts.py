@@ -60,7 +60,7 @@ class HostMethods:
         require_operator(caller, "forget a host")
         host = HostId(params.host)
         await self._request(ask.ForgetRequested(call := self._executor.calls.new(), host), call)
-        return schema.Done(f"forgot {host} and its agents; they will reappear if that host comes online")
+        return schema.Done(f"forgot {host}, its agents and whether it can decrypt; it reappears when it is next seen")
 
     async def _request(self, request: ask.Request, call: int) -> None:
         await self._executor.handle(request)
@@ -80,7 +80,7 @@ class TrustReloader:
         """The reason other hosts will refuse this one; empty if the local fleet file trusts its key."""
         self._config = config
         self._applied = read_private(config.paths.fleet_file, FLEET_FILE_LIMIT)
-        self._verifier = verifier
+        self.verifier = verifier
         self._executor = executor
         coordinator = executor.gateway.settings.coordinator
         self.coordinator = Verifier(coordinator.fleet, verifier.opener) if coordinator else None
@@ -108,7 +108,7 @@ class TrustReloader:
         self._applied = read_private(paths.fleet_file, FLEET_FILE_LIMIT)
         leads = load_fleet(self._config.paths.of_coordinator) if self.coordinator else None
         self.problem = identity.problem
-        self._verifier.set_fleet(identity.fleet)
+        self.verifier.set_fleet(identity.fleet)
         if self.coordinator and leads:
             self.coordinator.set_fleet(leads)
             await self._executor.handle(FromCoordinator(TrustChanged(leads)))

@@ -59,19 +59,22 @@ class FleetView:
         remotes = gateway.roster.remote_entities.values()
         agents += [self._remote_agent(remote) for remote in remotes if remote.host not in gateway.roster.revoked_hosts]
         agents.sort(key=lambda a: (a.host != me.host, a.host, a.name))
-        return schema.Fleet(me.host, me.fleet_id, hosts, agents, self._coordination())
+        return schema.Fleet(me.host, me.fleet_id, hosts, agents, self._coordination(), gateway.encryption.is_required)
 
     def _coordination(self) -> schema.LeadView | None:
         leads = self._gateway.leads
         if not leads.is_configured:
             return None
+        support = self._gateway.coordinator_encryption.support
+        hosts = {coord_id: leads.fleet.host_of_lead(coord_id) for coord_id in leads.other_leads()}
         return schema.LeadView(
             coord_id=leads.coord_id,
             lead=leads.lead_name,
             broker=broker_status(self._gateway.coordination.link),
             detail=self._gateway.coordination.link.detail,
             mailbox=self._gateway.coordination.mailbox.state or "closed",
-            others=leads.other_leads(),
+            others=list(hosts),
+            encryption={coord_id: str(support(host)) for coord_id, host in hosts.items() if host},
         )
 
     def _own_host(self) -> schema.HostView:
@@ -119,6 +122,7 @@ class FleetView:
             fleet_rev=peer.trust_rev if peer.heard_at and status != BRIDGED else None,
             fleet_conflict=gateway.roster.has_conflict(peer),
             fleet_updates="unknown" if status == "never-heard" else "automatic" if is_updated else "manual",
+            encryption=str(gateway.encryption.support(host)) if keys and not revoked else "",
         )
 
     def _agent(self, entity: Entity) -> schema.AgentView:

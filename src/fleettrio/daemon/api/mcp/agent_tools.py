@@ -10,6 +10,7 @@ from fleettrio.daemon.api.mcp.formatting import all_failed, report, sent_entries
 from fleettrio.daemon.api.mcp.waiting import wait_for
 from fleettrio.schema import AgentView, ControlResult, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed
+from fleettrio.schema.fleet import CANNOT_DECRYPT
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("claim", "list_fleet", "spawn", "stop", "trace")
@@ -35,11 +36,16 @@ def _agent(view: AgentView) -> dict[str, Any]:
 
 
 def _host(view: HostView) -> dict[str, Any]:
-    return {"host": view.host, "status": view.status, **({"profiles": view.profiles} if view.profiles else {})}
+    data: dict[str, Any] = {"host": view.host, "status": view.status}
+    if view.profiles:
+        data["profiles"] = view.profiles
+    if view.encryption in CANNOT_DECRYPT:
+        data["encryption"] = view.encryption
+    return data
 
 
 def _line(entry: dict[str, Any]) -> str:
-    first, *rest = entry.values()
+    first, *rest = (f"{key} {value}" if key == "encryption" else value for key, value in entry.items())
     columns = (", ".join(str(item) for item in value) if isinstance(value, list) else str(value) for value in rest)
     return f"{first}: {' · '.join(columns)}"
 

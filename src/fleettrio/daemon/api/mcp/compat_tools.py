@@ -76,7 +76,7 @@ async def msg_send(call: Call, params: MsgSendArgs) -> ToolResult:
         claim=params.claim,
         cwd=call.cwd,
     )
-    return with_warnings(report(call, result.messages), result)
+    return with_warnings(report(call, result.messages), result.warnings)
 
 
 async def inbox_read(call: Call, params: InboxReadArgs) -> ToolResult:

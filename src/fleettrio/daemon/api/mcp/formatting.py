@@ -13,7 +13,7 @@ from fleettrio.daemon.runtime.tasks.framing import frame_metadata
 from fleettrio.errors import is_failure
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.integrations.harnesses import find_integration
-from fleettrio.schema import InboxMessage, MessageView, SendResult, Sent
+from fleettrio.schema import InboxMessage, MessageView
 from fleettrio.transports.text.frame import frame
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
@@ -130,6 +130,7 @@ def sent_entries(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any
             "to": view.recipient,
             "state": view.state,
             "says": call.interface.qualify(one_line(view.sentence, 400)),
+            **({"encrypted": False} if view.encrypted is False else {}),
         }
         for view in views
     ]
@@ -147,16 +148,19 @@ def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
             entry["says"] = f"{view.kind.capitalize()} sent."
         elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
             entry["says"] = f"Sent; {entry['says']}"
-    return ToolResult(data, "\n".join(_lines(data)), is_error=bool(views) and all(view.exit_code for view in views))
+    result = ToolResult(data, "\n".join(_lines(data)), is_error=bool(views) and all(view.exit_code for view in views))
+    return with_warnings(result, (view.encryption_warning for view in views))
 
 
-def with_warnings(result: ToolResult, sent: SendResult | Sent) -> ToolResult:
-    """Add the warnings of a send, if any, to the result of its tool call."""
-    warnings = [one_line(warning, 400) for warning in sent.warnings]
-    if not warnings:
+def with_warnings(result: ToolResult, warnings: Iterable[str]) -> ToolResult:
+    """Add the warnings of a send to the result of its tool call, skipping empty ones and those that it has."""
+    lines = dict.fromkeys(one_line(warning, 400) for warning in warnings if warning)
+    if not lines:
         return result
-    text = "\n".join([*(f"warning: {warning}" for warning in warnings), result.text])
-    return ToolResult({**result.data, "warnings": warnings}, text, result.is_error)
+    known = result.data.get("warnings", [])
+    new = [line for line in lines if line not in known]
+    text = "\n".join([*(f"warning: {warning}" for warning in new), result.text])
+    return ToolResult({**result.data, "warnings": new + known}, text, result.is_error)
 
 
 def all_failed(views: Sequence[MessageView]) -> bool:

@@ -44,9 +44,9 @@ async def send(call: Call, params: args.SendArgs) -> ToolResult:
     else:
         result = await call.request("send", **_send_params(call, params, params.text))
     if params.wait == "no" or not params.wait_s or all_failed(result.messages):
-        return with_warnings(report(call, result.messages), result)
+        return with_warnings(report(call, result.messages), result.warnings)
     ids = sorted({view.msg_id for view in result.messages})
-    return with_warnings(await wait_for(call, ids, params.wait, params.wait_s), result)
+    return with_warnings(await wait_for(call, ids, params.wait, params.wait_s), result.warnings)
 
 
 async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
@@ -70,7 +70,7 @@ async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
         for sent in results
     ]
     text = f"ids, in the order of texts: {', '.join(batch)}\n{result.text}"
-    warnings = Sent(warnings=list(dict.fromkeys(warning for sent in results for warning in sent.warnings)))
+    warnings = (warning for sent in results for warning in sent.warnings)
     return with_warnings(ToolResult({"batch": batch, **result.data}, text, result.is_error), warnings)
 
 

@@ -19,6 +19,7 @@ from fleettrio.daemon.api.mcp.formatting import (
     sent_entries,
     timeout_result,
     wakes,
+    with_warnings,
 )
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.errors import is_failure
@@ -107,8 +108,10 @@ class Progress:
         next_step = self._call.interface.qualify(" ".join(steps))
         if self._messages:
             extra = {**sent, "next": next_step} if steps else sent
-            return await messages_result(self._call, self._messages, self._cursor, extra)
-        return timeout_result(sent, next_step)
+            result = await messages_result(self._call, self._messages, self._cursor, extra)
+        else:
+            result = timeout_result(sent, next_step)
+        return with_warnings(result, (view.encryption_warning for view in views))
 
     def _next_step(self, pending: Sequence[MessageView]) -> str:
         ids = sorted({view.short for view in pending})

@@ -11,6 +11,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.views.broadcast import group_name
+from fleettrio.daemon.api.views.encryption import is_ciphertext
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import inbox_view, sent_view
 from fleettrio.daemon.runtime.executor import Executor
@@ -79,18 +80,19 @@ class HistoryMethods:
         to = f"{former[row.gid]}@{to_host}" if row.gid in former else view.recipient
         if row.kind == Kind.BROADCAST:
             to = group_name(row.to)
+        body = b"" if is_ciphertext(row) else entry.body
         is_quoted = reader not in (None, row.sender)
         return schema.HistoryMessage(
             msg_id=row.msg_id,
             short=view.short,
             sender=sender,
             to=to,
-            text=clean(entry.body),
+            text=clean(body),
             ts=row.ts,
             trace_id=row.trace_id,
             re=row.re,
             kind=row.kind,
             state="answered" if entry.is_answered else view.state,
             reason=view.reason,
-            framed=quote(view.short, sender, to, entry.body, new_nonce()) if is_quoted else "",
+            framed=quote(view.short, sender, to, body, new_nonce()) if is_quoted else "",
         )

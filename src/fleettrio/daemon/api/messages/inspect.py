@@ -15,6 +15,7 @@ from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import result_of
+from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext
 from fleettrio.daemon.api.views.lookup import FIND_RECEIVED_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_view
 from fleettrio.daemon.runtime.executor import Executor
@@ -148,6 +149,9 @@ class InspectMethods:
         row = await self._lookup.readable(message_id, identity_of(caller))
         if isinstance(row, SentRow):
             return row, await self._lookup.sent_body(row)
+        if is_ciphertext(row):
+            text = f"the body of {short_id(row.msg_id)} cannot be shown: {UNREAD}"
+            raise CallError(FAILED, "no-body", text, "ask its sender to send it again")
         stored = await self._store.message(row.msg_id, row.gid)
         if stored is None:
             text = f"the body of {short_id(row.msg_id)} is no longer stored"

@@ -29,6 +29,7 @@ from fleettrio.daemon.api.server.jsonrpc import failure
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of
+from fleettrio.daemon.api.views.encryption import unencrypted_warning
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
 from fleettrio.daemon.runtime.calls import CallFailed
@@ -163,7 +164,7 @@ class SendMethods:
                 for call, result in results:
                     answer = CallFailed(result) if type(result) is Fail else to_result(events[call], result, now)
                     if call in warnings and not isinstance(answer, CallFailed):
-                        answer.warnings = warnings[call]
+                        answer.warnings = warnings[call] + answer.warnings
                     answers[call](answer)
 
     def _local_push_recipients(self, events: Iterable[_Event]) -> Iterator[Gid]:
@@ -386,7 +387,12 @@ class SendMethods:
         if isinstance(result, ScheduledJob):
             views = self._scheduled.views([result])
             return schema.Sent([schema.SentStatus(view.msg_id, view.gid, view.state, at=view.at) for view in views])
-        return schema.Sent([sent_status(row) for row in self._rows(result)])
+        sent = schema.Sent()
+        for row in self._rows(result):
+            sent.messages.append(sent_status(row))
+            if row.is_encrypted is False and (warning := unencrypted_warning(row, self._gateway)) not in sent.warnings:
+                sent.warnings.append(warning)
+        return sent
 
     def _rows(self, result: object) -> list[SentRow]:
         assert isinstance(result, calls.Accepted)

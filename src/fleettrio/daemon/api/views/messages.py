@@ -11,6 +11,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.core.state.outbox import HOST_REMOVED
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
+from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.reasons import HELD
@@ -58,6 +59,7 @@ def sent_view(
         exit_code = 0
     reason, detail = _progress(row, gateway) or (_reason(row), row.detail)
     preview, size = row.preview_and_size
+    is_encrypted = was_encrypted(row, members)
     return MessageView(
         msg_id=row.msg_id,
         short=short_id(row.msg_id),
@@ -89,13 +91,16 @@ def sent_view(
         late=row.late,
         bridge=str(gateway.outbox.bridge_stage(row.key) or ""),
         preview=one_line(preview, PREVIEW),
+        encrypted=is_encrypted,
+        encryption_warning=unencrypted_warning(row, gateway, members) if is_encrypted is False else "",
     )
 
 
 def sent_status(row: SentRow) -> SentStatus:
     """Build the compact status of a sent message, as `send_many` returns it."""
     state, exit_code = _state_and_exit_code(row)
-    return SentStatus(row.msg_id, "" if row.is_unassigned else row.gid, state, _reason(row), row.detail, exit_code)
+    gid = "" if row.is_unassigned else row.gid
+    return SentStatus(row.msg_id, gid, state, _reason(row), row.detail, exit_code, encrypted=row.is_encrypted)
 
 
 def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
@@ -207,7 +212,9 @@ class Viewer:
                 self._gateway.ledger.get(row.key) or row,
                 self._gateway,
                 self._now(),
-                one_line(message.body[:400], PREVIEW) if message and row.kind in MESSAGE_KINDS else "",
+                one_line(message.body[:400], PREVIEW)
+                if message and row.kind in MESSAGE_KINDS and not is_ciphertext(row)
+                else "",
                 tools=tools,
             )
             for row, message in zip(rows, stored, strict=True)

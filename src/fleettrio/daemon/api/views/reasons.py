@@ -62,6 +62,7 @@ FAILED: Mapping[str, str] = {
     "no-route": "the relays have no route to {host}; check `fleettrio regions`, then resend with {retry}",
     "no-such-recipient": "no agent has that name; {list} shows the known agents",
     "no-waiter": "{who} is not listening for questions; send a message instead",
+    "not-encrypted": "it was not sent; update fleettrio on {host}, then resend with {retry}",
     "overflow": "the broker dropped it because the queue of {who} was full; resend later with {retry}",
     "queue-unavailable": "the queue of {who} is on a broker node that is down; once it is back, resend with {retry}",
     "recipient-gone": "{who} no longer exists",
@@ -95,10 +96,13 @@ REFUSALS: Mapping[str, str] = {
     "malformed": "the message is malformed; check that both hosts run the same version",
     "not-an-agent": "only agents can be stopped, not a host's operator or daemon",
     "not-a-person": "only an operator can resume, or pause a host or the whole fleet",
+    "not-encrypted": "it was unencrypted, which {host} does not accept from this host; send a new message",
     "not-stopped": "{who} may still be running; stop it again",
     "not-party": "the request concerns a message between other parties",
     "recipient-gone": "{who} no longer exists",
     "too-many": "too many pauses are active; run `fleettrio resume --all` on {host}",
+    "undecryptable": "its key was probably retired before the message arrived; once `fleettrio host list` shows the "
+    "same revision here and on {host}, resend with {retry}",
     "unknown-kind": "this message kind is not supported there; update fleettrio on {host}",
     "version": "the message uses a newer protocol version; update fleettrio on {host}",
     "wrong-host": "the message does not come from the host that it names",
@@ -178,14 +182,15 @@ def reason_text(
     return f"{text} ({detail})" if detail else text
 
 
-def why_refused(row: SentRow, recipient: str, gateway: Gateway) -> str:
+def why_refused(row: SentRow, recipient: str, gateway: Gateway, *, tools: bool = False) -> str:
     """Explain why the recipient's host refused a message, and how to fix it."""
     reason = refusal_of(row)
     if reason == NOT_GRANTED:
         return _not_granted(row, gateway)
     if reason in TRUST_REASONS:
         return f"{reason}{f' ({row.detail})' if row.detail else ''}. {_trust_fix(reason, row)}"
-    return reason_text(REFUSALS, reason, row.detail, who=recipient, host=refused_by(row), short=short_id(row.msg_id))
+    host, short = refused_by(row), short_id(row.msg_id)
+    return reason_text(REFUSALS, reason, row.detail, who=recipient, host=host, short=short, tools=tools)
 
 
 def refused_by(row: SentRow) -> str:

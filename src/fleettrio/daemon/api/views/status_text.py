@@ -18,6 +18,7 @@ from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRo
 from fleettrio.core.model.rows import ENDED as ENDED_TURN
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
+from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
 from fleettrio.daemon.api.views.queued import queued_text
 from fleettrio.daemon.api.views.reasons import (
     ENDED,
@@ -235,6 +236,8 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
 
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
+    if why := reached_old_host(row, gateway):
+        return f"failed: {why}"
     if not row.reason.startswith(REFUSED):
         if row.reason == HOST_REVOKED and gateway.roster.is_revoked:
             return f"failed: {REVOKED}"
@@ -242,8 +245,8 @@ def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
             return f"not delivered to {recipient}: {row.detail} holds the claim"
         if row.reason == "stale-dropped":
             return f"dropped at {row.to_host} as requested, because the code has changed: {row.detail}"
-        return f"failed: {_reason(FAILED, row, recipient, tools)}"
-    return f"{refused_by(row)} refused it: {why_refused(row, recipient, gateway)}"
+        return f"failed: {_reason(FAILED, row, recipient, tools)}{rollback_hint(row, gateway)}"
+    return f"{refused_by(row)} refused it: {why_refused(row, recipient, gateway, tools=tools)}"
 
 
 # --- received messages
@@ -270,6 +273,8 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
         case InboxState.UNCONFIRMED:
             why = _reason(UNCONFIRMED, row, name)
             return f"unconfirmed: it may have reached {name} ({why}) and will not be resent automatically"
+        case InboxState.FAILED if is_ciphertext(row):
+            return f"failed: {UNREAD}"
         case InboxState.FAILED if row.reason in (HOST_REVOKED, "revoked"):
             return f"failed: {_revocation(row.from_host, gateway)}"
         case InboxState.FAILED if row.reason:

@@ -45,7 +45,7 @@ class ScriptedHost:
 
     async def drop_all(self):
         with trio.fail_after(2 * FAILOVER_S):
-            handler = DeadLetterMethods(self).methods()["dlq_drop"]
+            handler = DeadLetterMethods(self, trust=None).methods()["dlq_drop"]
             return await handler(DropLetters(), SimpleNamespace(is_operator=True), None)
 
 

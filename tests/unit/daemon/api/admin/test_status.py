@@ -32,6 +32,7 @@ from fleettrio.transports.base import AgentState
 from fleettrio.wire.fleet import Fleet, FleetHost
 from tests.support.core.builders import Clock, Host, fleet_of, pair
 from tests.support.core.messages import send_task
+from tests.support.core.views import restart_knowing
 
 ANYBODY = Caller()
 QUEUE_IN_USE = "consumer of control.beta: ACCESS_REFUSED - queue 'control.beta' in vhost '/' in exclusive use"
@@ -87,6 +88,30 @@ async def status_api(host: Host, home: Path, env: dict[str, str] | None = None) 
 
 def _revoking(*names: str, of: tuple[str, ...] = ("alpha", "beta")) -> Fleet:
     return fleet_of(of, revoked=names, rev=2)
+
+
+# --- encryption
+
+
+@pytest.mark.parametrize(
+    ("opens", "is_required", "support", "reasons"),
+    [
+        (1, True, "encrypted", []),
+        (0, False, "unsupported", []),
+        (0, True, "unsupported", ["not-encrypted"]),
+        (-1, False, "rolled-back", ["rolled-back"]),
+        (-1, True, "rolled-back", ["not-encrypted"]),
+    ],
+)
+async def test_only_a_peer_that_gets_no_messages_is_a_problem(tmp_path, opens, is_required, support, reasons) -> None:
+    _, alpha, _ = pair()
+    restart_knowing(alpha, opens, is_required=is_required)
+    async with status_api(alpha, tmp_path) as api:
+        assert [check.reason for name, check in (await api.doctor()).items() if "encryption" in name] == reasons
+        assert [(await api.host_view(name)).encryption for name in ("alpha", "beta")] == ["", support]
+        assert (await api.status()).fleet.requires_encryption is is_required
+        alpha.trust(_revoking("beta"))
+        assert not [name for name in await api.doctor() if "encryption" in name]
 
 
 # --- revocation

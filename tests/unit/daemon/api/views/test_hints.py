@@ -161,7 +161,10 @@ def test_failure_text_replaces_each_command_with_a_tool(reason):
 def test_other_reasons_need_no_tool_variant():
     tables = reasons.NO_WAITER, reasons.REFUSALS, reasons.HELD, reasons.UNCONFIRMED, reasons.UNKNOWN, reasons.ENDED
     found = [
-        reason for table in tables for reason in table if HAVE_A_TOOL.search(reasons.reason_text(table, reason, ""))
+        reason
+        for table in tables
+        for reason in table
+        if HAVE_A_TOOL.search(reasons.reason_text(table, reason, "", tools=table is reasons.REFUSALS))
     ]
     assert found == ["partly"]  # no tool retries a broadcast under the same id
 

@@ -61,7 +61,10 @@ def test_refusal_names_the_host_and_the_reason(reason: str) -> None:
     row = msgspec.structs.replace(row, state=SentState.FAILED, reason=f"{REFUSED}{reason} at beta", said_by="peer")
     text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert text.startswith("beta ")
-    assert reasons.REFUSALS[reason].format(who="worker@beta", host="beta") in text
+    assert (
+        reasons.reason_text(reasons.REFUSALS, reason, "", who="worker@beta", host="beta", short=short_id(row.msg_id))
+        in text
+    )
     assert is_sentence(text)
 
 
