@@ -19,6 +19,7 @@ from operator import attrgetter
 
 import msgspec
 from nacl import bindings as sodium
+from nacl._sodium import ffi, lib  # type: ignore[import-not-found]
 from nacl.exceptions import CryptoError
 
 from fleettrio._accel import leaf_of
@@ -64,6 +65,13 @@ _COUNT_BYTES = 2
 _LENGTHS = struct.Struct(">HI")
 _BLOCK_BYTES = 256
 _KEY_CACHE_SIZE = 4096
+_TOO_SHORT = "the encrypted body is too short"
+_DAMAGED = "the encrypted body is damaged, or belongs to another message"
+
+# PyNaCl's wrappers of these two functions spend more on checking their arguments than on a 1 KiB message. libsodium
+# checks no sizes, so the callers must pass a whole key and nonce, and a buffer that holds the result.
+_encrypt, _decrypt = lib.crypto_aead_xchacha20poly1305_ietf_encrypt, lib.crypto_aead_xchacha20poly1305_ietf_decrypt
+_BYTES, _NULL, _allocate, _view = ffi.typeof("unsigned char[]"), ffi.NULL, ffi.new, ffi.buffer
 
 
 def new_blind() -> bytes:
@@ -100,8 +108,10 @@ class Sealer:
         outer_header, nonce = encode_envelope(outer), sodium.randombytes(_NONCE_BYTES)
         padding = bytes(-(_LENGTHS.size + len(header) + len(body)) % _BLOCK_BYTES)
         plain = b"".join((_LENGTHS.pack(len(header), len(body)), header, body, padding))
-        ciphertext = sodium.crypto_aead_xchacha20poly1305_ietf_encrypt(plain, outer_header, nonce, key)
-        return outer_header, b"".join((entries, nonce, ciphertext))
+        ciphertext = _allocate(_BYTES, len(plain) + _TAG_BYTES)
+        if _encrypt(ciphertext, _NULL, plain, len(plain), outer_header, len(outer_header), _NULL, nonce, key):
+            raise CryptoError("encryption failed")
+        return outer_header, b"".join((entries, nonce, _view(ciphertext)))
 
 
 def _new_content_key(readers: Iterable[bytes]) -> tuple[bytes, bytes]:
@@ -132,22 +142,28 @@ class Opener:
             for public, secret in map(sodium.crypto_sign_seed_keypair, seeds)
         }
         self._content_keys: dict[bytes, bytes] = {}
+        self._latest: tuple[bytes, bytes] | None = None
+        """The bytes before the nonce of the latest body, and their content key. A batch usually shares them."""
 
     def open(self, outer: Envelope, outer_header: bytes, sealed: bytes) -> tuple[Envelope, bytes, bytes]:
         """Return the envelope, header and body inside a verified message, or raise `Undecryptable`.
 
         The error goes to the sender unencrypted, so it never quotes the inner message.
         """
-        entries = _entries(sealed)
-        text_at = entries.stop + _NONCE_BYTES
-        if len(sealed) < text_at + _TAG_BYTES + _LENGTHS.size:
-            raise Undecryptable("the encrypted body is too short")
-        try:
-            plain = sodium.crypto_aead_xchacha20poly1305_ietf_decrypt(
-                sealed[text_at:], outer_header, sealed[entries.stop : text_at], self._content_key(sealed, entries)
-            )
-        except CryptoError:
-            raise Undecryptable("the encrypted body is damaged, or belongs to another message") from None
+        if self._latest is None or not sealed.startswith(self._latest[0]):
+            entries = _entries(sealed)
+            if entries.stop == len(sealed):
+                raise Undecryptable(_TOO_SHORT)
+            self._latest = sealed[: entries.stop], self._content_key(sealed, entries)
+        prefix, key = self._latest
+        text_at = len(prefix) + _NONCE_BYTES
+        nonce, ciphertext = sealed[len(prefix) : text_at], sealed[text_at:]
+        if (size := len(ciphertext)) < _TAG_BYTES + _LENGTHS.size:
+            raise Undecryptable(_TOO_SHORT)
+        decrypted = _allocate(_BYTES, size - _TAG_BYTES)
+        if _decrypt(decrypted, _NULL, _NULL, ciphertext, size, outer_header, len(outer_header), nonce, key):
+            raise Undecryptable(_DAMAGED)
+        plain = _view(decrypted)
         header_size, body_size = _LENGTHS.unpack_from(plain)
         body_at = _LENGTHS.size + header_size
         header, body = plain[_LENGTHS.size : body_at], plain[body_at : body_at + body_size]
@@ -169,6 +185,9 @@ class Opener:
                 if entry not in self._content_keys:
                     if len(self._content_keys) == _KEY_CACHE_SIZE:
                         self._content_keys.clear()
-                    self._content_keys[entry] = sodium.crypto_box_seal_open(entry[_ID_BYTES:], *key_pair)
+                    try:
+                        self._content_keys[entry] = sodium.crypto_box_seal_open(entry[_ID_BYTES:], *key_pair)
+                    except CryptoError:
+                        raise Undecryptable(_DAMAGED) from None
                 return self._content_keys[entry]
         raise Undecryptable("it was not encrypted for a current key of this host")
