@@ -4,7 +4,8 @@
 
 Rules:
 1. TRACE names the trace in its `traceId` and has no body. The response, TRACED, contains the host's message rows and
-   journal entries, but never a message body. Any trusted host may send TRACE.
+   journal entries, but never a message body. Any trusted host may send TRACE, and trace ids are visible on the broker,
+   so only a message's other host gets its size and details, which can name claims and files or quote a screen.
 2. A response has at most 200 rows, messages first. `cut` is set if rows were omitted.
 3. One response is accepted from each queried host. Hosts that miss the deadline are listed as `silent`. Hosts that are
    offline or do not support TRACE are listed there without being queried.
@@ -34,6 +35,7 @@ from fleettrio.ids import HostId, MsgId, Now, Seconds, TraceId
 from fleettrio.wire.bodies import TracedBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import MESSAGE_KINDS
+from fleettrio.wire.sealing import SEALED_KINDS
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("MAX_ROUTE_LENGTH", "MAX_ROWS", "Traces", "describe_journal_entry", "describe_received", "describe_sent")
@@ -47,6 +49,8 @@ MAX_READS = 64
 MAX_ROUTE_LENGTH = 600
 """Fits the longest route between regions, from which the caller derives the order of the relays."""
 _MAX_DETAIL_LENGTH = 120
+_PUBLIC_STEPS = ("relayed", "relay-failed", "refused", "dead-letter")
+"""The journal entries whose detail is a route, or has crossed the broker unencrypted."""
 _REQUIRED_KEYS = ("at", "ts")
 
 TraceRow = Mapping[str, Any]
@@ -144,8 +148,21 @@ class Traces:
             *(describe_received(row, self._roster.address(row.gid, self._me.host)) for row in event.inbox),
             *(describe_journal_entry(step, self._roster) for step in event.steps),
         ]
+        shared: set[tuple[object, object]] = {
+            *(row.key for row in event.sent if row.to_host == host and row.kind != Kind.COORD),
+            *(row.key for row in event.inbox if row.from_host == host and row.kind != Kind.COORD),
+        }
+        rows = [row if (row.get("msgId"), row.get("gid")) in shared else _public_part(row) for row in rows]
         envelope = control(self._me, Kind.TRACED, host, trace_id=trace_id, now=now, re=msg_id)
         return [self._links.publish(ForControl(), envelope, _encode_response(rows))]
+
+
+def _public_part(row: TraceRow) -> TraceRow:
+    """Remove what encryption hides from a host that is not a party to the message."""
+    if row.get("what") in _PUBLIC_STEPS:
+        return row
+    hidden = ("detail", "size", "about") if row.get("kind") in SEALED_KINDS else ("detail", "size")
+    return {name: value for name, value in row.items() if name not in hidden}
 
 
 def _encode_response(rows: Sequence[TraceRow]) -> bytes:

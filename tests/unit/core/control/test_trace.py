@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.core.control.trace import MAX_ROWS
+from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import TraceCollected
 from fleettrio.core.model.envelopes import control
@@ -54,6 +55,23 @@ def test_every_host_returns_its_rows_without_bodies() -> None:
     assert (into["row"], into["msgId"], into["state"], into["name"]) == ("in", msg_id, "waiting", "worker@beta")
     assert "secret" not in str(answers)
     assert collected(gamma, call).unresponsive == ()
+
+
+def test_only_the_other_host_of_a_message_gets_its_size_and_details() -> None:
+    world, alpha, beta, gamma = three_hosts()
+    msg_id = alpha.send("worker@beta", body=b"12345")
+    world.settle()
+    beta.ready(msg_id, "worker")
+    beta.finish_write(msg_id, "worker", "unconfirmed", detail="secret screen")
+    beta.journal.append(do.AppendJournal("unconfirmed", msg_id, beta.gid("worker"), TRACE, "alpha", "", "secret step"))
+    world.settle()
+    calls = request_trace(alpha), request_trace(gamma)
+    world.settle()
+    rows, _ = collected(alpha, calls[0]).answers["beta"]
+    assert [(row.get("size"), row["detail"]) for row in rows] == [(5, "secret screen"), (None, "secret step")]
+    rows = [row for each, _ in collected(gamma, calls[1]).answers.values() for row in each]
+    assert [row["row"] for row in rows] == ["out", "in", "step"]
+    assert not any("size" in row or "secret" in str(row) for row in rows)
 
 
 def test_trace_includes_refusals() -> None:
