@@ -347,7 +347,7 @@ class Coordination:
         envelope = event.message.envelope
         try:
             self._encryption.check(envelope)
-            return [*self._route(event, now), *self._encryption.on_accepted(envelope)]
+            return [*self._route(event, now), *self._encryption.on_accepted(envelope, now)]
         except MalformedEnvelope as error:
             reason, detail = "malformed", str(error)
         except Refused as refused:

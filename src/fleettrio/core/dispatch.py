@@ -86,7 +86,7 @@ class Dispatcher:
         """Pass a message to its handler, turning `Refused` and `MalformedEnvelope` into a refusal."""
         try:
             self._encryption.check(event.message.envelope)
-            return [*self._route(event, now), *self._encryption.on_accepted(event.message.envelope)]
+            return [*self._route(event, now), *self._encryption.on_accepted(event.message.envelope, now)]
         except MalformedEnvelope as error:
             return self._refuse(event, "malformed", str(error), now)
         except Refused as refused:

@@ -146,7 +146,7 @@ class Directories:
             has_left=False,
         )
         stored = RecordPeerEntities(host, self._roster.of_host(host), replace=True)
-        learnt = self._encryption.on_new_epoch(message.envelope) if known.epoch != body.epoch else []
+        learnt = self._encryption.on_new_epoch(message.envelope, now) if known.epoch != body.epoch else []
         return [stored, self._record_seen(peer, message.envelope, now), *learnt]
 
     def on_message(self, envelope: Envelope, now: Now) -> list[Action]:

@@ -3,8 +3,9 @@
 Invariants:
 1. A host gets plaintext only if this host has accepted messages from it and none had `opens`. That takes a signature
    which only a release without encryption makes, so nobody on the path can cause it. No failure causes it either.
-2. A host that has signed `opens` never gets plaintext again, until the operator forgets it.
-3. With `required`, no host gets plaintext.
+2. A host that has signed `opens` gets no plaintext again until the operator forgets it. Even then, what it signed
+   before its upgrade counts for nothing, because the path can withhold and replay that.
+3. With `required`, no host gets plaintext. Otherwise one member that needs it makes a whole broadcast plaintext.
 4. A host that may get no plaintext but cannot decrypt is sent no messages. Its own are refused, because it could not
    read their receipts.
 5. Refusals and dead-letter reports are never encrypted, because the sender's key may be unknown.
@@ -13,7 +14,7 @@ Invariants:
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
@@ -24,6 +25,7 @@ from fleettrio.ids import FleetId, HostId, Now
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.fleet import Fleet, needs_grant
 from fleettrio.wire.sealing import OPENS, SEALED_KINDS
+from fleettrio.wire.signing import SKEW_MS
 
 __all__ = ("ANNOUNCED", "NOT_ENCRYPTED", "Encryption", "Support", "setting_name")
 
@@ -47,14 +49,21 @@ def setting_name(fleet_id: FleetId, *, is_coordinator: bool = False) -> str:
     return f"{'coordinator-' if is_coordinator else ''}opens:{fleet_id}"
 
 
-def _restore(stored: str, peers: Iterable[Peer]) -> dict[HostId, int]:
+class _Record(msgspec.Struct):
+    opens: dict[HostId, int] = {}
+    since: dict[HostId, int] = {}
+    """The time, by each host's own clock, at which it is known to have run a release that decrypts."""
+
+
+def _restore(stored: str, peers: Sequence[Peer]) -> _Record:
     """Decode the record. The first start after an upgrade has none, and a damaged one leaves every host unknown."""
     if not stored:
-        return {peer.host: OPENS if ANNOUNCED in peer.kinds else _UNSUPPORTED for peer in peers if peer.kinds}
+        opens = {peer.host: OPENS if ANNOUNCED in peer.kinds else _UNSUPPORTED for peer in peers if peer.kinds}
+        return _Record(opens, {peer.host: peer.heard_at + peer.offset_ms for peer in peers if opens.get(peer.host)})
     try:
-        return msgspec.json.decode(stored, type=dict[HostId, int])
+        return msgspec.json.decode(stored, type=_Record)
     except msgspec.DecodeError:
-        return {}
+        return _Record()
 
 
 class Encryption:
@@ -66,7 +75,7 @@ class Encryption:
         fleet: Callable[[], Fleet],
         setting: str,
         stored: str,
-        peers: Iterable[Peer] = (),
+        peers: Sequence[Peer] = (),
         *,
         is_required: bool,
     ) -> None:
@@ -74,10 +83,11 @@ class Encryption:
         self._me = me
         self._current_fleet = fleet
         self._setting = setting
-        self._opens = _restore(stored, peers)
+        self._record = _restore(stored, peers)
+        self._opens = self._record.opens
         self._fleet: Fleet | None = None
-        self._keys: dict[HostId, tuple[bytes]] = {}
-        self._trusted_keys: tuple[bytes, ...] = ()
+        self._keys: dict[HostId, bytes] = {}
+        self._valid_keys: dict[HostId, bytes] = {}
 
     def support(self, host: HostId) -> Support:
         opens = self._opens.get(host)
@@ -104,63 +114,81 @@ class Encryption:
         if (fleet := self._current_fleet()) is not self._fleet:
             self._select_keys(fleet)
         if envelope.kind == Kind.BROADCAST and not publish.bridge_to:  # groups are open, and members may be unknown
-            hosts = {row.to_host for row in publish.sent}
-            is_plain = any(self._gets_plaintext(host) and fleet.trusts(host) for host in hosts)
-            return None if is_plain else self._trusted_keys
+            if self.is_plain_broadcast({row.to_host for row in publish.sent}):
+                return None
+            # A host whose members were reported as failed must not be able to read its copy after an upgrade.
+            return tuple([key for host, key in self._valid_keys.items() if not self.send_error(host)])
         host = publish.bridge_to or (publish.sent[0].to_host if publish.sent else HostId(envelope.to))
-        return None if self._gets_plaintext(host) else self._keys.get(host, ())
+        if self._gets_plaintext(host):
+            return None
+        key = (self._keys if envelope.kind in RECEIPT_KINDS else self._valid_keys).get(host)
+        return (key,) if key else ()
+
+    def is_plain_broadcast(self, hosts: Iterable[HostId]) -> bool:
+        """Return whether a broadcast through the broker to members on these hosts is not encrypted."""
+        return any(self._gets_plaintext(host) and self._current_fleet().trusts(host) for host in hosts)
 
     def _gets_plaintext(self, host: HostId) -> bool:
         return self._opens.get(host) == _UNSUPPORTED and not self.is_required
 
     def _select_keys(self, fleet: Fleet) -> None:
-        """Select each host's newest valid key. A revoked host has none, but can still read its receipts."""
+        """Select each host's newest valid key. A revoked host has none, but reads its receipts until it is removed."""
         self._fleet = fleet
         self._keys = {
-            host: (max(entry.keys, key=lambda key: ((key.host, key.gen) not in fleet.revoked, key.gen)).key,)
+            host: max(entry.keys, key=lambda key: ((key.host, key.gen) not in fleet.revoked, key.gen)).key
             for host, entry in fleet.hosts.items()
             if entry.keys
         }
-        self._trusted_keys = tuple(key for host, (key,) in self._keys.items() if fleet.trusts(host))
+        self._valid_keys = {host: key for host, key in self._keys.items() if fleet.trusts(host)}
 
     # --- receiving
 
     def check(self, envelope: Envelope) -> None:
-        """Raise `Refused` for a verified message whose sender could not be told its outcome (invariant 4)."""
+        """Raise `Refused` for a verified message whose sender could not be told its outcome (invariant 4).
+
+        So is a question whose answer would be sealed: an earlier release would pass the ciphertext to the asker.
+        """
         if envelope.opens or not needs_grant(envelope.kind):
             return
-        opens = self._opens.get(envelope.host, _UNSUPPORTED)
-        if opens == _ROLLED_BACK:
-            raise Refused(NOT_ENCRYPTED, f"run `fleettrio host forget {envelope.host}` there to allow plaintext again")
-        if opens == _UNSUPPORTED and self.is_required:
-            raise Refused(NOT_ENCRYPTED, f"that host requires encryption; update fleettrio on {envelope.host}")
+        host, support = envelope.host, self.support(envelope.host)
+        if support is not Support.ENCRYPTED and self.is_required:
+            raise Refused(NOT_ENCRYPTED, f"that host requires encryption; update fleettrio on {host}")
+        is_sealed = support is Support.ENCRYPTED or (support is Support.UNKNOWN and self._predates_upgrade(envelope))
+        if support is Support.ROLLED_BACK or (envelope.kind == Kind.ASK and is_sealed):
+            raise Refused(NOT_ENCRYPTED, f"run `fleettrio host forget {host}` there to allow plaintext again")
 
-    def on_accepted(self, envelope: Envelope) -> list[Action]:
+    def on_accepted(self, envelope: Envelope, now: Now) -> list[Action]:
         """Learn from a verified message that is neither a duplicate nor refused."""
         known, opens = self._opens.get(envelope.host), envelope.opens or _UNSUPPORTED
-        return self._set(envelope.host, opens) if known is None or _ROLLED_BACK < known < opens else []
+        return self._set(envelope, opens, now) if known is None or _ROLLED_BACK < known < opens else []
 
-    def on_new_epoch(self, envelope: Envelope) -> list[Action]:
+    def on_new_epoch(self, envelope: Envelope, now: Now) -> list[Action]:
         """Learn from the first heartbeat or directory of a daemon, which alone shows the release that runs now."""
         host, known = envelope.host, self._opens.get(envelope.host, _UNSUPPORTED)
         if envelope.opens:
-            return self._set(host, envelope.opens) if known != envelope.opens else []
-        if known < OPENS:
+            return self._set(envelope, envelope.opens, now) if known != envelope.opens else []
+        if known < OPENS or not (recorded := self._set(envelope, _ROLLED_BACK, now)):
             return []
-        text = f"{host} no longer decrypts; update it, or allow plaintext with `fleettrio host forget {host}`"
+        text = f"{host} no longer decrypts; update it, or check its version and run `fleettrio host forget {host}`"
         alarm = AppendJournal("encryption", None, None, envelope.trace_id, host, Support.ROLLED_BACK, text, alarm=True)
-        return [*self._set(host, _ROLLED_BACK), alarm]
+        return [*recorded, alarm]
 
     def forget(self, host: HostId) -> list[Action]:
-        """Clear the record of `host`. Return no actions if there is none."""
+        """Make `host` unknown. Return no actions if it already is."""
         return [] if self._opens.pop(host, None) is None else self.record()
 
     def record(self, _: Now | None = None) -> list[Action]:
         """Store the record, which is kept in memory even if a write fails."""
-        return [RecordSetting(self._setting, msgspec.json.encode(self._opens).decode())]
+        return [RecordSetting(self._setting, msgspec.json.encode(self._record).decode())]
 
-    def _set(self, host: HostId, opens: int) -> list[Action]:
-        if host == self._me:
+    def _predates_upgrade(self, envelope: Envelope) -> bool:
+        return not envelope.opens and envelope.ts <= self._record.since.get(envelope.host, -1)
+
+    def _set(self, envelope: Envelope, opens: int, now: Now) -> list[Action]:
+        host, since = envelope.host, self._record.since
+        if host == self._me or self._predates_upgrade(envelope):
             return []
         self._opens[host] = opens
+        if opens >= OPENS:  # a clock that is far ahead must not make a later rollback impossible
+            since[host] = max(since.get(host, 0), min(envelope.ts, now.wall + SKEW_MS))
         return self.record()

@@ -187,6 +187,13 @@ class Links:
             return error
         return self._encryption[is_coordinator].send_error(host) if kind in SEALED_KINDS and self._encryption else None
 
+    def barred_from_broadcast(self, hosts: set[HostId]) -> set[HostId]:
+        """Return those of the members' hosts that cannot be given a broadcast. Any trusted one can read plaintext."""
+        encryption, _ = self._encryption
+        is_plain = encryption.is_plain_broadcast(hosts - self.bridge.hosts)
+        barriers = {host: self.barrier(host, Kind.BROADCAST) for host in hosts}
+        return {host for host, error in barriers.items() if error and not (is_plain and error[0] == NOT_ENCRYPTED)}
+
     def link_for(self, host: HostId, kind: str) -> Link:
         """Return the link that carries messages of `kind` to `host`."""
         link: Link = self.broker

@@ -144,7 +144,7 @@ class PeerTracker:
         self._timers.set_if_unset(("forget",), Seconds(now.mono + FORGET_AFTER_S))
         actions: list[Action] = [RecordPeer(known), *probe]
         if before is None or before.epoch != body.epoch:
-            actions += self._encryption.on_new_epoch(message.envelope)
+            actions += self._encryption.on_new_epoch(message.envelope, now)
         if known.has_left:
             return actions
         if rev_differs:

@@ -33,6 +33,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
+from fleettrio.wire.sealing import OPENS
 
 __all__ = ("MAX_BYTES", "MAX_MESSAGES", "Backlog")
 
@@ -141,14 +142,16 @@ class Backlog:
         if not self._links.link_for(row.to_host, row.kind).is_open:
             return []
         if row.state is SentState.QUEUED:
-            row = self._with_current_key(row, body)
+            row = self._with_current_header(row, body)
         row = self._outbox.reopen(row, now)
         self._outbox.accept(row, now)
         return [self._publish(row, body)]
 
-    def _with_current_key(self, row: SentRow, body: bytes) -> SentRow:
-        """Name the current key generation in a message of which no copy exists, since an old key may be retired."""
-        header = encode_envelope(msgspec.structs.replace(decode_envelope(row.header), key_gen=self._me.key_gen))
+    def _with_current_header(self, row: SentRow, body: bytes) -> SentRow:
+        """Renew the header of a message of which no copy exists. Its key may be retired, or its release an old one."""
+        envelope = decode_envelope(row.header)
+        blind = envelope.blind or self._me.new_blind()
+        header = encode_envelope(msgspec.structs.replace(envelope, key_gen=self._me.key_gen, opens=OPENS, blind=blind))
         return msgspec.structs.replace(row, header=header, leaf=Leaf(leaf_of(header, body)))
 
     def _publish(self, row: SentRow, body: bytes) -> Action:

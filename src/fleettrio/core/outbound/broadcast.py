@@ -207,8 +207,7 @@ class Broadcasts:
 
     def _publish(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         """Record the parent and remote rows, in the same transaction as the local rows, and then publish."""
-        barred = {row.to_host for row in rows if self._links.barrier(row.to_host, row.kind)}
-        apart = self._roster.bridged | barred
+        apart = self._roster.bridged | self._links.barred_from_broadcast({row.to_host for row in rows})
         actions = self._to_broker(tuple(row for row in rows if row.to_host not in apart), envelope, body, now)
         for host in sorted(apart):
             members = tuple(row for row in rows if row.to_host == host)

@@ -7,9 +7,10 @@ from fleettrio.core.fleet.encryption import NOT_ENCRYPTED, Support, setting_name
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.wire.bodies import Failed
-from fleettrio.wire.envelope import Kind
+from fleettrio.wire.envelope import Kind, decode_envelope, encode_envelope
 from fleettrio.wire.fleet import FleetHost, HostKey
-from tests.support.core.builders import FLEET, World, fleet_of, pair
+from tests.support.core.asks import send_question
+from tests.support.core.builders import FLEET, World, agent, fleet_of, pair
 from tests.support.core.leads import route_between, two_leads
 
 replace = msgspec.structs.replace
@@ -214,9 +215,71 @@ def test_rollback_of_a_bridged_host_is_seen_in_its_directory():
     alpha.receive(beta.spool()[0])
     assert support(alpha) is Support.ENCRYPTED
     run_old_release(beta)
+    world.clock.advance(1)
     beta.start()
     alpha.receive(beta.spool()[0])
     assert support(alpha) is Support.ROLLED_BACK
+
+
+def test_directory_from_before_an_upgrade_shows_no_rollback_even_after_its_host_is_forgotten():
+    world = World("alpha", "beta", standalone=True, bridged=("alpha", "beta"))
+    alpha, beta = world.hosts
+    beta.receive(alpha.spool()[0])
+    run_old_release(beta)
+    withheld = beta.spool()[-1]
+    del beta.sign
+    world.clock.advance(1)
+    beta.start()
+    beta.send("lead@alpha")
+    alpha.receive(beta.spool()[-1])
+    alpha.receive(withheld)
+    assert support(alpha) is Support.ENCRYPTED
+    alpha.run(ask.ForgetRequested(alpha.call(), "beta"))
+    alpha.start()
+    alpha.receive(withheld)
+    assert support(alpha) is Support.UNKNOWN
+
+
+def test_question_from_a_host_whose_rollback_is_not_known_yet_is_refused():
+    world, alpha, beta = pair()
+    run_old_release(beta)
+    send_question(beta, "lead@alpha", sender="worker")
+    world.settle()
+    assert (alpha.gateway.refusal_counts, support(alpha)) == ({NOT_ENCRYPTED: 1}, Support.ENCRYPTED)
+
+
+def test_plaintext_broadcast_is_not_reported_as_failed_for_a_rolled_back_member():
+    world, alpha, beta, gamma = mixed_fleet("gamma")
+    gamma.entities[gamma.gid("other")] = agent("other", "gamma")
+    run_old_release(gamma)
+    restart(world, gamma)
+    world.open()
+    assert support(alpha, "gamma") is Support.ROLLED_BACK
+    msg_id = alpha.broadcast()
+    assert readers(alpha) is None
+    assert {row.to_host for row in alpha.out[-1].sent} >= {beta.name, gamma.name}
+    assert alpha.outbox[msg_id, gamma.gid("other")].state == "accepted"
+
+
+def test_only_receipts_are_sealed_for_a_host_that_has_just_been_revoked():
+    world, alpha, beta = pair()
+    beta.send("lead@alpha")
+    world.settle()
+    alpha.send("worker@beta")
+    alpha.trust(fleet_of(["alpha", "beta"], revoked=["beta"], rev=2))
+    assert [alpha.gateway.encryption.readers(publish) for publish in alpha.out] == [(), (key_of(beta),)]
+
+
+def test_queued_message_of_an_earlier_release_gets_a_blind():
+    _, alpha, beta = pair()
+    alpha.start()
+    key = alpha.send("worker@beta", queue=True), beta.gid("worker")
+    header = encode_envelope(replace(decode_envelope(alpha.outbox[key].header), opens=None, blind=None))
+    alpha.outbox[key] = replace(alpha.outbox[key], header=header)
+    alpha.start()
+    alpha.open()
+    [envelope] = [publish.envelope for publish in alpha.out if publish.sent]
+    assert (envelope.opens, len(envelope.blind)) == (1, 16)
 
 
 def test_queued_message_fails_once_its_host_can_be_sent_nothing():
@@ -234,7 +297,7 @@ def test_required_encryption_exchanges_no_message_with_an_old_host():
     assert alpha.sent_state(alpha.send("worker@beta")) == f"failed({NOT_ENCRYPTED})"
     assert alpha.out == []
     broadcast = alpha.broadcast()
-    assert len(readers(alpha)) == 3
+    assert set(readers(alpha)) == {key_of(alpha), key_of(gamma)}
     assert alpha.outbox[broadcast, beta.gid("worker")].reason == NOT_ENCRYPTED
     beta.send("lead@alpha")
     accepted = gamma.send("lead@alpha")
