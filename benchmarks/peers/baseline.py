@@ -1,4 +1,4 @@
-"""The equal-guarantees baseline: pika with the signatures, storage and receipts of `baseline_endpoint`.
+"""The equal-guarantees baseline: pika with the encryption, signatures, storage and receipts of `baseline_endpoint`.
 
 It runs inside the application's process, so it has no local socket, routing, access policy or history, and it does not
 resume after a restart. Each side's store is in the job's `folder` and is kept from one round to the next.

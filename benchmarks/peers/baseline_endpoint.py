@@ -1,8 +1,8 @@
-"""The delivery guarantees of the baseline peer, independent of the network: signatures, storage and receipts.
+"""The guarantees of the baseline peer, independent of the network: encryption, signatures, storage and receipts.
 
-A sender signs and commits each message before it is published. A receiver verifies, deduplicates and commits it before
-the application sees it, then commits the outcome and returns a signed receipt, which the sender verifies and commits.
-As in fleettrio, only the receiver stores the body, and one commit and one receipt cover a whole batch.
+A sender encrypts, signs and commits each message before it is published. A receiver verifies, decrypts, deduplicates
+and commits it before the application sees it. It then commits the outcome and returns an encrypted and signed receipt,
+which the sender commits. Only the receiver stores the body, and one commit and one receipt cover a whole batch.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 import msgspec
 import nacl.exceptions
+import nacl.public
+import nacl.secret
 import nacl.signing
 
 LIFETIME_S = 600
@@ -69,6 +71,9 @@ class Endpoint:
         self.db.executescript(_SCHEMA + _WARM_UP)
         (self._last_content,) = self.db.execute("SELECT coalesce(max(id), 0) FROM content").fetchone()
         self._key, self._other_key = signing_key(name), signing_key(other).verify_key
+        # One key agreement per link. `Box` itself would take three times as long as `Aead` for a large body.
+        box = nacl.public.Box(self._key.to_curve25519_private_key(), self._other_key.to_curve25519_public_key())
+        self._cipher = nacl.secret.Aead(box.shared_key())
         self._serial = 0
         self._outgoing: list[tuple[bytes, bytes, Envelope]] = []
         self._to_receipt: list[tuple[bytes, bytes]] = []
@@ -85,11 +90,12 @@ class Endpoint:
     def receive(self, envelopes: Iterable[Envelope], deliver: Callable[[bytes], None]) -> None:
         """Apply receipts, and call `deliver` with the body of each new message once the batch is on disk."""
         new: list[tuple[bytes, bytes]] = []
-        for header, signature, body in envelopes:
-            digest = _digest(header, body)
+        for header, signature, encrypted in envelopes:
+            digest = _digest(header, encrypted)
             try:
                 self._other_key.verify(digest, signature)
-            except nacl.exceptions.BadSignatureError:
+                body = self._cipher.decrypt(encrypted, header)
+            except nacl.exceptions.CryptoError:
                 self.rejected += 1
                 continue
             kind, key, _, recipient, expires = _decode_header(header)
@@ -129,8 +135,9 @@ class Endpoint:
         self._serial += 1
         key = time.time_ns().to_bytes(8) + self._serial.to_bytes(8)
         header = _encode((kind, key, self.name, self.other, time.time() + LIFETIME_S))
-        digest = _digest(header, body)
-        return key, digest, Envelope(header, self._key.sign(digest).signature, body)
+        encrypted = self._cipher.encrypt(body, header)
+        digest = _digest(header, encrypted)
+        return key, digest, Envelope(header, self._key.sign(digest).signature, encrypted)
 
 
 def _digest(header: bytes, body: bytes) -> bytes:

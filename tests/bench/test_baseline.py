@@ -1,4 +1,4 @@
-"""The baseline peer really verifies, deduplicates and stores, and commits before anything leaves it."""
+"""The baseline peer really encrypts, verifies, deduplicates and stores, and commits before anything leaves it."""
 
 from __future__ import annotations
 
@@ -61,6 +61,16 @@ def test_each_step_is_committed_before_the_next(endpoint: Open, tmp_path: pathli
     assert a.commit() == []
     assert committed(tmp_path / "a.db", "SELECT done FROM outbox") == [1, 1]
     assert a.receipted == 2
+
+
+def test_message_and_receipt_are_encrypted(endpoint):
+    a, b = endpoint("a", "b"), endpoint("b", "a")
+    (message,) = sent(a, b"the secret text")
+    assert b"secret" not in b"".join(message)
+    assert delivered(b, [message]) == [b"the secret text"]
+    (receipt,) = b.commit()
+    (msg_id,) = a.db.execute("SELECT id FROM outbox").fetchone()
+    assert msg_id not in receipt.body
 
 
 def test_commits_do_not_have_to_grow_the_log(endpoint: Open, tmp_path: pathlib.Path) -> None:

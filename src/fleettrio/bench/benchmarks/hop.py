@@ -1,9 +1,9 @@
 """Throughput and CPU cost between two hosts, compared with the equal-guarantees baseline and plain AMQP clients.
 
 fleettrio runs as two daemons with default settings. A source keeps sends in flight on one daemon's socket, and a sink
-counts messages at the other. Each message is signed, verified, deduplicated and committed with fsync on both hosts. A
-peer is a publisher and a consumer process that use confirms and acknowledgements. Only the baseline also signs and
-stores messages, so only that comparison has a goal.
+counts messages at the other. Each message is encrypted, signed, verified, deduplicated and committed with fsync on both
+hosts. A peer is a publisher and a consumer process that use confirms and acknowledgements. Only the baseline also
+encrypts, signs and stores messages, so only that comparison has a goal.
 """
 
 from __future__ import annotations
