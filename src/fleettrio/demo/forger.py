@@ -6,11 +6,13 @@ import dataclasses
 import os
 import time
 
+from fleettrio._accel import leaf_of
 from fleettrio.core.model.topology import MSG
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs, short_id
 from fleettrio.testing.raw_client import RawClient, field, properties, table
 from fleettrio.wire.envelope import Envelope, Kind, encode_envelope
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
+from fleettrio.wire.sealing import OPENS, new_blind
 from fleettrio.wire.signing import Signer
 
 __all__ = ("Forged", "Forger")
@@ -39,9 +41,11 @@ class Forger:
     password: str = dataclasses.field(repr=False)
     fleet: FleetId
     host: HostId
+    reader: bytes
+    """The public key of the recipient's host. Anyone can encrypt for it."""
 
     def publish(self, body: bytes, *, seed: bytes, to: Gid, inbox: Gid) -> Forged:
-        """Sign a message for `to` with the key `seed`, and route it to the queue of the agent `inbox`."""
+        """Encrypt a message for `to`, sign it with the key `seed`, and route it to the queue of the agent `inbox`."""
         now = WallMs(time.time_ns() // 1_000_000)
         envelope = Envelope(
             kind=Kind.SEND,
@@ -55,9 +59,12 @@ class Forger:
             ts=now,
             expires_at=WallMs(now + _TTL_MS),
             depth=0,
+            opens=OPENS,
+            blind=new_blind(),
         )
-        header = encode_envelope(envelope)
-        ((signature, _),) = Signer(self.fleet, self.host, 1, seed).sign([(header, body)])
+        signer, inner = Signer(self.fleet, self.host, 1, seed), encode_envelope(envelope)
+        header, body = signer.sealer.seal(envelope, inner, body, leaf_of(inner, body), (self.reader,), time.monotonic())
+        ((signature, _),) = signer.sign([(header, body)])
         headers = table(field("fleet", header), field("sig", signature))
         with RawClient(self.port, self.vhost, user=self.host, password=self.password) as client:
             result = client.publish(MSG, inbox, properties(headers), body, mandatory=True)

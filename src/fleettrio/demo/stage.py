@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Self
 
+from fleettrio.core.model.topology import MSG
 from fleettrio.demo.hosts import Host
 from fleettrio.demo.narrate import Narrator
 from fleettrio.demo.pane import WorkerPane
@@ -125,6 +126,15 @@ class Stage:
         """Set a broker policy that expires the messages queued for the agent `gid` after 100 ms."""
         policy = {"vhost": VHOST, "name": f"short-{gid}", "pattern": f"^agent\\.{gid}\\.", "apply-to": "queues"}
         self.broker.import_definitions({"policies": [{**policy, "priority": 1, "definition": {"message-ttl": 100}}]})
+
+    def copy_messages(self, gid: str) -> str:
+        """Have the broker copy the messages for the agent `gid` to a new queue that beta may read. Return its name."""
+        name = f"roster.beta.copy-{gid}"
+        queue = {"vhost": VHOST, "name": name, "durable": True, "auto_delete": False, "arguments": {}}
+        ends = {"source": MSG, "destination": name, "destination_type": "queue"}
+        binding = {"vhost": VHOST, **ends, "routing_key": gid, "arguments": {}}
+        self.broker.import_definitions({"queues": [queue], "bindings": [binding]})
+        return name
 
     def kill_broker(self) -> None:
         """Simulate a broker crash. The port and the data are kept."""

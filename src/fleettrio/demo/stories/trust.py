@@ -1,4 +1,4 @@
-"""Stories about identity and trust: the fleet file, the roster, and forged messages."""
+"""Stories about identity and trust: the fleet file, encryption, the roster, and forged messages."""
 
 from __future__ import annotations
 
@@ -12,13 +12,15 @@ from fleettrio.demo.stage import FLEET, LEAD, VHOST, WORKER
 from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal, gid_of, report_reply
 from fleettrio.identity.keys import read_host_key
 from fleettrio.ids import HostId
+from fleettrio.testing.raw_client import RawClient
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid
+from fleettrio.wire.signing import Signer
 
 __all__ = ("fleet_file", "forged_message", "misaddressed_message", "roster")
 
 
 def fleet_file(lead: Lead) -> None:
-    """Trust: both hosts hold the same signed fleet file, which lists their keys"""
+    """Trust: both hosts hold the same signed fleet file, whose keys encrypt their messages"""
     stage = lead.stage
     tables = {host.name: host.call("host", "list", "--json").json() for host in stage.hosts}
     stage.narrator.say(f"alpha created fleet {FLEET}; owner's fingerprint phrase: {tables['alpha']['owner_words']}")
@@ -36,6 +38,24 @@ def fleet_file(lead: Lead) -> None:
         if not pong["trusts_us"]:
             raise StoryFailed(f"{peer.name} does not trust {source.name}")
         stage.narrator.passed(f"{source.name} pinged {peer.name} in {pong['rtt_ms']:.0f} ms and is trusted by it")
+    _expect_encryption(lead)
+
+
+def _expect_encryption(lead: Lead) -> None:
+    """Check that the worker can read a message, and that the broker's copy does not contain its text."""
+    stage, secret = lead.stage, b"The staging password is heron-velvet-42.\n"
+    worker = stage.narrator.until(f"alpha to see {WORKER}", lambda: agent(stage.alpha, WORKER), SYNC_TIMEOUT_S)
+    queue = stage.copy_messages(worker["gid"])
+    task, reply = lead.delegate("secret", secret, TURN_TIMEOUT_S, as_operator=True)
+    lead.check(task, reply)
+    with RawClient(stage.broker.port, VHOST, user="beta", password=stage.passwords["beta"]) as client:
+        copy = client.get(queue)
+    if copy is None or task.msg_id.encode() not in copy.properties:
+        raise StoryFailed(f"the broker made no copy of {task.short}")
+    if secret in copy.properties + copy.body:
+        raise StoryFailed(f"the broker's copy of {task.short} contains its text")
+    stage.narrator.passed(f"{WORKER} read {stage.narrator.id(task.short)}: {secret.decode().strip()}")
+    stage.narrator.passed(f"the broker's copy is encrypted: its {len(copy.body)} bytes do not contain that text")
 
 
 def roster(lead: Lead) -> None:
@@ -61,9 +81,7 @@ def misaddressed_message(lead: Lead) -> None:
     body = b"For the operator on beta only: the door code is on the whiteboard.\n"
     worker = gid_of(lead.stage.alpha, WORKER)
     operator = derive_gid(FLEET, "beta", HUMAN_SALT)
-    key = read_host_key(lead.stage.alpha.paths)
-    assert key is not None
-    seed = key.seed_bytes
+    seed = _seed_of(lead.stage.alpha)
     _expect_refusal(lead, "wrong-recipient", lambda forger: forger.publish(body, seed=seed, to=operator, inbox=worker))
 
 
@@ -74,7 +92,8 @@ def _expect_refusal(lead: Lead, reason: str, forge: Callable[[Forger], Forged]) 
     """
     stage = lead.stage
     before = _refusal_count(stage.beta, reason)
-    forged = forge(Forger(stage.broker.port, VHOST, stage.passwords["alpha"], FLEET, HostId("alpha")))
+    reader = Signer(FLEET, HostId("beta"), 1, _seed_of(stage.beta)).public_key
+    forged = forge(Forger(stage.broker.port, VHOST, stage.passwords["alpha"], FLEET, HostId("alpha"), reader))
     stage.narrator.say(f"used alpha's broker login to put {stage.narrator.id(forged.short)} in the inbox of {WORKER}")
     task, reply = lead.delegate(
         "next valid message", b"Still there? Count me, please.\n", TURN_TIMEOUT_S, as_operator=True
@@ -95,6 +114,12 @@ def _expect_refusal(lead: Lead, reason: str, forge: Callable[[Forger], Forged]) 
     if stage.worker.find("turn", forged.short):
         raise StoryFailed(f"{forged.short} was delivered to {WORKER} despite the refusal")
     report_reply(lead, task, number)
+
+
+def _seed_of(host: Host) -> bytes:
+    key = read_host_key(host.paths)
+    assert key is not None
+    return key.seed_bytes
 
 
 def _journal(host: Host, forged: Forged, event: str) -> dict[str, str] | None:
