@@ -9,12 +9,19 @@ import sys
 import pytest
 
 from fleettrio._accel import _pure
+from fleettrio.bench import sample_data
 from fleettrio.bench.cases import CASES, PIPELINES, cost
 from fleettrio.bench.instructions import COUNTED
 
 
 def test_every_counted_case_exists() -> None:
     assert COUNTED.keys() <= CASES.keys() | PIPELINES.keys()
+
+
+def test_sample_publishes_are_encrypted():
+    sent = sample_data.envelopes()
+    published = sample_data.publishes(sent, sample_data.signer())
+    assert not any(body in raw.body for (_, _, body, _), raw in zip(sample_data.messages(sent), published, strict=True))
 
 
 @pytest.mark.parametrize("name", [name for name in CASES if name != "seen"])

@@ -25,6 +25,7 @@ from fleettrio.bench.samples import cpu_per_item
 from fleettrio.ids import Tag
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.headers import MAX_TABLE
+from fleettrio.wire.sealing import Sealer
 from fleettrio.wire.signing import Parsed, VerifiedEnvelope, Verifier, parse_many
 
 __all__ = ("CASES", "PEERS", "PIPELINES", "Case", "build_case", "cost")
@@ -208,7 +209,7 @@ def _id_batches(count: int) -> list[list[bytes]]:
 
 
 def _send() -> Case:
-    """Turn envelopes into wire bytes: encode, sign, build the header tables and frame."""
+    """Turn envelopes into wire bytes: encode, seal, sign, build the header tables and frame."""
     sent, signer = sample_data.envelopes(), sample_data.signer()
 
     def once() -> None:
@@ -220,10 +221,13 @@ def _send() -> Case:
 
 
 def _receive() -> Case:
-    """Turn wire bytes into verified envelopes. Each batch gets a new verifier, so no signature is cached."""
+    """Turn wire bytes into verified, opened envelopes.
+
+    Each batch gets a new verifier, so no signature is cached. The content key is, because it lasts for minutes.
+    """
     from fleettrio.daemon.broker.port import RawDelivery
 
-    data, fleet, queue = _delivered(), sample_data.fleet(), sample_data.Queue()
+    data, fleet, queue, opener = _delivered(), sample_data.fleet(), sample_data.Queue(), sample_data.opener()
 
     def once() -> None:
         reader = _accel.FrameReader(FRAME_MAX)
@@ -243,10 +247,21 @@ def _receive() -> Case:
         ]
         read = parse_many([(each.headers, each.body) for each in raw], body_limit=1 << 20)
         parsed = [each for each in read if isinstance(each, Parsed)]
-        verified = Verifier(fleet).judge(parsed, [queue] * BATCH, [None] * BATCH, NOW)
+        verified = Verifier(fleet, opener).judge(parsed, [queue] * BATCH, [None] * BATCH, NOW)
         assert all(isinstance(each, VerifiedEnvelope) for each in verified)
 
     return _repeated(once)
+
+
+def _seal() -> Case:
+    inner, sealer = sample_data.messages(sample_data.envelopes()), Sealer()
+    return _repeated(lambda: sample_data.sealed(inner, sealer))
+
+
+def _open() -> Case:
+    sealed, opener = sample_data.sealed(sample_data.messages(sample_data.envelopes()), Sealer()), sample_data.opener()
+    outer = [(decode_envelope(header), header, body) for header, body in sealed]
+    return _repeated(lambda: [opener.open(envelope, header, body) for envelope, header, body in outer])
 
 
 def _envelope_out() -> Case:
@@ -262,6 +277,8 @@ def _envelope_in() -> Case:
 PIPELINES: Mapping[str, Callable[[], Case]] = {
     "send": _send,
     "receive": _receive,
+    "seal": _seal,
+    "open": _open,
     "envelope-out": _envelope_out,
     "envelope-in": _envelope_in,
 }

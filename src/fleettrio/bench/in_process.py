@@ -7,6 +7,7 @@ import os
 import pathlib
 from collections.abc import AsyncIterator, Sequence
 
+import msgspec
 import trio
 
 from fleettrio.core.gateway import Gateway
@@ -22,7 +23,7 @@ from fleettrio.daemon.runtime.tasks.store_reads import run_reads
 from fleettrio.daemon.runtime.tasks.sweep import run_sweep
 from fleettrio.daemon.store.store import Store, open_store
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.wire.fleet import HostKey, solo_fleet
+from fleettrio.wire.fleet import FleetHost, HostKey, solo_fleet
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer
 
@@ -105,6 +106,12 @@ async def open_host(
     fleet_id, host, clock = FleetId("bench"), HostId("here"), SystemClock({})
     me = GatewayIdentity(host, fleet_id, gateway_of(fleet_id, host), human_of(fleet_id, host), 1)
     key = HostKey(host, 1, Signer(fleet_id, host, 1, bytes(32)).public_key)
+    fleet = solo_fleet(fleet_id, key)
+    if remote_names:
+        remote_key = HostKey(REMOTE_HOST, 1, Signer(fleet_id, REMOTE_HOST, 1, os.urandom(32)).public_key)
+        fleet = msgspec.structs.replace(
+            fleet, hosts={**fleet.hosts, REMOTE_HOST: FleetHost(REMOTE_HOST, (remote_key,))}
+        )
     entities = [Entity(gid=me.human, name=HUMAN, salt=HUMAN_SALT)]
     for name in names:
         salt = name.encode().ljust(16)
@@ -117,7 +124,7 @@ async def open_host(
         contents = await store.load(clock.wall())
         settings = Settings(
             me=me,
-            fleet=solo_fleet(fleet_id, key),
+            fleet=fleet,
             version="bench",
             standalone=not remote_names,
             epoch=clock.wall(),

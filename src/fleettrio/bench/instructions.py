@@ -27,6 +27,8 @@ COUNTED: Mapping[str, int] = {
     "read": 20,
     "envelope-out": 40,
     "envelope-in": 40,
+    "seal": 8,
+    "open": 8,
     "send": 8,
     "receive": 4,
 }

@@ -91,7 +91,7 @@ def _show(names: Sequence[str], rows: Sequence[Row], metadata: dict[str, str]) -
     if len(names) > 1:
         report.print_goals(rows)
     if HEADLINE in names:
-        echo("The baseline is pika with the same encryption, signatures, deduplication, fsync and receipts, but no daemon.")
+        echo("The baseline is pika with encryption, signatures, deduplication, fsync and receipts, but no daemon.")
         echo(f"Measured on {metadata['machine']}; load average at start: {metadata['load']}.")
         echo("To run every benchmark: fleettrio bench all")
     else:

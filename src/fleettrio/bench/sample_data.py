@@ -1,4 +1,4 @@
-"""Deterministic input for the microbenchmarks: a batch of realistic 1 KiB messages from one host."""
+"""Input for the microbenchmarks: a batch of realistic 1 KiB messages from one host. Only the ciphertext varies."""
 
 from __future__ import annotations
 
@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 
 from nacl.bindings import crypto_sign, crypto_sign_seed_keypair
 
+from fleettrio._accel import leaf_of
 from fleettrio.ids import FleetId, HostId, TraceId, WallMs
 from fleettrio.wire.envelope import Envelope, Kind, encode_envelope
 from fleettrio.wire.fleet import Fleet, FleetHost, HostKey
 from fleettrio.wire.gids import derive_gid, new_msg_id
 from fleettrio.wire.headers import table_for
+from fleettrio.wire.sealing import OPENS, Opener, Sealer
 from fleettrio.wire.signing import Signer
 
 if TYPE_CHECKING:
@@ -29,7 +31,10 @@ __all__ = (
     "delivered_bytes",
     "envelopes",
     "fleet",
+    "messages",
+    "opener",
     "publishes",
+    "sealed",
     "signed_batch",
     "signed_individually",
     "signer",
@@ -46,7 +51,12 @@ _SENDER = derive_gid(_FLEET_ID, _HOST, _SALT)
 RECIPIENT = derive_gid(_FLEET_ID, HostId("beta"), _random.randbytes(16))
 _BODIES = [_random.randbytes(_BODY_BYTES) for _ in range(BATCH)]
 _IDS = [(new_msg_id(NOW, _random.randbytes(10)), TraceId(_random.randbytes(16).hex())) for _ in range(BATCH)]
-_SEED = bytes(range(32))
+_BLINDS = [_random.randbytes(16) for _ in range(BATCH)]
+_SEED, _RECIPIENT_SEED = bytes(range(32)), bytes(range(32, 64))
+_READERS = (crypto_sign_seed_keypair(_RECIPIENT_SEED)[0],)
+
+Message = tuple[Envelope, bytes, bytes, bytes]
+"""An envelope, its encoded header, its body and their leaf."""
 
 
 class Queue:
@@ -73,9 +83,28 @@ def envelopes() -> list[Envelope]:
             when="idle",
             intent="directive",
             wants_reply=True,
+            opens=OPENS,
+            blind=blind,
         )
-        for msg_id, trace_id in _IDS
+        for (msg_id, trace_id), blind in zip(_IDS, _BLINDS, strict=True)
     ]
+
+
+def messages(sent: Sequence[Envelope]) -> list[Message]:
+    return [
+        (envelope, header, body, leaf_of(header, body))
+        for envelope, header, body in zip(sent, map(encode_envelope, sent), _BODIES, strict=True)
+    ]
+
+
+def sealed(inner: Sequence[Message], sealer: Sealer) -> list[tuple[bytes, bytes]]:
+    """Return the header and body of each message, sealed for the recipient's host."""
+    return [sealer.seal(envelope, header, body, leaf, _READERS, 0.0) for envelope, header, body, leaf in inner]
+
+
+def opener() -> Opener:
+    """Return the opener of the recipient's host."""
+    return Opener([_RECIPIENT_SEED])
 
 
 def signer() -> Signer:
@@ -88,25 +117,25 @@ def fleet() -> Fleet:
 
 
 def signed_individually() -> list[tuple[bytes, bytes, bytes]]:
-    """Return `(public key, signature, message)` for each message, signed individually without a Merkle tree."""
+    """Return `(public key, signature, message)` for each sealed message, signed individually without a Merkle tree."""
     public_key, secret_key = crypto_sign_seed_keypair(_SEED)
-    messages = [encode_envelope(envelope) + body for envelope, body in zip(envelopes(), _BODIES, strict=True)]
-    return [(public_key, crypto_sign(message, secret_key)[:64], message) for message in messages]
+    joined = [header + body for header, body in sealed(messages(envelopes()), Sealer())]
+    return [(public_key, crypto_sign(message, secret_key)[:64], message) for message in joined]
 
 
 def signed_batch() -> list[tuple[bytes, bytes, bytes, bytes]]:
-    """Return `(header, body, signature, proof)` for each message, signed as one batch."""
-    messages = [(encode_envelope(envelope), body) for envelope, body in zip(envelopes(), _BODIES, strict=True)]
-    return [(*message, *signed) for message, signed in zip(messages, signer().sign(messages), strict=True)]
+    """Return `(header, body, signature, proof)` for each sealed message, signed as one batch."""
+    outer = sealed(messages(envelopes()), Sealer())
+    return [(*message, *signed) for message, signed in zip(outer, signer().sign(outer), strict=True)]
 
 
 def publishes(sent: Sequence[Envelope], host_signer: Signer) -> list[RawPublish]:
-    """Encode and batch-sign the messages and add their header tables, as the publisher does."""
+    """Encode, seal and batch-sign the messages and add their header tables, as the publisher does."""
     # Imported lazily because it imports Trio, which would dominate the instruction count.
     from fleettrio.daemon.broker.port import CONTENT_TYPE, RawPublish
 
-    messages = [(encode_envelope(envelope), body) for envelope, body in zip(sent, _BODIES, strict=True)]
-    signed = host_signer.sign(messages)
+    outer = sealed(messages(sent), host_signer.sealer)
+    signed = host_signer.sign(outer)
     return [
         RawPublish(
             number,
@@ -131,7 +160,7 @@ def publishes(sent: Sequence[Envelope], host_signer: Signer) -> list[RawPublish]
             ),
             body,
         )
-        for number, (envelope, (header, body), (sig, proof)) in enumerate(zip(sent, messages, signed, strict=True))
+        for number, (envelope, (header, body), (sig, proof)) in enumerate(zip(sent, outer, signed, strict=True))
     ]
 
 

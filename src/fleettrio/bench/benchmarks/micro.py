@@ -31,8 +31,10 @@ _TITLES = {
     "seen": "insert or look up an id in a set of 1 000 000",
     "publish": "encode a publish as AMQP frames, in a batch of 64",
     "read": "decode a delivery from AMQP frames, in a batch of 64",
-    "send": "envelope to wire bytes, in a batch of 64",
-    "receive": "wire bytes to verified envelope, in a batch of 64",
+    "send": "envelope to encrypted wire bytes, in a batch of 64",
+    "receive": "encrypted wire bytes to verified envelope, in a batch of 64",
+    "seal": "encrypt a 1 KiB message",
+    "open": "decrypt and check a 1 KiB message",
     "envelope-out": "encode and validate an envelope",
     "envelope-in": "decode and validate an envelope",
 }
@@ -51,7 +53,8 @@ _GOALS: dict[str, tuple[str, Goal]] = {
     "seen": ("G4", ratio_at_least(3)),
 }
 _SPEEDUP_GOALS = {"encode": ("G1.pure", ratio_at_least(15))}
-_PIPELINE_GOALS = {"send": at_most(10), "receive": at_most(10)}
+_PIPELINE_GOALS = {"send": at_most(28), "receive": at_most(28)}
+"""10 µs for coding, signatures and frames, and 18 µs for encryption."""
 _UNIT = "µs"
 _ID_COUNT = 1_000_000
 

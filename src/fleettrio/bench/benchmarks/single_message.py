@@ -41,7 +41,7 @@ _PAIRS = 150
 _WARMUP = 20
 _CHANNEL, _FRAME_MAX = 1, 131_072
 _REMOTE_AGENT = "worker"
-_TITLE = "sign, commit and write a single message"
+_TITLE = "encrypt, sign, commit and write a single message"
 
 
 def measure_single_message(context: Context) -> Iterator[Row]:
