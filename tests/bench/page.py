@@ -31,7 +31,7 @@ OTHERS = {
     "bridge": ("bridge.rate", "Without a broker"),
     "monitoring": ("monitoring.scrape", "Scrape, 100,000 messages"),
     "history": ("history.search", "Search, 100,000 messages"),
-    "micro": ("receive", "Decode and verify"),
+    "micro": ("receive", "Receive path"),
     "wire": ("wire.bytes", "Traffic per message"),
 }
 """Benchmark → the id and short name of the one row that the page shows."""
@@ -173,6 +173,7 @@ TABLES: dict[str, Callable[[Results], str]] = {
     ),
     "paths": _paths,
     "baseline": _comparison("baseline", "Baseline", _BASELINE),
+    "encryption": _comparison("qos", "Unencrypted", {"qos.encryption": "Throughput, 1 KiB"}),
     "profile": _profile,
     "others": _others,
     "environment": _environment,

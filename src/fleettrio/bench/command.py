@@ -65,10 +65,10 @@ def bench(
     commands   start-up time of send, reply and inbox --take
     repository send from a large repository, against a small one
     baseline   hop and round trip against a peer with equal guarantees
-    micro      headers, frames, signatures and envelopes in isolation
+    micro      headers, frames, signatures and encryption in isolation
     wire       bytes and frames per message between host and broker
     hop        throughput between two hosts through the broker
-    qos        ping times during floods, and the cost of separate lanes
+    qos        ping times during floods, and the cost of lanes and of encryption
     latency    round-trip time of one message and its reply
     local      messages between agents on one host, without a broker
     pool       CPU per task at the sender, for a pool of 20 and a pool of 2

@@ -12,7 +12,7 @@ import secrets
 
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("SWITCHED_METRICS", "SWITCHED_SENT_TEXT", "WITHOUT_QOS", "patched")
+__all__ = ("SWITCHED_METRICS", "SWITCHED_SENT_TEXT", "WITHOUT_ENCRYPTION", "WITHOUT_QOS", "patched")
 
 WITHOUT_QOS = """\
 import contextlib
@@ -32,6 +32,16 @@ PublishWindow.publish = lambda self, messages, now: self._broker.publish([raw fo
 PublishWindow.settle = lambda self, results, now: None
 """
 """Send all traffic through one publisher and one pair of connections, without a window."""
+
+WITHOUT_ENCRYPTION = """\
+from fleettrio.core.fleet.encryption import Encryption
+from fleettrio.core.model import envelopes
+
+assert Encryption.readers and envelopes.SEALED_KINDS
+Encryption.readers = lambda self, publish: None
+envelopes.SEALED_KINDS = frozenset()
+"""
+"""Publish every message and receipt unencrypted, and without a `blind`."""
 
 SWITCHED_METRICS = """\
 import signal

@@ -1,21 +1,39 @@
-"""Ping times during floods, and throughput with and without quality of service."""
+"""Ping times during floods, and the throughput that quality of service and encryption each cost."""
 
 from __future__ import annotations
 
+import contextlib
+import functools
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from fleettrio.bench.context import Context
 from fleettrio.bench.host_pair import PATTERNS, HostPair
-from fleettrio.bench.patches import WITHOUT_QOS
+from fleettrio.bench.patches import WITHOUT_ENCRYPTION, WITHOUT_QOS
 from fleettrio.bench.processes import MeasurementFailed
-from fleettrio.bench.results import Row, at_most, failed_row, ratio_at_least, row
+from fleettrio.bench.results import Goal, Row, at_most, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import Samples, interleaved
+from fleettrio.daemon.store.integrity import open_read_only
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.flood import FLOODS, flood_through_proxy
 
 __all__ = ("measure",)
 
-_WITH, _WITHOUT = "with QoS", "without QoS"
+
+class _Variant(NamedTuple):
+    id: str
+    patch: str
+    goal: Goal
+
+
+_TITLE = "throughput between two hosts, 1 KiB"
+_OURS, _NO_QOS, _UNENCRYPTED = "unchanged", "without QoS", "unencrypted"
+_VARIANTS = {
+    _NO_QOS: _Variant("qos.hop", WITHOUT_QOS, ratio_at_least(0.9)),
+    _UNENCRYPTED: _Variant("qos.encryption", WITHOUT_ENCRYPTION, ratio_at_least(0.85)),
+}
+_ORDER = (_NO_QOS, _OURS, _UNENCRYPTED)
+"""Each variant runs directly before or after the hosts that it is compared with."""
 _WARMUP, _COUNT = 2_000, 10_000
 _PATTERN = PATTERNS[-1]
 """Keeps enough sends in flight to fill the data lane's window."""
@@ -24,7 +42,7 @@ _PATTERN = PATTERNS[-1]
 def measure(context: Context) -> Iterator[Row]:
     for name in FLOODS:
         yield _ping_row(context, name)
-    yield _cost_row(context)
+    yield from _cost_rows(context)
 
 
 def _ping_row(context: Context, name: str) -> Row:
@@ -38,19 +56,31 @@ def _ping_row(context: Context, name: str) -> Row:
     return row(case, title, "ms", Samples((max(result.pings_ms),)), goal=goal, notes=notes, fsync="FULL")
 
 
-def _cost_row(context: Context) -> Row:
-    title, goal = "throughput between two hosts, 1 KiB", ratio_at_least(0.9)
+def _cost_rows(context: Context) -> Iterator[Row]:
+    """Alternate between unchanged hosts and a patched pair for each variant."""
+    patches = {_OURS: "", **{name: variant.patch for name, variant in _VARIANTS.items()}}
 
-    def rate(pair: HostPair, name: str) -> float:
+    def rate(name: str) -> float:
         context.progress.step(f"{_COUNT} messages, {name}")
-        return pair.hop(_COUNT, pattern=_PATTERN).rate
+        return pairs[name].hop(_COUNT, pattern=_PATTERN).rate
 
-    with HostPair(context) as ours, HostPair(context, patch=WITHOUT_QOS) as baseline:
-        cases = {_WITH: lambda: rate(ours, _WITH), _WITHOUT: lambda: rate(baseline, _WITHOUT)}
+    with contextlib.ExitStack() as stack:
+        pairs = {name: stack.enter_context(HostPair(context, patch=patch)) for name, patch in patches.items()}
         try:
-            for pair in (ours, baseline):
+            for name, pair in pairs.items():
                 pair.hop(_WARMUP, pattern=_PATTERN)
-            rates = interleaved(cases, context.rounds)
+                _check_encryption(pair, name)
+            rates = interleaved({name: functools.partial(rate, name) for name in _ORDER}, context.rounds)
         except MeasurementFailed as error:
-            return failed_row("qos.hop", title, "msg/s", str(error), goal=goal)
-    return row("qos.hop", title, "msg/s", *rates.values(), peer_name=_WITHOUT, goal=goal, fsync="FULL")
+            yield from (failed_row(one.id, _TITLE, "msg/s", str(error), goal=one.goal) for one in _VARIANTS.values())
+            return
+    for name, one in _VARIANTS.items():
+        yield row(one.id, _TITLE, "msg/s", rates[_OURS], rates[name], peer_name=name, goal=one.goal, fsync="FULL")
+
+
+def _check_encryption(pair: HostPair, name: str) -> None:
+    """Raise `MeasurementFailed` unless the hosts encrypted every message, or none in the unencrypted variant."""
+    with open_read_only(pair.alpha.paths.store) as connection:
+        (encrypted,) = connection.execute("SELECT count(*) FROM outbox WHERE wire_leaf != leaf").fetchone()
+    if encrypted != (expected := 0 if name == _UNENCRYPTED else _WARMUP):
+        raise MeasurementFailed(f"{name}: {encrypted} messages were encrypted instead of {expected}")
