@@ -1,4 +1,4 @@
-"""What users and agents are told about a host whose release has no encryption."""
+"""Reports of plaintext and of rollbacks, with a host whose release has no encryption."""
 
 import json
 

@@ -53,7 +53,7 @@ class BrokerSection(msgspec.Struct, frozen=True):
     """The path of the CA certificates (PEM) that verify the broker, relative to the configuration folder. If empty, the
     system's certificates are used."""
     allow_plaintext: bool = False
-    """Allow unencrypted `amqp://` connections to other machines. Anyone on the network path can read the traffic."""
+    """Allow unencrypted `amqp://` connections to other machines. This exposes the password and messages' metadata."""
     heartbeat_s: Annotated[int, msgspec.Meta(ge=2, le=60)] = 10
     """The AMQP heartbeat interval, in seconds."""
     fast_lane: bool = True

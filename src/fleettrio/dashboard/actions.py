@@ -89,7 +89,7 @@ def _search(client: Client, action: Action) -> object:
 
 def _dead_letter(client: Client, action: Action) -> object:
     shown = client.call("dlq_show", ShowLetter(action.target))
-    return {"text": shown.text, "sentence": shown.sentence}
+    return {"text": shown.text, "sentence": shown.sentence, "withheld_text": shown.withheld_text}
 
 
 REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {

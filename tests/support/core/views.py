@@ -20,7 +20,7 @@ def rows() -> tuple[Host, Host, SentRow, InboxRow]:
 
 def restart_knowing(host, opens, *, is_required=False):
     """Restart `host` with this stored record of beta: 1 if it decrypts, 0 if it never did, -1 after a rollback."""
-    host.settings[setting_name(FLEET)] = json.dumps({"beta": opens})
+    host.settings[setting_name(FLEET)] = json.dumps({"opens": {"beta": opens}})
     host.requires_encryption = is_required
     host.start()
 

@@ -123,7 +123,7 @@ def _uri_problem(text: str, settings: BrokerSettings) -> str:
     if not uri.secure and not settings.allow_plaintext and not is_loopback(uri.host):
         return (
             f"plain amqp:// to {'another machine' if uri.is_ambiguous else uri.host} would send the password and"
-            f" messages unencrypted: use amqps://, or set broker.allow_plaintext = true{note}"
+            f" metadata unencrypted: use amqps://, or set broker.allow_plaintext = true{note}"
         )
     return ""
 

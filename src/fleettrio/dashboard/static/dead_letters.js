@@ -8,7 +8,7 @@ function details(id) {
   const shown = load("dead-letter", id);
   if (shown?.problem) return problemText(shown.problem);
   if (!shown) return empty("Loading…");
-  const body = shown.withheld ? h("div", { class: "hint withheld" }, withCode(shown.withheld_text)) : h("pre", { dir: "auto" }, shown.text);
+  const body = shown.withheld_text ? h("div", { class: "hint withheld" }, withCode(shown.withheld_text)) : h("pre", { dir: "auto" }, shown.text);
   return [body, h("div", { class: "hint" }, withCode(shown.sentence))];
 }
 

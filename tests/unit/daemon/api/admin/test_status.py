@@ -7,6 +7,7 @@ import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import msgspec
 import pytest
 import trio
 
@@ -30,7 +31,9 @@ from fleettrio.identity.host import load_identity
 from fleettrio.ids import Now, WallMs
 from fleettrio.transports.base import AgentState
 from fleettrio.wire.fleet import Fleet, FleetHost
+from fleettrio.wire.kinds import Kind
 from tests.support.core.builders import Clock, Host, fleet_of, pair
+from tests.support.core.leads import two_leads
 from tests.support.core.messages import send_task
 from tests.support.core.views import restart_knowing
 
@@ -112,6 +115,17 @@ async def test_only_a_peer_that_gets_no_messages_is_a_problem(tmp_path, opens, i
         assert (await api.status()).fleet.requires_encryption is is_required
         alpha.trust(_revoking("beta"))
         assert not [name for name in await api.doctor() if "encryption" in name]
+
+
+@pytest.mark.parametrize(("is_required", "reasons"), [(False, {}), (True, {"encryption lead.lead-b": "not-encrypted"})])
+async def test_lead_of_an_earlier_release_is_reported(tmp_path, is_required, reasons) -> None:
+    alpha, beta, _ = two_leads(third="lead-c")
+    old = beta.signed_message(Kind.COORD, "lead.lead-a").envelope
+    alpha.gateway.coordinator_encryption.on_accepted(msgspec.structs.replace(old, opens=None), alpha.clock.now)
+    alpha.gateway.coordinator_encryption.is_required = is_required
+    async with status_api(alpha, tmp_path) as api:
+        assert (await api.status()).fleet.coordination.encryption == {"lead-b": "unsupported", "lead-c": "unknown"}
+        assert {name: check.reason for name, check in (await api.doctor()).items() if "encryption" in name} == reasons
 
 
 # --- revocation
