@@ -143,12 +143,12 @@ class VerifiedEnvelope(msgspec.Struct, frozen=True, gc=False):
     """Empty, like `proof`, for a local message and for one that was sealed, whose signature covers other bytes."""
     proof: bytes
     leaf: Leaf
-    token: object
+    seal: object
 
     def __post_init__(self) -> None:
-        if self.token is not _TOKEN:
+        if self.seal is not _TOKEN:
             raise ProtocolMisuse("only the verifier may create a VerifiedEnvelope")
-        msgspec.structs.force_setattr(self, "token", None)  # so that a modified copy fails this check
+        msgspec.structs.force_setattr(self, "seal", None)  # so that a modified copy fails this check
 
     @classmethod
     def of_neighbour(cls, envelope: Envelope, header: bytes, body: bytes) -> VerifiedEnvelope:

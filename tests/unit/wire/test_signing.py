@@ -314,7 +314,7 @@ def test_verified_envelope_cannot_be_constructed_or_modified_directly() -> None:
     item = delivered(envelope())
     parts = (item.envelope, item.header, item.body, item.sig, item.proof, item.leaf)
     with pytest.raises(ProtocolMisuse):
-        VerifiedEnvelope(*parts, token=None)
+        VerifiedEnvelope(*parts, seal=None)
     with pytest.raises(TypeError):
         VerifiedEnvelope(*parts)  # type: ignore[call-arg]
     good = verify(item)
