@@ -63,11 +63,14 @@ def seeds():
     yield PURE_LAYOUT.write(envelope(extra={"later": 1}))
     yield PURE_LAYOUT.write(envelope(when="now", on_stale="drop", priority=9, intent="warning", wants_reply=True))
     yield PURE_LAYOUT.write(envelope(auto=False, causal=b"\xa0", claim="beta:build", supersedes=reply_id()))
+    yield PURE_LAYOUT.write(envelope(opens=1, blind=bytes(16)))
+    yield PURE_LAYOUT.write(envelope(opens=1, sealed=bytes(32)))
     for kind in (*Kind, "LATER"):
         for to in (WORKER, BETA, "broadcast.all", "lead.prod", f"roster.beta.{WORKER}"):
             fields = VALID | {"kind": str(kind), "to": to}  # invalid combinations too, which `write` would refuse
             yield pure.encode_header(fields)
             yield pure.encode_header(fields | {"re": reply_id(), "turnId": "t", "spawnId": WORKER})
+            yield pure.encode_header(fields | {"re": reply_id(), "turnId": "t", "opens": 1, "sealed": bytes(32)})
 
 
 if __name__ == "__main__":

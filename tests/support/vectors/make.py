@@ -384,6 +384,7 @@ def deliveries() -> list[dict[str, Any]]:
         ("known with another body", "conflict", good | {"known": bytes(32).hex()}),
         ("expired", "expired", good | {"now": NOW + 28_800_000 + 30_001}),
         ("sent in the future", "future", good | {"now": NOW - 30_001}),
+        ("sealed, with a plaintext body", "undecryptable", delivery(send(opens=1, sealed=bytes(32)))),
     ]
     return [{"name": name, "result": result, **case} for name, result, case in cases]
 

@@ -92,6 +92,9 @@ optional: dict[str, st.SearchStrategy[Any]] = {
     "causal": st.binary(min_size=1, max_size=300),
     "claim": st.sampled_from(["beta:issue-149", "x" * 200]),
     "supersedes": st.just(MSG_ID),
+    "opens": st.sampled_from([0, 1, 2, 2**16, 2**53]),
+    "blind": st.sampled_from([bytes(16), b"\xff" * 16, bytes(15)]),
+    "sealed": st.sampled_from([bytes(32), b"\xff" * 32, bytes(33)]),
 }
 
 
