@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 
 from tests.sim.membership.run import run_membership
+from tests.sim.missing_key import run_missing_key
 from tests.sim.pools import run_pool_seed
 from tests.sim.regions.run import run_regions
 from tests.sim.run import Run, run_seed
@@ -15,7 +16,12 @@ from tests.sim.seeds import Tally, add_regression_seeds, regression_seeds
 
 PROGRESS_EVERY = 100
 SEEDS_PER_SCENARIO_SEED = 20
-SCENARIOS = {"five regions": run_regions, "membership": run_membership, "pools and queued sends": run_pool_seed}
+SCENARIOS = {
+    "five regions": run_regions,
+    "membership": run_membership,
+    "pools and queued sends": run_pool_seed,
+    "missing key": run_missing_key,
+}
 
 
 def main(seeds: int) -> int:

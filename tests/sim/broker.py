@@ -52,12 +52,13 @@ class Broker(ModelBroker):
 
     def route(self, message: Message) -> tuple[bool, bool]:
         faults = self._world.faults
+        self._world.wiretap.observe(message)
         if message.exchange == ROSTER and message.routing_key.endswith("._gateway"):
             self.heartbeats.append((self._world.now, message))
         if message.exchange in (MSG, OPS) and self.forger is not None:
             self.forger.observe(message)
         if faults.fires("lost-receipt" if message.exchange == CONTROL else "drop"):
-            self._world.history.record_drop(message.body)
+            self._world.history.record_drop(message.headers.get("fleet"))
             return True, True
         routed, is_accepted = super().route(message)
         if routed and is_accepted and faults.fires("duplicate"):

@@ -10,12 +10,13 @@ from collections import defaultdict
 
 from tests.sim.history import History, Injection, Message, PulledMessage, Question, Status
 
-__all__ = ("find_violations",)
+__all__ = ("UNDECRYPTABLE", "find_violations")
 
 TERMINAL = frozenset({"injected", "drained", "unconfirmed", "failed", "expired", "recalled", "superseded"})
 NOT_DELIVERED = frozenset({"failed", "expired", "recalled", "superseded"})
 ACCEPTED = frozenset({"confirmed", "held", "injected", "unconfirmed", "drained"})
 """States returned by a send call when the broker, or a recipient on the same host, has the message."""
+UNDECRYPTABLE = "refused: undecryptable"
 DELIVERY_S = 60.0
 """Long enough to deliver every queued message once faults have stopped."""
 MAX_SKEW_S = 25.0
@@ -146,6 +147,8 @@ def _check_no_false_failure(
 ) -> list[str]:
     """Check that no valid message is refused, and that none is declared undelivered after its delivery."""
     refused = [status.reason for status in statuses if status.state == "failed" and status.reason.startswith("refused")]
+    if history.has_missing_key:
+        refused = [reason for reason in refused if not reason.startswith(UNDECRYPTABLE)]
     if refused and not history.has_forgery and not history.has_large_skew:
         return [f"{message.name} was valid but failed with {reason}" for reason in refused]
     delivery_times = [text.at for text in injections] + [pull.at for pull in pulls]

@@ -33,7 +33,9 @@ LOAD_CASES = ("two-members-on-one-host", "full-inbox", "question-behind-a-full-i
 SELECTABLE = (*CHANCES, *HOST_FAULTS, *LOAD_CASES)
 FEATURE_CASES = ("hook-delivery", "lead-to-lead", "failed-retry")
 """Further situations to cover, which occur only in runs with hooks, leads or lost confirms."""
-KINDS = (*SELECTABLE, *FEATURE_CASES)
+TAMPERING = ("damaged-ciphertext", "signed-again", "false-sealed", "false-inner-sender", "pre-upgrade-replay")
+"""The attacks on the encryption (`tests.sim.tampering`)."""
+KINDS = (*SELECTABLE, *FEATURE_CASES, *TAMPERING)
 SHARE = 0.33
 """The fraction of runs that enable each kind."""
 RARE = {"cloned-state": 0.12}

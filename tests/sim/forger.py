@@ -1,7 +1,8 @@
 """A simulated adversary with write access to the model broker.
 
 It injects messages with invalid signatures, misroutes genuine ones, and uses a valid fleet key to send receipts and
-recalls for other hosts' messages. None of these may reach an agent or change the status that a sender sees.
+recalls for other hosts' messages. `tests.sim.tampering` adds attacks on the encryption. None of these may reach an
+agent or change the status that a sender sees.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, encode_enve
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer
 from tests.sim.history import FORGED
+from tests.sim.tampering import Tamperer
 from tests.support.core.builders import TRACE, seed_of
 
 if TYPE_CHECKING:
@@ -55,10 +57,12 @@ class Forger:
         )
         self._signer = Signer(fleet, ROGUE_HOST, 1, seed_of(ROGUE_HOST))
         self._counter = 0
+        self._tamperer = Tamperer(world, broker, self._me, {inbox.host for inbox in inboxes})
 
     def observe(self, message: Message) -> None:
         """Possibly inject a forgery just before `message` is routed, or a false control message soon after."""
         faults, rng = self._world.faults, self._world.rng
+        self._tamperer.observe(message)
         if faults.fires("forgery"):
             self._world.history.has_forgery = True
             forge = rng.choice((self._bad_signature, self._altered, self._misrouted, self._with_cc, self._wrong_key))
@@ -137,7 +141,8 @@ class Forger:
     @staticmethod
     def _read(message: Message) -> tuple[Envelope, Leaf]:
         header = _header(message, "fleet")
-        return decode_envelope(header), Leaf(leaf_of(header, message.body))
+        envelope = decode_envelope(header)
+        return envelope, Leaf(envelope.sealed or leaf_of(header, message.body))
 
     @staticmethod
     def _with_headers(message: Message, **headers: bytes) -> Message:

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.model.rows import SentRow
 from fleettrio.ids import Gid, MsgId
+from fleettrio.wire.envelope import decode_envelope
+from fleettrio.wire.kinds import MESSAGE_KINDS
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -167,6 +169,8 @@ class History:
         """Hosts shown as online because of replayed heartbeats, and clones that went undetected."""
         self.has_forgery = False
         """Whether a forged or misrouted message was injected."""
+        self.has_missing_key = False
+        """Whether a host retired or lacked a key for which messages may have been sealed."""
         self.has_large_skew = False
         """Whether clock skew may have made hosts reject each other's messages, including receipts."""
         self.healed_at = 0.0
@@ -182,11 +186,12 @@ class History:
     def digest(self) -> str:
         return self._hash.hexdigest()
 
-    def record_drop(self, body: bytes) -> None:
-        """Record that the broker confirmed a message and then lost it."""
-        if body.startswith(b"#"):
-            self.dropped.add(message_number(body.decode()))
-        elif not body.startswith((b"?", b"!")):
+    def record_drop(self, header: bytes | None) -> None:
+        """Record that the broker confirmed a message and then lost it. A fleet file has no header."""
+        envelope = decode_envelope(header) if header else None
+        if envelope and envelope.kind in MESSAGE_KINDS:
+            self.dropped |= {one.number for one in self.messages.values() if one.msg_id == envelope.msg_id}
+        else:
             self.has_lost_control = True
 
     def record_send(self, message: Message) -> None:

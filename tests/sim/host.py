@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import RestoredState, Settings
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, SentRow
@@ -20,7 +21,7 @@ from tests.sim.history import Party
 from tests.sim.hooks import Hooks
 from tests.sim.process import Process
 from tests.sim.world import START, Clock
-from tests.support.core.builders import FLEET, TRACE, agent, operator_entity
+from tests.support.core.builders import FLEET, TRACE, agent, operator_entity, seed_of
 
 if TYPE_CHECKING:
     from fleettrio.ids import Gid
@@ -50,6 +51,8 @@ class Host:
         self.is_off = False
         """Whether the machine is switched off, which prevents restarts."""
         self.limits = InboxLimits(world.rng.choice((2, 1_000)))
+        self.requires_encryption = False
+        world.wiretap.learn(seed_of(name))
         self.process: Process | None = None
         self._processes = 0
         self.entities: list[Entity] = [
@@ -148,6 +151,8 @@ class Host:
             highest_wall=WallMs(int(contents.settings.get("highest-wall", "0"))),
             coordinator=self.coordinator,
             receipt_delay_s=RECEIPT_DELAY_S,
+            opens=contents.settings.get(setting_name(FLEET), ""),
+            requires_encryption=self.requires_encryption,
         )
         restored = RestoredState(
             entities=tuple(known.values()),

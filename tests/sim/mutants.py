@@ -14,9 +14,12 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
+import msgspec
+
 from fleettrio.core import coordinator
 from fleettrio.core.control.cancels import Cancels
 from fleettrio.core.coordinator import CoordinatorReceiptQueue
+from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
@@ -24,10 +27,11 @@ from fleettrio.core.inbound.hook_delivery import HookDelivery
 from fleettrio.core.inbound.pull import PullDelivery
 from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.rows import InboxState, SentState
+from fleettrio.core.model.rows import InboxState, SentRow, SentState
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.backlog import Backlog
+from fleettrio.core.outbound.send import Sender
 from fleettrio.core.receipts import incoming
 from fleettrio.core.state import outbox
 from fleettrio.core.state.ledger import Ledger
@@ -36,9 +40,10 @@ from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.daemon.runtime import distribution
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer
-from fleettrio.wire import fleetfile
+from fleettrio.wire import fleetfile, sealing
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.membership.run import run_membership
+from tests.sim.missing_key import run_missing_key
 from tests.sim.pools import run_pool_seed
 from tests.sim.run import Run, run_seed
 
@@ -185,7 +190,7 @@ def _fail_after_crash(finish: Any) -> Any:
 def _remember_unverified(judge: Any) -> Any:
     def broken(self: Verifier, parsed: Any, owners: Any, known: Any, now_ms: Any) -> list[Any]:
         seen = self.__dict__.setdefault("seen", set())
-        marks = [(item.leaf, owner) for item, owner in zip(parsed, owners, strict=True)]
+        marks = [(item.message_leaf, owner) for item, owner in zip(parsed, owners, strict=True)]
         known = [mark[0] if mark in seen else leaf for mark, leaf in zip(marks, known, strict=True)]
         seen.update(marks)
         return list(judge(self, parsed, owners, known, now_ms))
@@ -202,7 +207,7 @@ def _accept_any_recipient(_: Any) -> Any:
 
 def _accept_any_source(_: Any) -> Any:
     def broken(receipt: Any, row: Any, *_: Any) -> str:
-        return "peer" if row.leaf == receipt.leaf else ""
+        return "peer" if row.has_leaf(receipt.leaf) else ""
 
     return broken
 
@@ -253,19 +258,71 @@ def _restore_nothing(_: Callable[..., None]) -> Callable[..., None]:
     return lambda *_: None
 
 
+def _no_readers(_: Any) -> Any:
+    return lambda *_: None
+
+
+def _believe_latest_message(_: Any) -> Any:
+    return lambda self, envelope, _: self._opens.update({envelope.host: envelope.opens or 0}) or []
+
+
+def _compare_no_fields(open_: Any) -> Any:
+    def broken(self: sealing.Opener, *arguments: Any) -> Any:
+        with mock.patch.object(sealing, "_VISIBLE", return_value=()):
+            return open_(self, *arguments)
+
+    return broken
+
+
+def _match_any_leaf(_: Any) -> Any:
+    return lambda *_: mock.ANY
+
+
+def _compare_wire_leaves(judge: Any) -> Any:
+    first: dict[bytes, bytes] = {}
+
+    def broken(self: Verifier, parsed: Any, owners: Any, known: Any, now_ms: Any) -> list[Any]:
+        is_same = [first.setdefault(item.message_leaf, item.leaf) == item.leaf for item in parsed]
+        known = [leaf if leaf is None or same else b"another leaf" for leaf, same in zip(known, is_same, strict=True)]
+        return list(judge(self, parsed, owners, known, now_ms))
+
+    return broken
+
+
+def _only_inner_leaf(_: Any) -> Any:
+    return lambda self, leaf: leaf == self.leaf
+
+
+def _constant_secrets(size: int) -> Callable[[Any], Any]:
+    """Make the random values of one size constant: 16 bytes for blinds, or 32 for content keys."""
+    return lambda random: lambda wanted: b"c" * size if wanted == size else random(wanted)
+
+
+def _without_blind(build: Any) -> Any:
+    return lambda *arguments: msgspec.structs.replace(build(*arguments), blind=None)
+
+
+def _trust_every_key(select_keys: Any) -> Any:
+    def broken(self: Encryption, fleet: Any) -> None:
+        select_keys(self, fleet)
+        self._valid_keys = self._keys
+
+    return broken
+
+
 MUTANTS = (
-    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), seed=40),
-    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),)),
+    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), seed=100),
+    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=1),
     Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),), seed=3),
-    Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows))),
+    Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows)), seed=1),
     Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),), seed=3),
-    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),), seed=90),
+    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),), seed=5),
     Mutant("recipient taken from the routing key", ((InboxQueue, "takes", _accept_any_recipient),)),
     Mutant("receipt accepted from any host", ((incoming, "receipt_source", _accept_any_source),), seed=5),
     Mutant(
         "receipt not resent",
         ((ReceiptQueue, "session_opened", _send_nothing), (ReceiptQueue, "retry", _send_nothing)),
-        seed=26,
+        seed=5,
     ),
     Mutant(
         "coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),), seed=7
@@ -276,28 +333,39 @@ MUTANTS = (
             (CoordinatorReceiptQueue, "session_opened", _send_nothing),
             (CoordinatorReceiptQueue, "retry", _send_nothing),
         ),
-        seed=85,
+        seed=42,
     ),
     Mutant(
         "lower epoch accepted",
         ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
         seed=8,
     ),
-    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=25),
+    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=7),
     Mutant("failed retry fails the message", ((outbox, "may_have_copy", _ignore_earlier_copies),), seed=215),
     Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),)),
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=26),
     Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),), seed=3),
-    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), seed=32),
+    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), seed=1),
     Mutant(
         "higher revision replaces the fleet file",
         ((fleetfile, "supersedes", _highest_revision_wins), (distribution, "supersedes", _ignore_equal_revision)),
         run_membership,
-        seed=3,
     ),
-    Mutant("sent to a revoked host", ((Links, "revocation", _never_revoked),), run_membership, seed=6),
+    Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership, seed=2),
     Mutant("task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed),
-    Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed),
+    Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed, seed=1),
+    Mutant("published as plaintext", ((Encryption, "readers", _no_readers),)),
+    Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=26),
+    Mutant("inner header not compared", ((sealing.Opener, "open", _compare_no_fields),), seed=5),
+    Mutant("inner leaf not checked", ((sealing, "leaf_of", _match_any_leaf),), seed=3),
+    Mutant("deduplicated by the wire leaf", ((Verifier, "judge", _compare_wire_leaves),), seed=3),
+    Mutant("receipt with the wire leaf ignored", ((SentRow, "has_leaf", _only_inner_leaf),), run_missing_key),
+    Mutant("no blind", ((Sender, "envelope", _without_blind),)),
+    Mutant("constant blind", ((sealing.sodium, "randombytes", _constant_secrets(16)),)),
+    Mutant("wrapped for a revoked host", ((Encryption, "_select_keys", _trust_every_key),), run_membership),
+    Mutant(
+        "content key kept after a revocation", ((sealing.sodium, "randombytes", _constant_secrets(32)),), run_membership
+    ),
 )
 
 

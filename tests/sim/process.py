@@ -84,13 +84,14 @@ class Process:
             stall_detector=self._stall_detector,
             calls=self.calls,
         )
-        signer, opener = Signer(FLEET, host.name, 1, seed_of(host.name)), Opener([seed_of(host.name)])
-        self.links = [Sessions(self, self.executor, host.broker, signer, Verifier(host.fleet, opener))]
+        self.opener = Opener([seed_of(host.name)])
+        signer = Signer(FLEET, host.name, 1, seed_of(host.name))
+        self.links = [Sessions(self, self.executor, host.broker, signer, Verifier(host.fleet, self.opener))]
         if host.coordinator is not None:
             leads = host.coordinator.fleet
             signer = Signer(leads.fleet_id, host.name, 1, seed_of(host.name))
             realm = CoordinatorRealm(self.executor)
-            self.links.append(Sessions(self, realm, host.world.leads, signer, Verifier(leads, opener)))
+            self.links.append(Sessions(self, realm, host.world.leads, signer, Verifier(leads, self.opener)))
         self.workers: dict[Gid, DeliveryWorker] = {}
         self._frozen_until = 0.0
         self._sweep_at: float | None = None

@@ -24,7 +24,7 @@ from tests.sim.forger import ROGUE_HOST, Forger, Inbox
 from tests.sim.host import Host
 from tests.sim.sender import REPLY_LIFETIME_S, Sender
 from tests.sim.world import VirtualClock, World
-from tests.support.core.builders import FLEET, fleet_of
+from tests.support.core.builders import FLEET, fleet_of, seed_of
 from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
 
 __all__ = ("HEALING_S", "Run", "heal", "run_seed", "run_world", "skip_past_expiry", "start_workload")
@@ -32,6 +32,8 @@ __all__ = ("HEALING_S", "Run", "heal", "run_seed", "run_world", "skip_past_expir
 NAMES = ("alpha", "beta", "gamma")
 DISCOVERY_S = 8.0
 BUSY_S = 40.0
+REQUIRED_SHARE = 0.25
+"""The fraction of hosts that require encryption."""
 HEALING_S = LEASE_S + 5.0
 """Long enough for every client to confirm its messages or for its lease to expire."""
 CLONE_DETECTION_S = 40.0
@@ -58,7 +60,7 @@ def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | No
     """Run a simulation, which may return violations of its own, and check its history."""
     with _suppress_logs():
         own = trio.run(simulate, world, clock=VirtualClock(world))
-    violations = [*find_violations(world.history), *(own or ())]
+    violations = [*find_violations(world.history), *world.wiretap.violations, *(own or ())]
     return Run(world.seed, violations, dict(world.faults.fault_counts), world.events, world.history.digest)
 
 
@@ -68,7 +70,9 @@ async def _simulate(world: World) -> list[str]:
     fleet = fleet_of((*names, ROGUE_HOST))
     leads = _leads(world, names)
     hosts = [Host(world, name, fleet, lead) for name, lead in zip(names, leads, strict=True)]
+    world.wiretap.learn(seed_of(ROGUE_HOST))
     for host in hosts:
+        host.requires_encryption = world.tampering_rng.random() < REQUIRED_SHARE
         await host.start()
     sender = start_workload(world, hosts)
     inboxes = [Inbox(party.gid, party.gid, party.host, party.is_push) for host in hosts for party in host.parties]

@@ -188,6 +188,9 @@ class Sender:
 
     # --- retries and cancellations
 
+    def retry_soon(self, message: Message) -> None:
+        self._later(message, self._retry)
+
     def _maybe_follow_up(self, message: Message) -> None:
         """Possibly schedule a retry, if the send failed or its outcome is unknown, or else a cancellation."""
         rng = self._world.rng

@@ -51,7 +51,7 @@ HEARTBEAT_S, QUIET_HEARTBEAT_S = 5.0, 11.0
 CONTROL_PREFETCH = 256
 LOCKED_FOR_S = 40.0
 CAPACITY = 16_384
-WINDOW_BYTES = 2_500
+WINDOW_BYTES = 4_400
 """Room for about three messages, so that backlogs form."""
 
 

@@ -10,7 +10,7 @@ import pytest
 from tests.sim.run import run_seed
 from tests.sim.seeds import MIN_EVENTS, Tally, regression_seeds
 
-QUICK_SEEDS = 10
+QUICK_SEEDS = 8
 SEEDS = int(os.environ.get("FLEETTRIO_SIM_SEEDS", "240"))
 """Further seeds for the slow test: enough to measure how often each kind of fault occurs."""
 

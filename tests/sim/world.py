@@ -1,5 +1,7 @@
 """The simulation's scheduler and virtual clocks. A run is fully determined by its seed.
 
+Keys, nonces and blinds stay random, so nothing may depend on a leaf or a ciphertext, except on its length.
+
 A step is an async function that never blocks: it runs to completion or until its process crashes. Steps run one at a
 time, in time order. A step that models a slow operation, such as typing into an agent, calls `World.pass_time` to let
 other steps run meanwhile.
@@ -19,6 +21,7 @@ from fleettrio.ids import Now, Seconds, WallMs
 from tests.sim.broker import Broker
 from tests.sim.faults import Faults
 from tests.sim.history import History
+from tests.sim.wiretap import Wiretap
 
 if TYPE_CHECKING:
     from tests.sim.host import Host
@@ -27,8 +30,8 @@ __all__ = ("START", "Clock", "Crash", "VirtualClock", "World")
 
 START = 1_800_000_000_000
 QUIET_S = 15.0
-HOOKS_SHARE, LEADS_SHARE = 0.4, 0.25
-"""The fractions of runs that have hooks and leads."""
+HOOKS_SHARE, LEADS_SHARE, TAMPERING_SHARE = 0.4, 0.25, 0.25
+"""The fractions of runs that have hooks, leads and attacks on the encryption."""
 LARGE_SKEW_MS = 12_000
 """Two clocks that are each within this skew stay inside the 30 s tolerance between hosts."""
 Step = Callable[[], Awaitable[None]]
@@ -50,10 +53,14 @@ class World:
         self.leads_rng = random.Random(f"leads {seed}")
         self.has_leads = self.leads_rng.random() < LEADS_SHARE
         """Whether each host has a lead that reaches the others through the coordinator's broker."""
+        self.tampering_rng = random.Random(f"tampering {seed}")
+        self.has_tampering = self.tampering_rng.random() < TAMPERING_SHARE
+        """Whether the forger attacks the encryption."""
         self.now = 0.0
         """Seconds since the start of the run."""
         self.faults = Faults(self.rng)
         self.history = History(self)
+        self.wiretap = Wiretap()
         self.broker = Broker(self)
         self.leads = Broker(self, "leads")
         """The coordinator's broker."""

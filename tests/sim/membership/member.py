@@ -56,10 +56,10 @@ class _Reloader(TrustReloader):
 class MemberProcess(Process):
     def __init__(self, host, number):
         super().__init__(host, number)
-        verifier = Verifier(host.fleet)
+        verifier = Verifier(host.fleet, self.opener)
         self.trust = _Reloader(host.config, host.identity, verifier, self.executor)
         self.trust.host, self.distributor = host, self.trust.distributor
-        self.rotator = KeyRotator(host.paths, host.identity, self.executor, verifier.opener, self.trust.reload)
+        self.rotator = KeyRotator(host.paths, host.identity, self.executor, self.opener, self.trust.reload)
         self.links = [_MemberSessions(self, self.executor, host.broker, self.rotator.signer(FLEET), verifier)]
         self.calls.result = self._assume_confirmed
 

@@ -5,10 +5,13 @@ R1. A host that has applied a revocation never trusts that key again. Only a res
 R2. In the end the trusted hosts have the same fleet file, with every revocation that succeeded. The exception is one
     that a restore erased before any of them had it.
 R3. A message is never delivered if, when it was sent, either party's host had applied the revocation of one of them.
+
+`tests.sim.wiretap` checks that a revoked key opens no later broadcast.
 """
 
 import contextlib
 import functools
+import math
 import random
 import tempfile
 from pathlib import Path
@@ -37,12 +40,20 @@ KEY_REFUSALS = ("refused: revoked", "refused: key-generation")
 
 
 def run_membership(seed):
+    world, rng = World(seed), random.Random(f"keys {seed}")
+
+    def token_bytes(size):
+        token = rng.randbytes(size)
+        if size == 32:
+            world.wiretap.learn(token)
+        return token
+
     with (
         tempfile.TemporaryDirectory() as folder,
-        mock.patch("secrets.token_bytes", random.Random(f"keys {seed}").randbytes),
+        mock.patch("secrets.token_bytes", token_bytes),
         mock.patch("os.fsync"),
     ):
-        return run_world(World(seed), functools.partial(_simulate, Path(folder)))
+        return run_world(world, functools.partial(_simulate, Path(folder)))
 
 
 async def _simulate(folder, world):
@@ -90,10 +101,18 @@ class _Fleet:
         """For each host, when it applied the revocation of each host and key."""
         self.revoked, self.erased = set(), set()
         """The hosts whose revocation succeeded after the last restore, and before it."""
+        self.keys = {}
+        """Every public key that any revision has listed, by host and generation."""
+        world.wiretap.revoked_keys = self._revoked_keys
         forward_rotation_requests(world, self.hosts[OWNER])
+
+    def _revoked_keys(self, name, ts):
+        known = self.known[name]
+        return [key for item, key in self.keys.items() if known.get(item, math.inf) < self.world.seconds(ts - 1)]
 
     def _applied(self, host):
         fleet, known = host.fleet, self.known[host.name]
+        self.keys |= {(key.host, key.gen): key.key for entry in fleet.hosts.values() for key in entry.keys}
         revoked = {*fleet.revoked, *fleet.revoked_hosts()}
         if undone := sorted(map(str, known.keys() - revoked)):
             self.violations.append(f"R1 {host.name} trusts {undone[0]} again in revision {fleet.rev}")
@@ -113,6 +132,7 @@ class _Fleet:
                 await self._command(rng.choice((owner.revoke_host, owner.remove_host)), name, revokes=name)
             case "rotation" if process := host.process:
                 params = Rotate(start=True, force=rng.random() < 0.5, retire=rng.random() < 0.5)
+                self.world.history.has_missing_key |= params.retire
                 await process.enter(lambda: process.rotate(params))
             case "backup":
                 self.backup = self.paths.fleet_file.read_bytes()

@@ -23,6 +23,7 @@ class Member(Host):
         super().__init__(network.world, name, network.fleet)
         self.network, self.file = network, signed(network.fleet)
         self.signer = Signer(FLEET, name, 1, seed_of(name))
+        self.seeds = [seed_of(name)]
         network.members.append(self)
 
     def install(self, file):
@@ -36,7 +37,10 @@ class Member(Host):
     async def rotate(self, *, retire=False):
         """Switch to a new key, which only this host's region is told about."""
         fleet, gen = self.network.fleet, self.signer.key_gen + 1
-        self.signer.add_key(gen, seed_of(f"{self.name} {gen}"))
+        self.seeds = [*([] if retire else self.seeds), seed_of(f"{self.name} {gen}")]
+        self.signer.add_key(gen, self.seeds[-1])
+        self.world.history.has_missing_key |= retire
+        self.world.wiretap.learn(self.seeds[-1])
         entry = fleet.hosts[self.name]
         keys = (*entry.keys, HostKey(self.name, gen, self.signer.public_key))
         self.revise(
@@ -65,4 +69,5 @@ class Member(Host):
     def _use_key(self):
         if self.process:
             self.process.links[0]._signer = self.signer
+            self.process.opener.set_seeds(self.seeds)
             self.process.executor.gateway.settings.me.switch_key(self.signer.key_gen)

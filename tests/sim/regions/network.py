@@ -31,7 +31,7 @@ class RegionBroker(Broker):
     def route(self, message):
         """Exempt a relay's dead letters from delivery. Their outcomes must still be true."""
         if message.headers.get("dead", "").startswith("inbox-full"):
-            self._world.history.record_drop(message.body)
+            self._world.history.record_drop(message.headers["fleet"])
         if message.routing_key == fleet_file_key():
             self.distribute(message.body)
         return super().route(message)

@@ -45,6 +45,10 @@ class Scenario(Network):
             await self.wait(1)
         return self.status(message)
 
+    async def retry(self, message):
+        self.sender.retry_soon(message)
+        await self.wait(13)
+
     async def delivers(self, source, target):
         return (await self.outcome(await self.send(source, target)))[0] == "drained"
 
@@ -78,7 +82,8 @@ def scenario(topology, **settings):
                 await test(net, **arguments)
                 return net.loops
 
-            assert run_world(World(0), simulate).violations == []
+            violations = run_world(World(0), simulate).violations
+            assert violations == [], violations
 
         run.__signature__ = inspect.signature(functools.partial(test, None))
         return run

@@ -32,6 +32,9 @@ async def test_a_new_key_precedes_its_messages_in_every_region(net, rotating, re
     sent = [await net.send(host, far), await net.send(far, host)]
     net["us"].relay_process.sessions[Connection("world", Lane.CONTROL)].stall("in", 8)  # so that data can overtake
     net.wire("eu", "world").state = "up"
+    if retire:  # the far host could only seal for the old key
+        assert await net.outcome(sent[1]) == ("failed", f"refused: undecryptable at {rotating}")
+        await net.retry(sent[1])
     assert [await net.outcome(message) for message in sent] == [("drained", "")] * 2
     assert [region.problems for region in net.values()] == [[]] * 3
 
@@ -44,6 +47,8 @@ async def test_conflicting_files_are_exchanged_although_each_relay_refuses_the_o
     net.fleet = before
     await net["us"].rotate(retire=True)
     net.wire("eu", "us").state = "up"
+    early = await net.send(net["eu"], net["us"])
+    assert await net.outcome(early) == ("failed", "refused: undecryptable at us")  # so its signature was accepted
     assert await net.delivers(net["eu"], net["us"])
     assert net["eu"].fleet.conflicts == net["us"].fleet.conflicts == (2, 2)
 

@@ -11,6 +11,7 @@ from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG
 from fleettrio.daemon.routing.status import describe_route
 from fleettrio.testing.broker_model.message import Message
+from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.fleetfile import read_fleet
 from tests.sim.regions.member import signed
 from tests.sim.regions.relay import Wire
@@ -25,6 +26,10 @@ def pin_fleet(region, fleet):
     """Give a relay a fleet file that it cannot replace."""
     region.can_install = False
     region.relay.context.verifier.set_fleet(read_fleet(signed(fleet), pinned_owner=None))
+
+
+def queued_ids(region, queue):
+    return [decode_envelope(entry.message.headers["fleet"]).msg_id for entry in region.broker.queues[queue].ready]
 
 
 def bound_queues(region, gid):
@@ -90,8 +95,8 @@ async def test_a_backlog_waits_on_the_broker_expires_there_and_blocks_no_other_r
     net["eu"].crash_relay(1)
     await net.wait(120)
     assert net.route("eu", "us") == ("unreachable", "")
-    assert net["eu"].broker.queues["relay.us.data"].bodies == [long.body]
-    assert net["eu"].broker.queues["fleet.dlq.reported"].bodies == [short.body]
+    assert queued_ids(net["eu"], "relay.us.data") == [long.msg_id]
+    assert queued_ids(net["eu"], "fleet.dlq.reported") == [short.msg_id]
     later = await net.send(net["eu"], net["us"])
     net.wire("us", "world").state = "up"
     assert [await net.outcome(message) for message in (long, later)] == [("drained", "")] * 2
@@ -148,9 +153,11 @@ async def test_only_the_ends_of_a_route_must_trust_the_sender(net, stale):
     net.world.history.has_forgery = True  # so that the checker allows a refusal
     pin_fleet(net[stale], fleet_of(net, reporters=net))
     expected = ("drained", "") if stale == "world" else ("failed", f"refused: unknown-host at {stale}")
-    assert await net.outcome(await net.send(net.laptop, net["us"])) == expected
+    message = await net.send(net.laptop, net["us"])
+    assert await net.outcome(message) == expected
     await net.wait(12)
     assert "untrusted-host" in net[stale].problems
+    assert await net.outcome(message) == expected  # the sender may have retried
 
 
 @scenario(PAIR)
