@@ -72,7 +72,10 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     host.up()
     host.stop()
     *received, sent = remote
-    assert [host.rows(query) for query in REMOTE_ROWS] == [*received, [{**row, "pool": ""} for row in sent]]
+    assert [host.rows(query) for query in REMOTE_ROWS] == [
+        *received,
+        [{**row, "pool": "", "wire_leaf": b""} for row in sent],
+    ]
     host.up()
 
     assert addresses(host) == ["again@laptop", "human@laptop", "new@laptop", "old@laptop"]
