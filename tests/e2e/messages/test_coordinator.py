@@ -16,12 +16,13 @@ from fleettrio.transports.text.frame import unframe
 from fleettrio.wire.kinds import Kind
 from tests.support.e2e.calls import attach, wait_state
 from tests.support.e2e.leads import Leads, coordinator_check, leads
+from tests.support.e2e.wiretap import TappedBroker
 from tests.support.e2e.workers import attach_fake_agent
 
 
 @pytest.fixture(scope="module")
 def pair(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
-    with leads(broker, room) as pair:
+    with TappedBroker(broker) as tap, leads(tap, room) as pair:
         yield pair
 
 
@@ -64,6 +65,10 @@ def test_message_reaches_other_lead_and_receipt_returns(pair: Leads, token: str,
     assert "coordination" in turn
     assert "from lead.lead-a (verified)" in turn
     assert "fleettrio send --coord lead-a" in turn
+    readable = pair.broker.readable()
+    assert (b"lead.lead-b" in readable, b"we take src/ui" in readable) == (True, False)
+    assert [bool(item.envelope.sealed) for item in pair.broker.published(kind=Kind.COORD)] == [True]
+    assert pair.broker.wait_published(kind=Kind.INJECTED).envelope.sealed
 
 
 def test_other_lead_can_send_back_to_pull_lead(pair: Leads, token: str, other_lead: StandIn) -> None:

@@ -72,7 +72,7 @@ class Leads:
 
 
 @contextlib.contextmanager
-def leads(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
+def leads(broker: BrokerNode, room: TmuxRoom, beta_installation: Path | None = None) -> Iterator[Leads]:
     """Start both fleets and import the coordinator's fleet file. The caller attaches the lead agents."""
     vhost = f"leads-{secrets.token_hex(4)}"
     coord_ids = {"alpha": "lead-a", "beta": "lead-b", "gamma": "lead-c"}
@@ -85,8 +85,10 @@ def leads(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
             file = Path(folder) / f"{name}.password"
             write_private(file, f"{password}\n".encode(), replace=True)
             more = _CONFIG.format(coord_id=coord_ids[name], port=broker.port, vhost=vhost, user=user, file=file)
-            fleet = stack.enter_context(Fleet(broker, name, fleet_id=fleet_id, more=more, env=room.env))
-            hosts.append(fleet[name])
+            fleet = Fleet(broker, name, fleet_id=fleet_id, more=more, env=room.env)
+            if name == "beta" and beta_installation:
+                fleet[name].env["PYTHONPATH"] = str(beta_installation)
+            hosts.append(stack.enter_context(fleet)[name])
         hub, gamma = Host("hub", Path(folder) / "hub"), Host("gamma", Path(folder) / "gamma")
         for host in (hub, gamma):
             host.configure()
