@@ -333,7 +333,7 @@ MUTANTS = (
             (CoordinatorReceiptQueue, "session_opened", _send_nothing),
             (CoordinatorReceiptQueue, "retry", _send_nothing),
         ),
-        seed=42,
+        seed=84,
     ),
     Mutant(
         "lower epoch accepted",
@@ -355,7 +355,7 @@ MUTANTS = (
     Mutant("task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed),
     Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed, seed=1),
     Mutant("published as plaintext", ((Encryption, "readers", _no_readers),)),
-    Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=26),
+    Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=3),
     Mutant("inner header not compared", ((sealing.Opener, "open", _compare_no_fields),), seed=5),
     Mutant("inner leaf not checked", ((sealing, "leaf_of", _match_any_leaf),), seed=3),
     Mutant("deduplicated by the wire leaf", ((Verifier, "judge", _compare_wire_leaves),), seed=3),
