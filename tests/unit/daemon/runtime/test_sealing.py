@@ -1,10 +1,11 @@
 """The real publisher, consumer and store with sealed messages."""
 
 import pytest
+import trio
 
 from fleettrio.core.model import requests as ask
 from fleettrio.testing.broker_model.session import MemoryBroker
-from tests.support.core.builders import seed_of
+from tests.support.core.builders import TRACE, seed_of
 from tests.support.runtime_host import two_hosts, until_stored
 
 pytestmark = pytest.mark.slow
@@ -36,3 +37,27 @@ async def test_limit_on_bodies_applies_to_the_decrypted_text(tmp_path):
         within, _ = await alpha.send("worker@beta", b"x" * limit)
         await until_stored(lambda: alpha.is_sent_state(within, worker, "injected"))
         assert (await alpha.store.sent(over, worker)).reason == "refused: malformed at beta"
+
+
+async def test_other_tasks_run_while_a_batch_of_large_messages_is_sealed(tmp_path, monkeypatch):
+    async with two_hosts(tmp_path, MemoryBroker()) as (alpha, _):
+        seal, turns, sealed_in = alpha.signer.sealer.seal, [], []
+
+        async def count_turns():
+            while len(sealed_in) < 8:
+                turns.append(None)
+                await trio.lowlevel.checkpoint()
+
+        monkeypatch.setattr(alpha.signer.sealer, "seal", lambda *args: sealed_in.append(len(turns)) or seal(*args))
+        request = ask.SendRequested(
+            call=alpha.executor.calls.new(),
+            sender=alpha.gid("human"),
+            to=("worker@beta",) * 8,
+            body=b"x" * 2**18,
+            msg_ids=tuple(alpha.new_id() for _ in range(8)),
+            trace_id=TRACE,
+        )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(count_turns)
+            await alpha.executor.handle(request)
+        assert len(set(sealed_in)) > 1

@@ -45,6 +45,9 @@ __all__ = (
     "sign_and_record",
 )
 
+YIELD_BYTES = 512 * 1024
+"""Other tasks run after this much has been sealed. A batch of large messages would otherwise delay the control lane."""
+
 log = get_logger("publish")
 
 
@@ -160,8 +163,12 @@ async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Real
 async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, now: Now) -> list[Signed]:
     """Seal and sign a batch and commit its outbox rows and their text, or raise `StoreError`."""
     batch = [publish if publish.sent else _with_msg_id(publish, now) for publish in batch]
-    readers = realm.encryption.readers
-    encoded = [_encode(publish, readers(publish), signer, now) for publish in batch]
+    readers, encoded, size = realm.encryption.readers, [], 0
+    for publish in batch:
+        encoded.append(_encode(publish, readers(publish), signer, now))
+        if (size := size + len(publish.body)) >= YIELD_BYTES:
+            size = 0
+            await trio.lowlevel.checkpoint()
     signatures = _sign(signer, [leaf for _, _, leaf in encoded], [publish.envelope.key_gen for publish in batch])
     signed: list[Signed] = []
     records: list[StoreAction] = []
