@@ -47,6 +47,11 @@ class Paths(msgspec.Struct, frozen=True):
         return self.state_dir / "store.db"
 
     @property
+    def files_dir(self) -> Path:
+        """The folder of the attachments that this host has sent and received."""
+        return self.state_dir / "files"
+
+    @property
     def log_file(self) -> Path:
         return self.state_dir / "daemon.log"
 

@@ -37,6 +37,7 @@ __all__ = (
     "RETENTION_DAYS",
     "SECTIONS",
     "Config",
+    "FilesSection",
     "HostSection",
     "LimitsSection",
     "LogSection",
@@ -179,6 +180,15 @@ class StoreSection(msgspec.Struct, frozen=True):
     """Whether to keep the text of sent messages, for `history`, `show --body` and `send --retry`."""
 
 
+class FilesSection(msgspec.Struct, frozen=True):
+    """`[files]`: limits on attachments."""
+
+    message_bytes: Annotated[int, msgspec.Meta(ge=0, le=16 * 1024 * _MIB)] = 256 * _MIB
+    """The maximum total size of the files of one sent or received message, in bytes."""
+    store_bytes: Annotated[int, msgspec.Meta(ge=0, le=1024 * 1024 * _MIB)] = 2048 * _MIB
+    """The maximum total size of the files that this host keeps, in bytes. One other host may use half of it."""
+
+
 class ClientsSection(msgspec.Struct, frozen=True):
     """`[clients]`: Claude Code, Codex and opencode."""
 
@@ -223,6 +233,7 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "limits": LimitsSection,
     "loops": LoopsSection,
     "store": StoreSection,
+    "files": FilesSection,
     "timers": TimersSection,
     "clients": ClientsSection,
     "notify": NotifySection,
@@ -252,6 +263,7 @@ class Config(msgspec.Struct, frozen=True):
     store: StoreSection = StoreSection()
     metrics: MetricsSection = MetricsSection()
     loops: LoopsSection = LoopsSection()
+    files: FilesSection = FilesSection()
 
     @property
     def bridge_root(self) -> Path:
@@ -312,6 +324,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
     limits = decode_section(LimitsSection, "limits", tables.get("limits", {}), problems)
     loops = decode_section(LoopsSection, "loops", tables.get("loops", {}), problems)
     store = decode_section(StoreSection, "store", tables.get("store", {}), problems)
+    attachments = decode_section(FilesSection, "files", tables.get("files", {}), problems)
     timers = decode_section(TimersSection, "timers", tables.get("timers", {}), problems)
     clients = decode_section(ClientsSection, "clients", tables.get("clients", {}), problems)
     notify = decode_section(NotifySection, "notify", tables.get("notify", {}), problems)
@@ -348,6 +361,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
         limits=limits,
         loops=loops,
         store=store,
+        files=attachments,
         timers=timers,
         clients=clients,
         notify=msgspec.structs.replace(notify, command=expand_command(notify.command)),

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from fleettrio.schema.base import Done, Line, Methods, Seconds
+from fleettrio.schema.files import FileView
 
 __all__ = (
     "Ack",
@@ -98,6 +99,8 @@ class MessageView(msgspec.Struct, kw_only=True):
     """Whether this host sent the message encrypted end to end. Null if it has not left this host, or was received."""
     encryption_warning: str = ""
     """Why the message was sent unencrypted, for display. A broadcast has it only on its parent record."""
+    files: list[FileView] = []
+    """The attachments. Set only on the sender's and the recipient's own hosts."""
 
 
 # Requests with fields newer than release 0.1.0 omit their defaults, because its daemon may still be running.
@@ -149,6 +152,8 @@ class InboxMessage(msgspec.Struct, kw_only=True):
     expires_at: int = 0
     depth: int = 0
     """The number of agent-to-agent hops since operator input."""
+    files: list[FileView] = []
+    """The attachments, which are complete and can be read with `download`."""
 
 
 class Waited(msgspec.Struct):

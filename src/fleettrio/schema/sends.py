@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from fleettrio.schema.base import Depth, Line, Methods, Path
+from fleettrio.schema.files import Attachments
 from fleettrio.schema.messages import MessageView
 
 __all__ = (
@@ -75,6 +76,8 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The sender will wait for the reply, so the loop guard does not count the message as part of an exchange."""
     budget: Annotated[int, Meta(ge=1, le=100_000)] | msgspec.UnsetType = msgspec.UNSET
     """How often the conversation may change direction before it is held. Operator only."""
+    files: Attachments | msgspec.UnsetType = msgspec.UNSET
+    """Up to 16 files from `upload`. With files, the body may be empty."""
 
 
 class Broadcast(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -112,6 +115,8 @@ class Reply(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     body: bytes
     key: Line = ""
     """Idempotency key, as for `send`."""
+    files: Attachments | msgspec.UnsetType = msgspec.UNSET
+    """Attachments, as for `send`."""
 
 
 class Retry(msgspec.Struct, forbid_unknown_fields=True):

@@ -156,6 +156,8 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """For a control request, a summary of it (`core.inbound.control_summary`)."""
     answer: str = ""
     """The status of the expected reply: empty, `ANSWERED`, `AUTO` or `ENDED`."""
+    files: bytes = b""
+    """The header's list of attachments (`wire.files`)."""
 
     @property
     def key(self) -> Key:
@@ -254,6 +256,10 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The address of a task sent with `any`."""
     wire_leaf: bytes = b""
     """The hash of the bytes that the latest attempt signed. It differs from `leaf` if they were encrypted."""
+    files: bytes = b""
+    """The header's list of attachments (`wire.files`)."""
+    files_sent: bool = False
+    """The broker, the bridge's spool or the recipient's host has all of the attachments."""
 
     @property
     def key(self) -> Key:

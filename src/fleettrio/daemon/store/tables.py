@@ -182,6 +182,7 @@ OUTBOX = MessageTable(
         "answer",
         "owes",
         "stale",
+        "files_sent",
     ),
     kept_if_empty=("leaf", "header", "sig", "proof", "wire_leaf"),
 )
