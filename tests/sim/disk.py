@@ -16,6 +16,7 @@ import trio
 from fleettrio.core.model.actions import RecordSent, StoreAction
 from fleettrio.core.model.rows import SentRow
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
+from fleettrio.daemon.store.health import IncidentKind, StoreHealth
 from fleettrio.daemon.store.reader import Reader
 from fleettrio.daemon.store.schema import MIGRATIONS, migrate
 from fleettrio.daemon.store.statements import Transaction
@@ -55,9 +56,15 @@ class _SyncTicket(Ticket):
         return self._result
 
 
+class _Health(StoreHealth):
+    def record(self, kind: IncidentKind, detail: str) -> None:
+        """Write no file of incidents, because the store has no folder."""
+
+
 class _SyncWriter(Writer):
     def __init__(self, disk: sqlite3.Connection, step: Callable[[], None]) -> None:
         super().__init__(disk, DUMMY_PATH, trio.lowlevel.current_trio_token())
+        self.health = _Health(DUMMY_PATH)
         self._step = step
         self._waiting: list[Ticket] = []
         self._submitted = 0
