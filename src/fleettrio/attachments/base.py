@@ -1,0 +1,30 @@
+"""The error and the callback types of the package."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeAlias
+
+import msgspec
+
+from fleettrio.errors import USAGE, FleetTrioError
+
+__all__ = ("Call", "FileError", "Progress", "no_progress")
+
+Call: TypeAlias = Callable[[str, msgspec.Struct], Any]
+"""Calls a socket method, always on the same connection, and returns the result type in `schema.METHODS`."""
+Progress: TypeAlias = Callable[[int, int], object]
+"""Receives the bytes done and the total. It may raise an exception to cancel the work."""
+
+
+class FileError(FleetTrioError):
+    """A file cannot be attached or saved. `reason` is a machine-readable code."""
+
+    def __init__(self, message: str, *, reason: str, hint: str = "", exit_code: int = USAGE) -> None:
+        super().__init__(message, hint=hint)
+        self.reason = reason
+        self.exit_code = exit_code
+
+
+def no_progress(done: int, total: int) -> None:
+    """Ignore a progress report."""
