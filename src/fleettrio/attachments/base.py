@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import contextlib
+from collections.abc import Callable, Iterator
 from typing import Any, TypeAlias
 
 import msgspec
 
-from fleettrio.errors import USAGE, FleetTrioError
+from fleettrio.errors import FAILED, USAGE, FleetTrioError
 
-__all__ = ("Call", "FileError", "Progress", "no_progress")
+__all__ = ("Call", "FileError", "Progress", "no_progress", "require_support")
 
 Call: TypeAlias = Callable[[str, msgspec.Struct], Any]
 """Calls a socket method, always on the same connection, and returns the result type in `schema.METHODS`."""
@@ -28,3 +29,15 @@ class FileError(FleetTrioError):
 
 def no_progress(done: int, total: int) -> None:
     """Ignore a progress report."""
+
+
+@contextlib.contextmanager
+def require_support() -> Iterator[None]:
+    """Explain the error of a daemon that was started before an upgrade, and lacks the methods for attachments."""
+    try:
+        yield
+    except FleetTrioError as problem:
+        if getattr(problem, "reason", "") != "no-such-method":
+            raise
+        text = "the running daemon is older than this program, and does not support attachments"
+        raise FileError(text, reason="daemon-outdated", hint="run `fleettrio restart`", exit_code=FAILED) from None

@@ -9,85 +9,104 @@ Invariants:
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import os
 import stat
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from fleettrio.attachments.base import Call, FileError, Progress, no_progress
+from fleettrio.attachments.base import Call, FileError, Progress, no_progress, require_support
 from fleettrio.errors import FAILED
-from fleettrio.schema.files import Download, FileList, FileView
+from fleettrio.schema.files import Download, FileList, FilesOf, FileView
 from fleettrio.wire.files import is_file_name
 
-__all__ = ("save",)
+__all__ = ("list_files", "save")
+
+
+@require_support()
+def list_files(call: Call, message_id: str) -> FileList:
+    """Return the attachments of a message and the progress of their transfer."""
+    listed: FileList = call("files", FilesOf(message_id))
+    return listed
 
 
 def save(
-    call: Call, listed: FileList, to: str | os.PathLike[str] | None = None, progress: Progress = no_progress
+    call: Call,
+    listed: FileList,
+    to: str | os.PathLike[str] | None = None,
+    progress: Progress = no_progress,
+    *,
+    prefix: str = "fleettrio-",
 ) -> list[Path]:
-    """Save the files in a result of the `files` method, and return their absolute paths in the same order.
+    """Save the listed files, and return their absolute paths in the same order.
 
-    The folder `to` is created if it is missing; the default is a new private folder under `TMPDIR`. A file that is
-    already there with the same contents is kept, so the call can be repeated.
+    The folder `to` is created if it is missing. A file that is already there with the same contents is kept, so the
+    call can be repeated. The default is a new private folder under `TMPDIR`, whose name starts with `prefix`.
     """
     if not listed.files:
         hint = f"check the id with `fleettrio show {listed.short}`"
-        raise FileError(f"message {listed.short} has no attachments", reason="no-files", hint=hint, exit_code=FAILED)
+        raise _error(f"message {listed.short} has no attachments", "no-files", hint)
     if not all(is_file_name(file.name) for file in listed.files):
-        text = f"message {listed.short} lists a file with an unsafe name; nothing was saved"
-        raise FileError(text, reason="invalid-files", hint="ask its sender to attach it again", exit_code=FAILED)
+        raise _error(f"message {listed.short} lists a file with an unsafe name", "invalid-files")
     # Not `tempfile`'s default, which falls back to the working directory, where a harness obeys some files.
-    place = os.fspath(to) if to is not None else os.environ.get("TMPDIR") or "/tmp"
+    place = os.fspath(to) if to is not None else os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - for `mkdtemp`
     try:
-        with contextlib.ExitStack() as undo:
-            folder = _make_folder(Path(place).absolute(), listed.short if to is None else "", undo)
-            missing = [file for file in listed.files if not _is_saved(folder / file.name, file)]
+        with contextlib.ExitStack() as opened, contextlib.ExitStack() as undo:
+            path = _make_folder(Path(place).absolute(), prefix + listed.short if to is None else "", undo)
+            # Other processes may be able to replace a folder under TMPDIR, so all access goes through a descriptor.
+            folder = os.open(path, os.O_DIRECTORY | (os.O_NOFOLLOW if to is None else 0))
+            opened.callback(os.close, folder)
+            missing = [file for file in listed.files if not _is_saved(folder, path, file)]
             total, done = sum(file.size for file in missing), 0
             for file in missing:
-                descriptor, temporary = tempfile.mkstemp(prefix=".fleettrio-", dir=folder)
-                undo.callback(_remove, Path(temporary))
-                with open(descriptor, "wb") as output:
+                temporary = f".fleettrio-{os.urandom(8).hex()}"
+                with open(_create(folder, temporary, undo), "wb") as output:
                     for data in _download(call, listed, file):
                         done += output.write(data)
                         progress(done, total)
                 # Reserve the name and then replace it, because some file systems have no hard links.
-                (folder / file.name).touch(0o600, exist_ok=False)
-                undo.callback(_remove, folder / file.name)
-                os.replace(temporary, folder / file.name)
+                os.close(_create(folder, file.name, undo))
+                os.replace(temporary, file.name, src_dir_fd=folder, dst_dir_fd=folder)
             undo.pop_all()
     except OSError as problem:
-        text = f"cannot save files in {place!r}: {problem.strerror or problem}; nothing was saved"
-        hint = "choose a writable folder with enough space"
-        raise FileError(text, reason="file-unwritable", hint=hint, exit_code=FAILED) from None
-    return [folder / file.name for file in listed.files]
+        text = f"cannot save files in {place!r}: {problem.strerror or problem}"
+        raise _error(text, "file-unwritable", "choose a writable folder with enough space") from None
+    return [path / file.name for file in listed.files]
 
 
 def _make_folder(place: Path, label: str, undo: contextlib.ExitStack) -> Path:
     """Create `place` if it is missing. Return it or, with a `label`, a new folder in it."""
     for folder in (*reversed(place.parents), place):
-        if not folder.is_dir():
+        if not folder.exists():
             folder.mkdir(0o700, exist_ok=True)
-            undo.callback(_remove, folder)
+            undo.callback(_attempt, folder.rmdir)
     if label:
-        place = Path(tempfile.mkdtemp(prefix=f"fleettrio-{label}-", dir=place))
-        undo.callback(_remove, place)
+        place = Path(tempfile.mkdtemp(prefix=f"{label}-", dir=place))
+        undo.callback(_attempt, place.rmdir)
     return place
 
 
-def _is_saved(path: Path, file: FileView) -> bool:
-    """Return whether `path` has the contents of `file`. Raise `FileError` if anything else has that name."""
+def _create(folder: int, name: str, undo: contextlib.ExitStack) -> int:
+    descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder)
+    undo.callback(_attempt, functools.partial(os.unlink, name, dir_fd=folder))
+    return descriptor
+
+
+def _is_saved(folder: int, path: Path, file: FileView) -> bool:
+    """Return whether the folder already has `file`. Raise `FileError` if anything else has its name."""
     try:
-        found = path.lstat()
+        found = os.lstat(file.name, dir_fd=folder)
     except FileNotFoundError:
         return False
     if stat.S_ISREG(found.st_mode) and found.st_size == file.size:
-        with contextlib.suppress(OSError), open(os.open(path, os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as existing:
+        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+        with contextlib.suppress(OSError), open(os.open(file.name, flags, dir_fd=folder), "rb") as existing:
             if hashlib.file_digest(existing, "sha256").hexdigest() == file.sha256:
                 return True
-    text = f"{str(path)!r} already exists and differs from the attachment; nothing was saved"
-    raise FileError(text, reason="file-exists", hint="move it away, or choose another folder", exit_code=FAILED)
+    text = f"{str(path / file.name)!r} already exists and is not this attachment"
+    raise _error(text, "file-exists", "move it away, or choose another folder")
 
 
 def _download(call: Call, listed: FileList, file: FileView) -> Iterator[bytes]:
@@ -97,10 +116,13 @@ def _download(call: Call, listed: FileList, file: FileView) -> Iterator[bytes]:
         offset += len(data)
         yield data
     if (offset, digest.hexdigest()) != (file.size, file.sha256):
-        text = f"the stored copy of {file.name} in message {listed.short} is damaged; nothing was saved"
-        raise FileError(text, reason="file-corrupt", hint="ask its sender to attach it again", exit_code=FAILED)
+        raise _error(f"the stored copy of {file.name} in message {listed.short} is damaged", "file-corrupt")
 
 
-def _remove(path: Path) -> None:
+def _attempt(remove: Callable[[], None]) -> None:
     with contextlib.suppress(OSError):
-        (os.rmdir if path.is_dir() else os.unlink)(path)
+        remove()
+
+
+def _error(text: str, reason: str, hint: str = "ask its sender to attach the files again") -> FileError:
+    return FileError(f"{text}; nothing was saved", reason=reason, hint=hint, exit_code=FAILED)

@@ -30,9 +30,10 @@ RESULTS = {
 NESTED = {
     "MessageView": "msg_id short kind direction sender recipient gid state reason detail sentence trace_id ts "
     "expires_at at via size re answered_by exit_code stale to is_head late host sender_gid preview bridge pool "
-    "claim encrypted encryption_warning",
+    "claim encrypted encryption_warning files",
     "InboxMessage": "msg_id short kind sender gid trace_id ts re intent auto repeat wants_reply stale body text framed "
-    "sender_gid expires_at depth",
+    "sender_gid expires_at depth files",
+    "FileView": "name size sha256",
 }
 """The fields of the structs within those results."""
 _SHAPES = {"id result jsonrpc", *RESULTS.values(), *NESTED.values()}
@@ -61,7 +62,7 @@ class _LightCodec(BaseCodec):
     def _decode(self, line: bytearray, request_id: int, method: str) -> Any:
         try:
             response, _ = make_scanner(_ScannerSettings)(line.decode(), 0)  # type: ignore[arg-type]
-            if response.id == request_id and " ".join(vars(response.result)) == RESULTS[method]:
+            if response.id == request_id and " ".join(vars(response.result)) == RESULTS.get(method):
                 return response.result
         except (ValueError, TypeError, AttributeError, StopIteration, SystemError):
             pass  # the scanner reports bad syntax with one of the last two, as long as `json` is not loaded
