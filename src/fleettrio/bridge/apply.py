@@ -25,6 +25,7 @@ from fleettrio._util.files import list_names, locked, make_folder, publish, sync
 from fleettrio._util.observe import failpoint
 from fleettrio.bridge import quarantine
 from fleettrio.bridge.amq.message import MAX_MESSAGE_BYTES
+from fleettrio.bridge.amq.names import is_chunk
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.amq.spool import WIRES
 from fleettrio.bridge.envelope import Envelope, parse, verify
@@ -34,7 +35,7 @@ from fleettrio.bridge.refusals import Refusal, Refused, read_item
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import ConfigError
 
-__all__ = ("Applied", "apply", "confirm", "make_mailbox", "unconfirmed")
+__all__ = ("Applied", "apply", "confirm", "forget_chunks", "make_mailbox", "unconfirmed")
 
 
 class Applied(msgspec.Struct, frozen=True):
@@ -82,6 +83,16 @@ def confirm(root: Root, *applied: Applied) -> None:
     with locked(root.staged):
         for each in applied:
             (root.uncertain / Path(each.receipt.committed_path).stem).unlink(missing_ok=True)
+
+
+def forget_chunks(root: Root, *applied: Applied) -> None:
+    """Delete the records of chunks that the rendezvous no longer has. The daemon ignores a chunk that it gets twice."""
+    with locked(root.staged):
+        for each in applied:
+            if is_chunk(each.dest_alias.partition("/")[2], each.receipt.source_message_id):
+                transfer_id = Path(each.receipt.committed_path).stem.removeprefix(f"xfer-{each.source_host}-")
+                root.receipt(transfer_id, COMMITTED).unlink(missing_ok=True)
+                root.seen(each.source_host, transfer_id).unlink(missing_ok=True)
 
 
 def unconfirmed(bridge: Bridge, handle: str) -> list[Applied]:

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
 
 from fleettrio._util.files import list_messages, list_names, make_folder
-from fleettrio.bridge.amq.names import is_name
+from fleettrio.bridge.amq.names import is_chunk, is_name
 from fleettrio.bridge.amq.parcel import is_expired
 from fleettrio.bridge.amq.root import FLEET_HANDLE, TRANSPORT_ACCEPTED, Root
 from fleettrio.bridge.amq.spool import read_destination
@@ -24,6 +24,8 @@ from fleettrio.bridge.refusals import Refusal, Refused, read_message
 from fleettrio.bridge.settings import Bridge
 
 __all__ = ("Outgoing", "archive", "outgoing", "record_accepted", "spool_handles")
+
+_CHUNKS_PER_LISTING = 8
 
 
 class Outgoing(msgspec.Struct, frozen=True):
@@ -42,15 +44,13 @@ def outgoing(
 ) -> Iterator[Outgoing | Refusal]:
     """Yield the unexpired messages for `host`, or for the courier's hosts, in id order for each handle.
 
-    Each spool is listed first, and messages are read one at a time. `again` includes those already sent. A message that
-    cannot be sent yields a refusal and stays in the spool. The paths in `skip` are not read.
+    Chunks come last. Messages are read one at a time. `again` includes those already sent. A message that cannot be
+    sent yields a refusal and stays in the spool. The paths in `skip` are not read.
     """
     identity = read_identity(bridge.root)
     parts = ("sent", "new") if again else ("new",)
     for handle in spool_handles(bridge.root):
-        outbox = bridge.root.outbox(handle)
-        for name, folder in sorted((name, part) for part in parts for name in _list_without_gaps(outbox / part)):
-            path = outbox.joinpath(folder, name)
+        for path in _in_sending_order(bridge.root.outbox(handle), parts):
             if str(path) in skip:
                 continue
             try:
@@ -63,6 +63,27 @@ def outgoing(
             else:
                 if envelope is not None:
                     yield Outgoing(path, envelope)
+
+
+def _in_sending_order(outbox: Path, parts: Sequence[str]) -> Iterator[Path]:
+    """Yield a spool's messages and then its chunks. A message that is added meanwhile overtakes the remaining ones."""
+    listed = sorted((name, part) for part in parts for name in _list_without_gaps(outbox / part))
+    known, chunks = {name for name, _ in listed}, []
+    for name, part in listed:
+        if _is_chunk(path := outbox / part / name):
+            chunks.append(path)
+        else:
+            yield path
+    for count, chunk in enumerate(chunks, 1):
+        yield chunk
+        if count % _CHUNKS_PER_LISTING == 0:
+            added = [outbox / "new" / name for name in _list_without_gaps(outbox / "new") if name not in known]
+            known.update(path.name for path in added)
+            yield from (path for path in added if not _is_chunk(path))
+
+
+def _is_chunk(path: Path) -> bool:
+    return is_chunk(path.parent.parent.name, path.stem)
 
 
 def _list_without_gaps(folder: Path) -> list[str]:
@@ -95,17 +116,22 @@ def _wrap(bridge: Bridge, identity: Identity, handle: str, path: Path, only_host
 
 def record_accepted(root: Root, item: Outgoing) -> None:
     """Record that the rendezvous has stored a message, then archive it."""
-    receipt = receipt_for(item.envelope, TRANSPORT_ACCEPTED)
-    write_record(root, root.receipt(receipt.transfer_id, TRANSPORT_ACCEPTED), receipt)
+    if not _is_chunk(item.path):
+        receipt = receipt_for(item.envelope, TRANSPORT_ACCEPTED)
+        write_record(root, root.receipt(receipt.transfer_id, TRANSPORT_ACCEPTED), receipt)
     archive(item.path)
 
 
 def archive(path: Path) -> None:
-    """Move a message to `sent`. It has a `.dest` file beside it at every step.
+    """Move a message to `sent`, or delete it if it is a chunk. It has a `.dest` file beside it at every step.
 
     Nothing is synced: if a power failure undoes the move, the receiver sees a replay.
     """
     sent, destination = path.parent.with_name("sent"), path.with_suffix(".dest")
+    if _is_chunk(path):
+        path.unlink(missing_ok=True)
+        destination.unlink(missing_ok=True)
+        return
     if path.parent == sent:
         return
     make_folder(sent)

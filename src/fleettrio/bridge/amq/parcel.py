@@ -1,7 +1,7 @@
 """Parcels: signed fleet messages wrapped in AMQ messages from and to the handle `fleettrio`.
 
 The body is the base64 encoding of the CBOR map `{fleet, sig, proof, body}`. The id is `<20-digit sequence>-<msgId>`, so
-that ids sort in sending order.
+that ids sort in sending order. That of a chunk has a suffix (`names.is_chunk`).
 """
 
 from __future__ import annotations

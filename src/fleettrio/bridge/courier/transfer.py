@@ -11,7 +11,7 @@ from pathlib import Path
 from fleettrio._util.files import list_names
 from fleettrio._util.observe import failpoint
 from fleettrio.bridge.amq.root import TRANSPORT_ACCEPTED
-from fleettrio.bridge.apply import Applied, apply, confirm, unconfirmed
+from fleettrio.bridge.apply import Applied, apply, confirm, forget_chunks, unconfirmed
 from fleettrio.bridge.courier.client import Client, RendezvousError
 from fleettrio.bridge.outgoing import Outgoing, outgoing, record_accepted
 from fleettrio.bridge.receipts import Receipt, receipt_for
@@ -132,3 +132,4 @@ class Poller:
                 self._client.acknowledge([each.receipt])
         failpoint("bridge-acknowledged")
         confirm(self._bridge.root, *batch)
+        forget_chunks(self._bridge.root, *batch)

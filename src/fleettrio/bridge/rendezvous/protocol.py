@@ -69,6 +69,7 @@ class Label(msgspec.Struct, frozen=True):
     transfer_id: _Name
     dest_alias: _Name
     payload_sha256: _Digest
+    source_message_id: object = ""
 
 
 class Receipt(msgspec.Struct, frozen=True):

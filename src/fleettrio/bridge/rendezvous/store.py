@@ -2,6 +2,8 @@
 
 Every change is committed with fsync before it is reported. Leases are kept in memory: losing one causes at most a
 replay, which the destination detects.
+
+Chunks of attachments have a second queue per alias, which is served last and gives up its space when the store is full.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fleettrio._util.files import SQLITE_DURABILITY
+from fleettrio.bridge.amq.names import is_chunk
 from fleettrio.bridge.rendezvous.protocol import MAX_ITEM_BYTES, Label, Receipt, fingerprint
 from fleettrio.errors import StoreError
 
@@ -28,6 +31,8 @@ _PROMPT_ATTEMPTS = 3
 _CAPACITY_BYTES = 1024**3
 _RESERVE_BYTES = 64 * 1024**2
 """Disk space that pushes leave free, because an ACK needs space in the write-ahead log before it frees any."""
+_CHUNK_QUEUE = " chunks"
+"""Appended to the alias of a chunk."""
 _APPLICATION_ID = int.from_bytes(b"ftr1")
 _SCHEMA = f"""
 BEGIN;
@@ -75,8 +80,8 @@ class Store:
             for label, item in items:
                 key, digest = fingerprint(item), label.payload_sha256.lower()
                 if not self._db.execute(renew, (now, key)).rowcount:
-                    self._check_space(len(item))
-                    self._db.execute(insert, (now, key, label.dest_alias, label.transfer_id, digest, item))
+                    self._make_space(len(item))
+                    self._db.execute(insert, (now, key, _queue_of(label), label.transfer_id, digest, item))
 
     def lease(self, alias: str, limit: int, courier: str = "", refused: Sequence[str] = ()) -> list[bytes]:
         """Lease the oldest items of `alias` that are due, or none while another courier holds its lease.
@@ -104,18 +109,21 @@ class Store:
             find = "SELECT alias, fingerprint FROM item WHERE transfer_id = ? AND digest = ?"
             deleted = [row for transfer in transfers for row in self._db.execute(find, transfer)]
             self._db.executemany("DELETE FROM item WHERE transfer_id = ? AND digest = ?", transfers)
-        for alias, key in deleted:
+        for queue, key in deleted:
+            alias = queue.removesuffix(_CHUNK_QUEUE)
             if lease := self._leases.get(alias):
                 lease.unacknowledged.discard(key)
                 if not lease.unacknowledged:
                     del self._leases[alias]
 
     def _due(self, alias: str, limit: int, courier: str, now: float) -> Iterator[tuple[str, bytes]]:
-        rows = self._db.execute(
-            "SELECT seq, length(body) FROM item WHERE alias = ? AND (deferred_until <= ? OR deferred_for != ?) "
-            "ORDER BY seq LIMIT ?",
-            (alias, now, courier, limit),
-        ).fetchall()
+        rows: list[tuple[int, int]] = []
+        for queue in (alias, alias + _CHUNK_QUEUE):
+            rows += self._db.execute(
+                "SELECT seq, length(body) FROM item WHERE alias = ? AND (deferred_until <= ? OR deferred_for != ?) "
+                "ORDER BY seq LIMIT ?",
+                (queue, now, courier, limit - len(rows)),
+            )
         total = 0
         for seq, size in rows:
             total += size
@@ -130,10 +138,16 @@ class Store:
             [(courier, _PROMPT_ATTEMPTS, now + LEASE_S, now + DEFER_S, key) for key in keys],
         )
 
-    def _check_space(self, size: int) -> None:
+    def _used_bytes(self) -> int:
         pages, free, page_size = (_pragma(self._db, name) for name in ("page_count", "freelist_count", "page_size"))
-        if (pages - free) * page_size + size > self._capacity:
-            raise StoreError(f"the store has reached its limit of {self._capacity} bytes", reason="backlog")
+        return (pages - free) * page_size
+
+    def _make_space(self, size: int) -> None:
+        """Delete the oldest chunks until `size` bytes fit. Their destinations request them again."""
+        evict = "DELETE FROM item WHERE seq = (SELECT min(seq) FROM item INDEXED BY item_queue WHERE alias GLOB ?)"
+        while self._used_bytes() + size > self._capacity:
+            if not self._db.execute(evict, (f"*{_CHUNK_QUEUE}",)).rowcount:
+                raise StoreError(f"the store has reached its limit of {self._capacity} bytes", reason="backlog")
         if shutil.disk_usage(self._folder).free < _RESERVE_BYTES:
             raise StoreError(f"the store's disk has less than {_RESERVE_BYTES >> 20} MiB free", reason="disk-full")
 
@@ -171,6 +185,11 @@ def open_store(
             hint = "choose a writable file that no other rendezvous is using"
             raise StoreError(f"cannot open the store {path}: {error}", hint=hint) from error
         yield Store(db, path.parent, clock, capacity)
+
+
+def _queue_of(label: Label) -> str:
+    handle = label.dest_alias.partition("/")[2]
+    return label.dest_alias + _CHUNK_QUEUE * is_chunk(handle, str(label.source_message_id))
 
 
 def _pragma(db: sqlite3.Connection, name: str) -> int:

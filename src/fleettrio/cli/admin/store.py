@@ -32,8 +32,8 @@ _IN_DOUBT = "older messages to agents may have been delivered already, so they e
 def backup(file: pathlib.Path, force: bool) -> int:
     """Copy this host's store to FILE.
 
-    The daemon can keep running. The copy is verified, and holds the agents, messages and claims, but not the keys or
-    settings.
+    The daemon can keep running. The copy is verified, and holds the agents, messages and claims, but not the keys,
+    settings or attached files.
     """
     paths, key = _this_host()
     target = file.resolve()

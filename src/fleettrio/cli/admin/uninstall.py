@@ -127,6 +127,7 @@ def _owned_paths(paths: Paths) -> list[Path]:
         paths.fleet_file,
         paths.of_coordinator.fleet_file,
         paths.default_bridge_root,
+        paths.files_dir,
         state / "setup",
         state / "output",
         state / "streams",

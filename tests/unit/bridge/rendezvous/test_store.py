@@ -118,6 +118,35 @@ def test_full_store_refuses_new_items_until_one_is_acknowledged(tmp_path):
         assert store.lease(ALIAS, 20) == [second]
 
 
+def chunk(name, alias="far/fleettrio", **fields):
+    return item(name, alias, source_message_id=f"{name}-chunk", **fields)
+
+
+def test_messages_overtake_chunks_and_share_their_lease(store):
+    first, second, message = chunk("a"), chunk("b"), item("c", "far/fleettrio", source_message_id=7)
+    put(store, first, second, message)
+    assert store.lease("far/fleettrio", 2) == [message, first]
+    acknowledge(store, "c", DIGEST)
+    assert store.lease("far/fleettrio", 2) == []
+    acknowledge(store, "a", DIGEST)
+    assert store.lease("far/fleettrio", 2) == [second]
+
+
+def test_only_the_daemons_handle_has_chunks(store):
+    put(store, lookalike := chunk("z", ALIAS), A)
+    assert store.lease(ALIAS, 20) == [lookalike, A]
+
+
+def test_full_store_deletes_its_oldest_chunks(tmp_path):
+    chunks = [chunk(name, payload="x" * 200_000) for name in "abcdef"]
+    with open_store(tmp_path / "store.db", capacity=1_000_000) as store:
+        put(store, *chunks)
+        put(store, message := item("z", payload="x" * 400_000))
+        with pytest.raises(StoreError):
+            put(store, item("y", payload="x" * 600_000))
+        assert (store.lease(ALIAS, 20), store.lease("far/fleettrio", 20)) == ([message], chunks[-2:])
+
+
 def test_store_is_private_and_exclusive(tmp_path):
     for _ in ("created", "reopened"):
         with open_store(tmp_path / "store.db") as store:

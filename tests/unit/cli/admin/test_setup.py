@@ -455,7 +455,7 @@ def test_purge_deletes_only_fleettrio_files(user: User) -> None:
     (home / "state" / "keys" / "host.json").write_text("{}", "utf-8")
     (home / "state" / "thesis.txt").write_text("years of work", "utf-8")
     (home / "state" / "amq" / "bridge").mkdir(parents=True)
-    for folder in ("environments", "streams"):
+    for folder in ("environments", "files", "streams"):
         (home / "state" / folder).mkdir()
     output = user.ok("uninstall", "--purge", "--yes")
     assert [path.name for path in (home / "state").iterdir()] == ["thesis.txt"]

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from fleettrio._util.files import list_messages, make_folder, read_regular
-from fleettrio.bridge.amq.names import source_host_of
+from fleettrio.bridge.amq.names import is_chunk, source_host_of
 from fleettrio.bridge.amq.parcel import MAX_PARCEL_BYTES, Parcel, parse_parcel
 from fleettrio.bridge.amq.root import FLEET_HANDLE, Root
 from fleettrio.core.model.topology import QueueOwner
@@ -34,6 +34,10 @@ class Entry(msgspec.Struct, eq=False):
     """The queues that have not settled it yet. None until it is first routed."""
     is_rejected: bool = False
 
+    @property
+    def is_chunk(self) -> bool:
+        return is_chunk(FLEET_HANDLE, self.parcel_id)
+
 
 class Mailbox:
     """The unsettled parcels, in the order in which they were sent."""
@@ -47,7 +51,7 @@ class Mailbox:
         """Why a file was skipped since the start of the latest scan. The next scan tries it again."""
 
     def scan(self) -> None:
-        """Update the index. Directories come first, so that the messages behind them have named senders."""
+        """Update the index. Directories come first, so that messages have named senders, and chunks last."""
         self.error = ""
         self.archive([entry for entry in self.entries.values() if entry.owners == []])
         entries = self._index(self.entries)
@@ -107,14 +111,21 @@ class Mailbox:
         return loaded
 
     def archive(self, entries: Iterable[Entry]) -> None:
-        """Move settled parcels to `cur` or `dlq`. If a power failure undoes this, they are dropped as duplicates."""
+        """Move settled parcels to `cur` or `dlq`, but delete chunks.
+
+        If a power failure undoes this, they are dropped as duplicates.
+        """
         for entry in entries:
             folder = self._dead if entry.is_rejected else self._cur
             with self._skipping_errors():
-                make_folder(folder)
-                (self._new / entry.name).rename(folder / entry.name)
+                if entry.is_chunk:
+                    (self._new / entry.name).unlink(missing_ok=True)
+                else:
+                    make_folder(folder)
+                    (self._new / entry.name).rename(folder / entry.name)
                 del self.entries[entry.name]
 
 
-def _position(entry: Entry) -> tuple[bool, str]:
-    return isinstance(entry.content, Envelope) and entry.content.kind != Kind.DIRECTORY, entry.parcel_id
+def _position(entry: Entry) -> tuple[bool, bool, str]:
+    is_ordinary = isinstance(entry.content, Envelope) and entry.content.kind != Kind.DIRECTORY
+    return entry.is_chunk, is_ordinary, entry.parcel_id
