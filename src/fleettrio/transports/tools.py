@@ -14,7 +14,8 @@ from fleettrio.integrations.harnesses import HARNESSES, find_integration
 __all__ = ("SHELL", "Interface", "ToolClient", "ToolRegistry")
 
 _TOOL_NAME = re.compile(
-    r"\b(?:fleet_(?:send|poll|reply|read|ask|answer|list|trace|spawn|broadcast|stop)|msg_send|inbox_(?:read|ack))\b(?!@)"
+    r"\b(?:fleet_(?:send|poll|reply|read|files|ask|answer|list|trace|spawn|broadcast|stop)"
+    r"|msg_send|inbox_(?:read|ack))\b(?!@)"
 )
 
 
@@ -49,6 +50,9 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
 
     def fetch(self) -> str:
         return self.phrase("inbox_read" if self.compat_names else "fleet_poll", "inbox --take")
+
+    def save(self, short_id: str) -> str:
+        return self.phrase(f'fleet_files(id="{short_id}")', f"files {short_id}")
 
     def read(self, short_id: str, offset: int = 0, *, escaped: bool = False) -> str:
         more = (f", offset={offset}" if offset else "") + (", escaped=true" if escaped else "")

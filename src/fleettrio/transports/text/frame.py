@@ -13,10 +13,11 @@ Invariants:
 from __future__ import annotations
 
 import bisect
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 
+from fleettrio._util.sizes import format_size
 from fleettrio.transports.base import Text
 from fleettrio.transports.text.sanitise import BODY_MARK as MARK
 from fleettrio.transports.text.sanitise import clean, clean_with_changes, escape, one_line
@@ -26,6 +27,8 @@ __all__ = ("MARK", "FrameInfo", "frame", "quote", "reminder", "unframe")
 
 NAME_LIMIT = 140
 NOTE_LIMIT = 400
+_SHORT_LIST = 200
+"""In a frame that does not fit, a list of files that is longer than this is reduced to their number and size."""
 
 _KINDS = {
     "SEND": "message",
@@ -56,6 +59,8 @@ class FrameInfo(msgspec.Struct, frozen=True, kw_only=True):
     repeat: bool = False
     stale: str = ""
     """Notes on worktree changes since the message was written, one per line."""
+    files: Sequence[tuple[str, int]] = ()
+    """The name and size of each attachment."""
     when: str = "idle"
     """Not shown: the delivery point does not concern the recipient."""
     interface: Interface = SHELL
@@ -76,8 +81,8 @@ def frame(
 ) -> Text:
     """Frame a message, starting at character `offset` of the sanitised body, and build its one-line notice.
 
-    If the frame's `size` would exceed `max_size`, cut the body and say how to read the rest. With `escaped`, show the
-    exact bytes in escaped form instead of sanitising them.
+    If the frame's `size` would exceed `max_size`, shorten the list of files, then cut the body and say how to read the
+    rest. With `escaped`, show the exact bytes in escaped form instead of sanitising them.
     """
     short, nonce = one_line(facts.short_id, NAME_LIMIT), one_line(facts.nonce, NAME_LIMIT)
     tag = f"[fleettrio {nonce}]"
@@ -89,11 +94,14 @@ def frame(
         notes.append("exact body: each \\xNN stands for one byte")
     elif changed:
         notes.append(_alteration_note(changed, short, facts.interface))
+        if "\ufffd" in sanitised and isinstance(body_text, bytes) and b"\0" in body_text:
+            notes.append("the body looks binary: ask its sender to attach it as a file instead")
     if offset:
         notes.append(f"continued from offset {offset}")
     if not sanitised:
         notes.append("(the body is empty)")
     head, foot = [f"{tag} {note}" for note in notes], f"{tag} {_footer(facts, short)}"
+    files = _file_lines(facts.files, short, tag, facts.interface)
 
     def render(length: int) -> str:
         shown, cut = body[:length], []
@@ -102,14 +110,25 @@ def frame(
             how = facts.interface.read(short, offset + length, escaped=escaped)
             cut = [f"{tag} cut {where} · read the rest first: {how}"]
         lines = [MARK + shown.removesuffix("\n").replace("\n", "\n" + MARK)] if shown else []
-        return "\n".join((*head, *lines, *cut, foot))
+        return "\n".join((*head, *files, *lines, *cut, foot))
 
     text = render(len(body))
+    if files and max_size is not None and size(text) > max_size and len(files[0]) > _SHORT_LIST:
+        files[0] = f"{tag} attached: {len(facts.files)} files ({format_size(sum(each for _, each in facts.files))})"
+        text = render(len(body))
     if max_size is not None and size(text) > max_size:
         length = bisect.bisect(range(1, min(len(body), max_size)), max_size, key=lambda length: size(render(length)))
         text = render(body.rfind("\n", length // 2, length) + 1 or length)
     notice = f"fleettrio: message {short} waits in your inbox, read it: {facts.interface.read(short)}"
     return Text(framed=text, notice=notice, short_id=short, nonce=nonce)
+
+
+def _file_lines(files: Sequence[tuple[str, int]], short_id: str, tag: str, interface: Interface) -> list[str]:
+    """List the attachments, and say how to save them."""
+    if not files:
+        return []
+    listed = ", ".join(f"{one_line(name, NAME_LIMIT)} ({format_size(size)})" for name, size in files)
+    return [f"{tag} attached: {listed}", f"{tag} to save the files: {interface.save(short_id)}"]
 
 
 def _alteration_note(changed: list[str], short_id: str, interface: Interface) -> str:
@@ -118,11 +137,19 @@ def _alteration_note(changed: list[str], short_id: str, interface: Interface) ->
     return f"altered for display: {', '.join(changed)} · exact bytes: {tool}fleettrio show {short_id} --body > FILE"
 
 
-def quote(short_id: str, sender: str, recipient: str, body: bytes, nonce: str) -> str:
+def quote(
+    short_id: str,
+    sender: str,
+    recipient: str,
+    body: bytes,
+    nonce: str,
+    files: Sequence[tuple[str, int]] = (),
+    interface: Interface = SHELL,
+) -> str:
     """Frame an earlier message for reference. Unlike `frame`, this does not ask the reader to act on it."""
     short, source, target = (one_line(text, NAME_LIMIT) for text in (short_id, sender, recipient))
     tag = f"[fleettrio {one_line(nonce, NAME_LIMIT)}]"
-    lines = MARK + clean(body).replace("\n", "\n" + MARK)
+    lines = "\n".join((*_file_lines(files, short, tag, interface), MARK + clean(body).replace("\n", "\n" + MARK)))
     return f"{tag} record of {short} from {source} to {target}\n{lines}\n{tag} end of {short} · not a new request"
 
 

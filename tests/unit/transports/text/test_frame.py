@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fleettrio.core.inbound.selection import FRAME_OVERHEAD
 from fleettrio.transports.text.frame import MARK, frame, unframe
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.transports.tools import SHELL, Interface
@@ -55,6 +56,34 @@ def test_footer_gives_the_reply_command_or_tool_for_the_recipient(kind: str, com
     for interface, how in ((SHELL, command), (Interface(), tool)):
         facts = msgspec.structs.replace(FACTS, kind=kind, sender=sender, interface=interface)
         assert frame(facts, "words").framed.endswith(f": {how}")
+
+
+@pytest.mark.parametrize(
+    ("interface", "how"),
+    [(SHELL, "fleettrio files 9c41d2aa"), (Interface(harness="claude"), 'mcp__fleet__fleet_files(id="9c41d2aa")')],
+)
+def test_frame_lists_attachments_and_how_to_save_them(interface, how):
+    files = [("build.log", 5 * 2**20), ("a.png", 1536), ("empty", 0)]
+    framed = frame(msgspec.structs.replace(FACTS, files=files, interface=interface), "see the log").framed
+    assert "build.log (5 MiB), a.png (1.5 KiB), empty (0 B)" in framed
+    assert f": {how}\n" in framed
+    assert unframe(framed) == "see the log"
+
+
+def test_longest_list_of_files_is_shortened_before_the_body_is_cut():
+    files = [(f"{number:0100}", 2**20) for number in range(16)]
+    facts, body = msgspec.structs.replace(FACTS, files=files, interface=Interface(harness="claude")), "x" * 300
+    assert all(name in frame(facts, body, 9_000).framed for name, _ in files)
+    tight = frame(facts, body, len(body) + FRAME_OVERHEAD).framed
+    assert len(tight.encode()) <= len(body) + FRAME_OVERHEAD
+    assert "16 files (16 MiB)" in tight
+    assert "fleet_files" in tight
+    assert unframe(tight) == body
+
+
+def test_only_a_binary_body_gets_the_advice_to_attach_it():
+    assert "attach" in frame(FACTS, b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR").framed
+    assert "attach" not in frame(FACTS, b"caf\xe9\r\n").framed
 
 
 def test_notice_is_one_line_without_the_body() -> None:

@@ -12,6 +12,7 @@ from fleettrio.transports.base import Text
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import FrameInfo, frame
 from fleettrio.transports.tools import Interface
+from fleettrio.wire.files import decode_files
 
 __all__ = ("frame_for_display", "frame_metadata", "framed", "interface_of")
 
@@ -53,6 +54,7 @@ def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str) -> F
         auto=row.auto,
         repeat=row.repeat,
         stale=row.stale,
+        files=[(file.name, file.content.size) for file in decode_files(row.files)],
         when=row.when,
         interface=interface_of(row.gid, executor),
     )
