@@ -19,6 +19,7 @@ import structlog
 from structlog.typing import EventDict, FilteringBoundLogger, Processor, WrappedLogger
 
 from fleettrio._util.logfile import RepeatCollapser, RotatingFile
+from fleettrio._util.usertext import escaped
 from fleettrio.errors import ConfigError
 
 __all__ = (
@@ -39,11 +40,6 @@ FAILPOINT_EXIT = 137
 
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _FORBIDDEN = frozenset({"body", "url", "uri", "uris", "password", "token", "seed"})
-
-
-def escaped(text: str) -> str:
-    """Return `text` with each unprintable character replaced by its escape sequence."""
-    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def set_up_log(

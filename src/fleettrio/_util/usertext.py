@@ -7,7 +7,15 @@ import re
 import unicodedata
 from typing import Any
 
-__all__ = ("UnreadableText", "character_name", "decode_text", "first_invisible", "parse_toml", "strip_invisible")
+__all__ = (
+    "UnreadableText",
+    "character_name",
+    "decode_text",
+    "escaped",
+    "first_invisible",
+    "parse_toml",
+    "strip_invisible",
+)
 
 _MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 _INVISIBLE = frozenset({"Zs", "Zl", "Zp", "Cf", "Cc"})
@@ -27,6 +35,11 @@ def decode_text(data: bytes) -> str:
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise UnreadableText(f"line {line} is not UTF-8; save the file as UTF-8") from None
+
+
+def escaped(text: str) -> str:
+    """Return `text` with each unprintable character replaced by its escape sequence."""
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def parse_toml(text: str) -> dict[str, Any]:

@@ -131,6 +131,8 @@ class AgentView(msgspec.Struct, kw_only=True):
     """The agent's process id, or 0 if unknown."""
     problem: str = ""
     """Set while the screen of a local agent is not recognised; names the client version."""
+    head: str = ""
+    """The commit that the agent's git worktree was last seen at; empty if unknown."""
 
 
 METHODS: Methods = {

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from fleettrio._util.observe import escaped
+from fleettrio._util.usertext import escaped
 
 __all__ = ("LEVELS", "Entry", "format_json", "format_text", "parse_lines")
 

@@ -6,31 +6,13 @@ reads only the repository's own configuration. The caller sets the timeout; on c
 
 from __future__ import annotations
 
-import os
 import subprocess
 
 import trio
 
-from fleettrio._util.environment import without_secrets
+from fleettrio._util.git import GIT_OPTIONS, git_environment
 
 __all__ = ("GitError", "git_output", "run_git")
-
-_OPTIONS = (
-    *("--no-optional-locks", "--no-pager"),
-    *("-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "-c", "log.showSignature=false"),
-)
-_GIT_ENV = {
-    "GIT_CONFIG_NOSYSTEM": "1",
-    "GIT_CONFIG_GLOBAL": os.devnull,
-    "GIT_ATTR_NOSYSTEM": "1",
-    "GIT_TERMINAL_PROMPT": "0",
-    "GIT_LITERAL_PATHSPECS": "1",
-    "GIT_NO_REPLACE_OBJECTS": "1",
-    "GIT_GRAFT_FILE": "",  # like replacements, grafts would change a commit's ancestors
-    "GIT_NO_LAZY_FETCH": "1",
-    "GIT_ALLOW_PROTOCOL": "none",  # for git versions that lack GIT_NO_LAZY_FETCH
-    "LC_ALL": "C",
-}
 
 
 class GitError(Exception):
@@ -51,16 +33,14 @@ async def run_git(
     because those run filters.
     """
     location = (f"--git-dir={git_dir}", "--work-tree=.") if git_dir else ()
-    env = {name: value for name, value in without_secrets(os.environ).items() if not name.startswith("GIT_")}
-    env |= {**_GIT_ENV, "GIT_CEILING_DIRECTORIES": os.path.dirname(tree)}
     try:
         result = await trio.run_process(
-            ["git", "-C", tree, *location, *_OPTIONS, *command],
+            ["git", "-C", tree, *location, *GIT_OPTIONS, *command],
             stdin=data or subprocess.DEVNULL,
             capture_stdout=True,
             stderr=subprocess.DEVNULL,
             check=False,
-            env=env,
+            env=git_environment(tree),
             deliver_cancel=_kill,
         )
     except OSError as error:

@@ -156,6 +156,7 @@ class FleetView:
             session=entity.session,
             pid=entity.process,
             problem=agent_states.screen_problems.get(entity.gid, ""),
+            head=entity.head,
         )
 
     def _remote_agent(self, remote: PeerEntity) -> schema.AgentView:
@@ -176,6 +177,7 @@ class FleetView:
             wakes=remote.wakes,
             waiting=0,
             full=remote.full,
+            head=remote.head,
         )
 
 

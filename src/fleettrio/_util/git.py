@@ -1,0 +1,59 @@
+"""The options and environment that make git safe on a repository that anyone may have configured.
+
+With them, git takes no optional locks, runs no hooks, file system monitors or signature programs, and makes no network
+requests. They do not disable filters, which any command that reads or writes the worktree's files may run.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+from pathlib import Path
+
+from fleettrio._util.environment import without_secrets
+
+__all__ = ("GIT_OPTIONS", "find_worktree_root", "git_environment")
+
+GIT_OPTIONS = (
+    *("--no-optional-locks", "--no-pager"),
+    *("-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "-c", "log.showSignature=false"),
+)
+_ENV = {
+    "GIT_TERMINAL_PROMPT": "0",
+    "GIT_LITERAL_PATHSPECS": "1",
+    "GIT_NO_REPLACE_OBJECTS": "1",
+    "GIT_GRAFT_FILE": "",  # like replacements, grafts would change a commit's ancestors
+    "GIT_NO_LAZY_FETCH": "1",
+    "GIT_ALLOW_PROTOCOL": "none",  # for git versions that lack GIT_NO_LAZY_FETCH
+    "LC_ALL": "C",
+}
+_NO_USER_CONFIG = {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": os.devnull, "GIT_ATTR_NOSYSTEM": "1"}
+_MAX_ANCESTORS = 64
+
+
+def git_environment(tree: str, *, user_config: bool = False) -> dict[str, str]:
+    """Return the environment for git in the worktree `tree`.
+
+    git reads only the repository's own configuration, unless `user_config` adds the user's and the system's.
+    """
+    env = {name: value for name, value in without_secrets(os.environ).items() if not name.startswith("GIT_")}
+    inherited = {name: value for name, value in os.environ.items() if name.startswith("GIT_CONFIG_")}
+    config = inherited if user_config else _NO_USER_CONFIG
+    return env | _ENV | config | {"GIT_CEILING_DIRECTORIES": os.path.dirname(tree)}
+
+
+def find_worktree_root(folder: str) -> str | None:
+    """Return the root of the worktree that contains `folder`, or None if there is none.
+
+    This does not run git, because a repository's configuration can point git at other directories.
+    """
+    if not os.path.isabs(folder):
+        return None
+    start = Path(os.path.realpath(folder))
+    for candidate in [start, *start.parents][:_MAX_ANCESTORS]:
+        with contextlib.suppress(OSError):
+            mode = os.lstat(candidate / ".git").st_mode
+            if stat.S_ISDIR(mode) or stat.S_ISREG(mode):
+                return str(candidate)
+    return None

@@ -1,0 +1,162 @@
+"""Read a git worktree through a temporary repository, so that its own repository is neither written nor obeyed.
+
+The temporary repository borrows the objects and has a copy of the index. Its configuration has only the settings that
+decide what counts as a change, so attributes that name a filter or a diff driver select no program. The real
+repository is used only for commands that read refs and settings.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import IO
+
+from fleettrio._util.git import GIT_OPTIONS, git_environment
+from fleettrio._util.usertext import escaped
+from fleettrio.attachments.base import FileError
+from fleettrio.errors import FAILED
+
+__all__ = ("SUBMODULE", "ScratchRepository", "parse_raw_diff")
+
+SUBMODULE = "160000"
+"""The mode of a submodule in an index or tree."""
+_LIMIT_S = 600
+_COPIED_SETTINGS = (
+    *("core.attributesfile", "core.autocrlf", "core.checkstat", "core.eol", "core.excludesfile", "core.filemode"),
+    *("core.ignorecase", "core.precomposeunicode", "core.sparsecheckout", "core.symlinks", "core.trustctime"),
+)
+_HINT = "attach the files themselves instead"
+
+
+class ScratchRepository:
+    """A temporary repository below `folder` for the worktree `tree`. Methods block, and raise `FileError` or `OSError`.
+
+    With `confined`, the worktree's owner may read less than this process. Objects from elsewhere are then refused, and
+    git's errors are not quoted, because they can contain lines of any file that a symlink names.
+    """
+
+    def __init__(self, tree: Path, folder: Path, *, confined: bool) -> None:
+        self.tree = tree
+        self._confined = confined
+        self._git_dir = git_dir = Path(self.query("rev-parse", "--absolute-git-dir"))
+        common = (tree / self.query("rev-parse", "--git-common-dir")).resolve()
+        entries = (entry.partition("\n") for entry in self.query("config", "-z", "--list").split("\0"))
+        self.settings = {key: value if has_value else "true" for key, has_value, value in entries}
+        self.head = self.query("rev-parse", "-q", "--verify", "HEAD", empty_on=(1,))
+        """Empty before the first commit."""
+        if not self.head:
+            self.query("symbolic-ref", "HEAD")  # fails if the branch is damaged and not just new
+        self.object_format = self.query("rev-parse", "--show-object-format")
+        if confined and not self._owns_objects(common):
+            text = f"the repository of {tree} uses objects from another place"
+            raise FileError(text, reason="foreign-objects", hint="run `fleettrio send --attach-git` in a shell")
+
+        scratch = Path(tempfile.mkdtemp(dir=folder))
+        copied = (f"{key}={self.settings[key]}" for key in _COPIED_SETTINGS if key in self.settings)
+        self._options = [f"--git-dir={scratch}", "--work-tree=.", *(part for one in copied for part in ("-c", one))]
+        init = ("init", "-q", "--bare", "--template=", f"--object-format={self.object_format}", str(scratch))
+        self._run((), init, git_environment(str(tree)))
+        # `init` describes the temporary folder's file system, which may differ from the worktree's.
+        defaults = "[core]\nbare = false\nfilemode = true\nsymlinks = true\nignorecase = false\nsplitIndex = false\n"
+        (scratch / "config").write_text((scratch / "config").read_text() + defaults)
+        (scratch / "objects/info/borrowed").symlink_to(common / "objects")  # an alternate's path needs quoting
+        (scratch / "objects/info/alternates").write_text("info/borrowed\n")
+        (scratch / "info").symlink_to(common / "info")
+        self.is_shallow = (common / "shallow").is_file()
+        if self.is_shallow:
+            shutil.copy(common / "shallow", scratch)
+        for file in (git_dir / "index", *git_dir.glob("sharedindex.*")):
+            if file.is_file():
+                shutil.copy2(file, scratch)  # git compares the index's time with those of its entries
+
+    def query(self, *command: str, empty_on: tuple[int, ...] = ()) -> str:
+        """Run a command that reads no worktree file in the real repository, and return its output.
+
+        The exit codes in `empty_on` give an empty result instead of an error.
+        """
+        return self._run((), command, git_environment(str(self.tree), user_config=True), empty_on=empty_on)
+
+    def git(
+        self,
+        *command: str,
+        data: str = "",
+        env: Mapping[str, str] | None = None,
+        output: IO[bytes] | None = None,
+        empty_on: tuple[int, ...] = (),
+    ) -> str:
+        """Run a command in the temporary repository with `data` as its input, and return its output."""
+        env = {**git_environment(str(self.tree)), **(env or {})}
+        return self._run(self._options, command, env, data=data, output=output, empty_on=empty_on)
+
+    def git_paths(self, *command: str, paths: Iterable[str]) -> list[str]:
+        """Run a command that takes `-z --stdin` on `paths`, and return the fields of its output."""
+        return self.git(*command, "-z", "--stdin", data="".join(f"{path}\0" for path in paths)).split("\0")[:-1]
+
+    def changes(self) -> tuple[dict[str, tuple[str, str]], list[str]]:
+        """Return how the files differ from the index, as `parse_raw_diff` does, and the untracked, unignored paths.
+
+        git starts no second git in a submodule, where the submodule's configuration would apply.
+        """
+        self.git("update-index", "-q", "--ignore-submodules", "--unmerged", "--refresh")
+        changed = parse_raw_diff(self.git("diff-files", "--raw", "-z", "-0", "--ignore-submodules=dirty"))
+        return changed, self.git("ls-files", "-z", "--others", "--exclude-standard").split("\0")[:-1]
+
+    def _owns_objects(self, common: Path) -> bool:
+        """Return whether the git directory belongs to the worktree, and holds all of its objects itself."""
+        git_dir, objects = self._git_dir, common / "objects"
+        if git_dir == common:  # a submodule's git directory is elsewhere, and names its worktree
+            is_own = self.tree in (git_dir.parent, (git_dir / self.settings.get("core.worktree", "")).resolve())
+        else:
+            named = git_dir / os.fsdecode((git_dir / "gitdir").read_bytes()).removesuffix("\n")
+            is_own = git_dir.parent.parent == common and named.resolve() == self.tree / ".git"
+        has_links = any(path.is_symlink() for path in (objects, *objects.rglob("*")))
+        return is_own and not has_links and not (objects / "info/alternates").exists()
+
+    def _run(
+        self,
+        options: Iterable[str],
+        command: tuple[str, ...],
+        env: Mapping[str, str],
+        *,
+        data: str = "",
+        output: IO[bytes] | None = None,
+        empty_on: tuple[int, ...] = (),
+    ) -> str:
+        failed = f"git {command[0]} failed in {self.tree}"
+        try:
+            result = subprocess.run(
+                ["git", "-C", self.tree, *options, *GIT_OPTIONS, *command],
+                input=os.fsencode(data),
+                stdout=output or subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                env=env,
+                timeout=_LIMIT_S,
+                check=False,
+            )
+        except FileNotFoundError:
+            raise _failure("cannot run git: it is not on the PATH", f"install git, or {_HINT}") from None
+        except subprocess.TimeoutExpired:
+            raise _failure(f"{failed}: it took more than {_LIMIT_S} s", _HINT) from None
+        if result.returncode == 0:
+            return os.fsdecode(result.stdout or b"").removesuffix("\n")
+        if result.returncode in empty_on:
+            return ""
+        if self._confined:
+            raise _failure(failed, f"run `fleettrio send --attach-git` in a shell to see why, or {_HINT}")
+        errors = [line for line in os.fsdecode(result.stderr).splitlines() if not line.startswith("warning:")]
+        cause = escaped(errors[0].removeprefix("fatal: ").removeprefix("error: ")) if errors else "it was killed"
+        raise _failure(f"{failed}: {cause}", f"correct that, or {_HINT}")
+
+
+def parse_raw_diff(output: str) -> dict[str, tuple[str, str]]:
+    """Map each path in the output of `--raw -z` to its new mode and its status letter."""
+    fields = output.split("\0")[:-1]
+    return {path: (entry.split()[1], entry[-1]) for entry, path in zip(fields[::2], fields[1::2], strict=True)}
+
+
+def _failure(message: str, hint: str) -> FileError:
+    return FileError(message, reason="git-failed", hint=hint, exit_code=FAILED)
