@@ -10,6 +10,7 @@ Subpackages:
 - `inbound`: deduplication, delivery policies, and push, pull and hook delivery.
 - `outbound`: sending, routing, broadcasts, idempotency keys and scheduling.
 - `receipts`: broker confirms, incoming receipts, refusals, dead letters and reconciliation.
+- `files`: the transfer of attachments.
 - `asks`: questions, answers and long polls.
 - `control`: requests between gateways, including RPC, claims, pauses and traces.
 - `agents`: attaching, spawning and stopping agents, and tracking their replies.

@@ -27,10 +27,13 @@ from fleettrio.core.state.loader import RowLoader
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, MsgId, Now, Tag
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.files import decode_files
 from fleettrio.wire.fleet import needs_grant
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
-__all__ = ("Dispatcher",)
+__all__ = ("INVALID_FILES", "Dispatcher")
+
+INVALID_FILES = "invalid-files"
 
 MessageHandler = Callable[[VerifiedEnvelope, Gid, Now], list[Action]]
 """Handles a new message for the local entity with the given gid. The dispatcher then acknowledges it."""
@@ -102,6 +105,10 @@ class Dispatcher:
             raise Refused("unknown-kind", f"{kind} is not supported by this version")
         if self._roster.is_revoked and needs_grant(kind) and not self._roster.is_local(message.envelope.host):
             raise Refused(HOST_REVOKED, "the fleet's owner revoked the recipient's host")
+        if message.envelope.files is not None:
+            _check_files(kind, message.envelope.files)
+        if kind == Kind.CHUNK:  # the only kind in the gateway's own inbox queue
+            return self.tagged[kind](tag, message, now)
         if isinstance(event.owner, InboxQueue) and kind in self.responses:
             return self._response(event, event.owner, now)
         if isinstance(event.owner, InboxQueue):
@@ -159,3 +166,12 @@ class Dispatcher:
         envelope = event.message.envelope
         refusal = Refusal(reason, detail, envelope, event.message.leaf, True, envelope.host, envelope.trace_id)
         return self._refusals.refuse(event.tag, event.owner, refusal, now)
+
+
+def _check_files(kind: str, field: bytes) -> None:
+    if kind not in (Kind.SEND, Kind.REPLY):
+        raise Refused(INVALID_FILES, f"{kind} takes no attachments")
+    try:
+        decode_files(field)
+    except MalformedEnvelope as error:
+        raise Refused(INVALID_FILES, str(error)) from None

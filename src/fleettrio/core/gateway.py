@@ -25,11 +25,13 @@ from fleettrio.core.model.handlers import Handler, Handlers, TimerHandlers, merg
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
+from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.files import Content, contents_of
 from fleettrio.wire.fleet import Fleet
 
 __all__ = ("Gateway", "RestoredState", "Settings")
@@ -55,6 +57,7 @@ class Gateway:
         self.spawns = components.spawns
         self.scheduler = components.scheduler
         self.pools = components.pools
+        self.files = components.files
         self.clock_guard = components.clock_guard
         self._restored = restored
         self.safe_mode_reason = ""
@@ -84,7 +87,7 @@ class Gateway:
         actions += [*self.components.inbox.start(messages, now), *self.components.trust.start(now)]
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
-        actions += self.pools.start(now, restored.sent)
+        actions += [*self.pools.start(now, restored.sent), *self.files.start(now)]
         self.components.listeners.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
@@ -124,6 +127,7 @@ class Gateway:
             *self.components.alerts.observe(records, effects, now),
         ]
         notifications += self.components.nudges.observe(records, now)
+        notifications += self.files.observe(records, now)
         if not notifications:
             return [*records, *effects]
         notification_records, notification_effects = split_actions(notifications)
@@ -186,6 +190,18 @@ class Gateway:
     def unreported_failures(self, sender: Gid) -> list[SentRow]:
         """Return the failed messages that have not been reported to their sender yet."""
         return self.components.failures.unreported(sender)
+
+    def has_inbox(self, gid: Gid) -> bool:
+        """Return whether this host consumes an inbox queue for `gid`."""
+        return gid in self.roster.entities or gid == self.settings.me.gid
+
+    def files_in_use(self) -> set[tuple[HostId, Content]]:
+        """Return the files that open messages and scheduled sends list, each with the host that it came from."""
+        me = self.settings.me.host
+        fields = {(row.from_host, row.files) for row in self.ledger.rows.values()}
+        fields |= {(me, row.files) for row in self.outbox.rows.values()}
+        fields |= {(me, self.scheduler.files(job)) for job in self.scheduler if b"files" in job.request}
+        return {(host, content) for host, field in fields for content in contents_of(field)}
 
     def being_injected(self, gid: Gid) -> InboxRow | None:
         """Return the message that is being injected into the agent."""
@@ -272,6 +288,8 @@ class Gateway:
             self.components.failures.handlers,
             self.components.operator_activity.handlers,
             self.components.nudges.handlers,
+            self.files.sender.handlers,
+            self.files.receiver.handlers,
         )
 
     def _timer_handlers(self) -> TimerHandlers:
@@ -306,6 +324,8 @@ class Gateway:
             self.components.backlog.timer_handlers,
             self.components.alerts.timer_handlers,
             self.components.nudges.timer_handlers,
+            self.files.sender.timer_handlers,
+            self.files.receiver.timer_handlers,
         )
 
     def _with_link_activity(self, handler: Handler) -> Handler:
@@ -329,11 +349,13 @@ class Gateway:
         self.components.backlog.session_opened()
         self.inbox_state.clear()
         inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]
+        inboxes.append(OpenInbox(InboxQueue(self.settings.me.gid)))  # for chunks, which a full inbox must not block
         self.undeclared_inboxes = {inbox.owner.gid for inbox in inboxes}
         presence = [*self.components.presence.session_opened(now), *self.components.peer_tracker.session_opened(now)]
         resends = [
             *self.components.abandon_notifier.session_opened(now),
             *self.scheduler.session_opened(now),
+            *self.files.receiver.session_opened(now),
         ]
         return [*inboxes, *presence, *self.components.receipts.session_opened(now), *resends]
 

@@ -28,6 +28,9 @@ from fleettrio.core.control.server import ControlServer
 from fleettrio.core.control.trace import Traces
 from fleettrio.core.coordinator import Coordination, CoordinatorReceiptQueue, LeadDirectory
 from fleettrio.core.dispatch import Dispatcher
+from fleettrio.core.files.receiving import FileReceiver
+from fleettrio.core.files.sending import FileSender
+from fleettrio.core.files.transfers import Transfers
 from fleettrio.core.fleet.directory import Directories
 from fleettrio.core.fleet.encryption import ANNOUNCED, Encryption, setting_name
 from fleettrio.core.fleet.epochs import Epochs
@@ -43,7 +46,16 @@ from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.trust import Trust
-from fleettrio.core.model.actions import Action, DropBody, DropJob, KeepBody, RecordClaim, RecordJob, RecordSpawn
+from fleettrio.core.model.actions import (
+    Action,
+    ChunkId,
+    DropBody,
+    DropJob,
+    KeepBody,
+    RecordClaim,
+    RecordJob,
+    RecordSpawn,
+)
 from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.events import AgentSeen
@@ -90,6 +102,7 @@ class Components:
         self._build_fleet(settings)
         self._build_control(settings, restored)
         self._build_agents(settings, restored)
+        self._build_files(settings)
         self._build_outbound(settings, restored)
         self._build_asks(settings)
         self._build_receipts(settings)
@@ -104,6 +117,7 @@ class Components:
             self.trust.check,
             self.pauses.check,
             self.loop_guard.check,
+            self.files.receiver.check,
             self.inbox.drift_checks.check,
             self.claim_gate.check,
             self.pending_asks.check,
@@ -254,6 +268,12 @@ class Components:
             reply_mode=self.spawns.reply_mode,
             confirm_polled=self.inbox.hook_delivery.on_turn_ended,
             auto_reply=self.auto_replier.send,
+        )
+
+    def _build_files(self, settings: Settings) -> None:
+        self.files = Transfers(
+            FileSender(settings.me, self.links, self.outbox, self.timers),
+            FileReceiver(settings.me, self.roster, self.links, self.inbox, self.trust, self.timers),
         )
 
     def _build_outbound(self, settings: Settings, restored: RestoredState) -> None:
@@ -461,6 +481,7 @@ class Components:
                 self.stops.recovered,
                 self.bridge.start,
                 self.pools.start,
+                self.files.start,
                 self.encryption.record,
                 self.coordinator_encryption.record,
             ),
@@ -480,7 +501,8 @@ class Components:
         owners.get(action.row.what, self.scheduler.undo_drop)(action, now)
 
     def _peer_online(self, host: HostId, now: Now) -> list[Action]:
-        return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now)]
+        requests = self.files.receiver.peer_online(host, now)
+        return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now), *requests]
 
     def _forget_encryption(self, host: HostId) -> list[Action]:
         return [*self.encryption.forget(host), *self.coordinator_encryption.forget(host)]
@@ -508,9 +530,12 @@ class Components:
                 Kind.RPC: self.rpc.arrive,
                 Kind.TRACE: self.traces.on_trace,
                 Kind.TRACED: self.traces.on_traced,
+                Kind.WANT: self.files.sender.on_want,
+                Kind.NO_FILES: self.files.receiver.on_no_files,
             },
             tagged={
                 Kind.PRESENCE: self.peer_tracker.arrive,
+                Kind.CHUNK: self.files.receiver.on_chunk,
                 Kind.ABANDONED: self.responder.abandoned,
                 **dict.fromkeys(receipts, self.receipt_handler.receive),
             },
@@ -554,6 +579,9 @@ class Components:
 
     def reclaim_task(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
         return self.pools.reclaim(before, row, now)
+
+    def chunk_settled(self, chunk: ChunkId, result: str, now: Now) -> list[Action]:
+        return self.files.sender.on_result(chunk, result, now)
 
     def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
         return self.store_failure.publish_not_recorded(keys, reason, now)

@@ -58,6 +58,8 @@ from fleettrio.daemon.metrics.endpoint import Endpoint, open_listeners
 from fleettrio.daemon.runtime.adoption import adopt_identity, remove_former_inboxes
 from fleettrio.daemon.runtime.bridge.task import BridgeTask
 from fleettrio.daemon.runtime.executor import Executor, StoreRequest
+from fleettrio.daemon.runtime.files.handles import Handles
+from fleettrio.daemon.runtime.files.task import FileTask
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.daemon.runtime.relay.service import RelayService
 from fleettrio.daemon.runtime.rotation import KeyRotator
@@ -74,6 +76,7 @@ from fleettrio.daemon.runtime.tasks.pruning import run_pruning
 from fleettrio.daemon.runtime.tasks.stall_watch import watch_stalls
 from fleettrio.daemon.runtime.tasks.store_reads import run_reads
 from fleettrio.daemon.runtime.tasks.sweep import run_sweep
+from fleettrio.daemon.store.files.blobs import Blobs
 from fleettrio.daemon.store.snapshot import StoreContents
 from fleettrio.daemon.store.store import Store, open_store
 from fleettrio.errors import ConfigError, FleetTrioError
@@ -143,6 +146,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         drift_send, drift_recv = trio.open_memory_channel[do.CheckDrift](DRIFT_CAPACITY)
         notify_send, notify_recv = trio.open_memory_channel[do.Notify](NOTIFY_CAPACITY)
         stall_detector = StallDetector(stall_limit(config.broker_section.heartbeat_s))
+        token = read_operator_token(config.paths) or ""
         executor = Executor(
             gateway,
             store,
@@ -152,6 +156,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             drift_checks=drift_send,
             launches=launch_send,
             notifications=notify_send if config.notify.is_on else None,
+            files=_file_task(config, gateway, clock, token),
             stall_detector=stall_detector,
             agent_states=AgentStateTracker(config.clients.tools_wait_s),
         )
@@ -160,7 +165,6 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         rotator = KeyRotator(config.paths, identity, executor, verifier.opener, trust.reload)
         stopping = trio.Event()
         _apply_problems(identity, gateway, store)
-        token = read_operator_token(config.paths) or ""
         bridge = _add_bridge(config, rotator.signer(identity.fleet_id), executor, verifier)
         relay = _relay(config, rotator.signer(identity.fleet_id), executor, verifier, contents.settings, trust)
         relay_admin = RelayAdmin(relay, gateway, config.paths, env) if relay else None
@@ -172,7 +176,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.start_soon(_run_signals, stopping, local.cancel_scope, trust, relay_admin)
             await local.start(watch_stalls, stall_detector, executor)
             await local.start(run_sweep, executor)
-            await local.start(run_reads, read_recv, executor)
+            await _start_disk_tasks(local, read_recv, executor)
             await _start_drift(local, drift_recv, executor)
             sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
             await local.start(watch_session_files, executor)
@@ -208,6 +212,13 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.cancel_scope.cancel()
 
 
+async def _start_disk_tasks(
+    nursery: trio.Nursery, reads: trio.MemoryReceiveChannel[StoreRequest], executor: Executor
+) -> None:
+    await nursery.start(run_reads, reads, executor)
+    await nursery.start(executor.files.run, executor.handle)
+
+
 async def _start_drift(
     nursery: trio.Nursery, checks: trio.MemoryReceiveChannel[do.CheckDrift], executor: Executor
 ) -> None:
@@ -229,6 +240,11 @@ def _apply_problems(identity: Identity, gateway: Gateway, store: Store) -> None:
         log.error("identity", problem=identity.problem)
     if gateway.safe_mode_reason:
         log.error("safe mode", reason=gateway.safe_mode_reason, hint="fleettrio doctor --fix safe")
+
+
+def _file_task(config: Config, gateway: Gateway, clock: SystemClock, operator_token: str) -> FileTask:
+    blobs = Blobs(config.paths.files_dir, gateway.settings.me.host, config.files, config.store.retention_days)
+    return FileTask(blobs, Handles(operator_token), gateway, clock)
 
 
 def _add_bridge(config: Config, signer: Signer, executor: Executor, verifier: Verifier) -> BridgeTask | None:

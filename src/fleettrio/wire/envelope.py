@@ -92,6 +92,8 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
     blind: bytes | None = None
     sealed: bytes | None = None
     """If the body is an encrypted message, the leaf of that message."""
+    files: bytes | None = None
+    """The attachments, as `wire.files` encodes them."""
     extra: Mapping[str, Value] = msgspec.field(default_factory=dict)
     """Fields of a later minor version: covered by the signature, otherwise ignored."""
 
@@ -149,6 +151,7 @@ _FIELDS = (
     Field("opens", "opens", Form.NUMBER, "1 to 65536", minimum=1, maximum=2**16),
     Field("blind", "blind", Form.BYTES, "16 bytes", minimum=16, maximum=16),
     Field("sealed", "sealed", Form.BYTES, "32 bytes", minimum=32, maximum=32),
+    Field("files", "files", Form.BYTES, "a list of files", minimum=1, maximum=MAX_HEADER),
 )
 
 _REQUIRED = ("kind", "msgId", "traceId", "from", "fromSalt", "to", "host", "keyGen", "ts", "expiresAt")
@@ -169,7 +172,7 @@ _REQUIRED_BY_KIND: Mapping[str, tuple[str, ...]] = {
 }
 """Fields required in addition to `_REQUIRED`. OUTCOME needs no `re`, because its body lists the messages."""
 _TARGETS: Mapping[str, tuple[str, str]] = {
-    **dict.fromkeys((Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER), ("inbox", "a gid")),
+    **dict.fromkeys((Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.CHUNK), ("inbox", "a gid")),
     Kind.BROADCAST: ("broadcast", "a broadcast key"),
     Kind.COORD: ("lead", "a lead key"),
     Kind.PRESENCE: ("roster", "a roster key"),

@@ -19,6 +19,10 @@ from fleettrio.wire.records import Body, Record, a_gid, a_msg_id, a_number, a_wo
 
 __all__ = (
     "CHUNK_BYTES",
+    "FILES_QUOTA",
+    "FILES_UNROUTABLE",
+    "FILE_CORRUPT",
+    "FILE_MISSING",
     "MAX_FILES",
     "MAX_FILE_BYTES",
     "PUSH_BYTES",
@@ -32,6 +36,7 @@ __all__ = (
     "contents_of",
     "decode_files",
     "encode_files",
+    "format_size",
     "is_file_name",
     "safe_names",
     "total_size",
@@ -44,6 +49,10 @@ PUSH_BYTES = 16 * 1024 * 1024
 """The bytes of files that one host sends to another without being asked."""
 WINDOW_CHUNKS = 128
 """The number of chunks that a host may have requested from another."""
+
+# The reasons for which a recipient's host fails a message because of its files.
+FILES_QUOTA, FILES_UNROUTABLE = "files-quota", "files-unroutable"
+FILE_CORRUPT, FILE_MISSING = "file-corrupt", "file-missing"
 
 _MAX_NAME = 100
 _NAME = re.compile(rf"[A-Za-z0-9_][A-Za-z0-9._-]{{0,{_MAX_NAME - 1}}}")
@@ -64,6 +73,11 @@ class Content(NamedTuple):
 
     def chunk_size(self, index: int) -> int:
         return min(CHUNK_BYTES, self.size - index * CHUNK_BYTES)
+
+    def size_of(self, chunks: int) -> int:
+        """Return the size of the chunks whose bits are set."""
+        last = self.chunk_count - 1
+        return chunks and chunks.bit_count() * CHUNK_BYTES - (chunks >> last) * (CHUNK_BYTES - self.chunk_size(last))
 
 
 class AttachedFile(NamedTuple):
@@ -132,6 +146,14 @@ def contents_of(field: bytes) -> list[Content]:
 def total_size(field: bytes) -> int:
     """Return the number of bytes that a `files` field takes to transfer."""
     return sum(content.size for content in contents_of(field))
+
+
+def format_size(size: int) -> str:
+    """Format a number of bytes for people, such as `512 bytes` or `4.2 MiB`."""
+    for shift, unit in ((30, "GiB"), (20, "MiB"), (10, "KiB")):
+        if size >> shift:
+            return f"{size / (1 << shift):.1f}".removesuffix(".0") + f" {unit}"
+    return "1 byte" if size == 1 else f"{size} bytes"
 
 
 class Chunk(msgspec.Struct, frozen=True, gc=False):

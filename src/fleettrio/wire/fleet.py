@@ -12,7 +12,7 @@ import msgspec
 
 from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.gids import is_name
-from fleettrio.wire.kinds import RECEIPT_KINDS, Kind
+from fleettrio.wire.kinds import FILE_KINDS, RECEIPT_KINDS, Kind
 
 __all__ = (
     "ALL_GRANTS",
@@ -42,8 +42,9 @@ _UNRESTRICTED_KINDS = RECEIPT_KINDS | {
     Kind.TRACED,
     Kind.QUERY,
     Kind.RECALL,
+    *FILE_KINDS,
 }
-"""Kinds that every trusted host may send. Whether a receipt comes from a party to its message is checked elsewhere."""
+"""Kinds that every trusted host may send. Whether it is a party to the message concerned is checked elsewhere."""
 _GRANT_OF: Mapping[str, str] = {
     Kind.SEND: "send",
     Kind.COORD: "send",

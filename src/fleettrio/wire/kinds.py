@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 __all__ = (
     "CONTROL_KINDS",
+    "FILE_KINDS",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
     "RECEIPT_KINDS",
@@ -43,6 +44,10 @@ class Kind(enum.StrEnum):
     PAUSE = "PAUSE"
     DIRECTORY = "DIRECTORY"
     FLEET_FILE = "FLEET_FILE"
+    WANT = "WANT"
+    NO_FILES = "NO_FILES"
+    # A part of an attached file: to the gid of a gateway.
+    CHUNK = "CHUNK"
     # Receipts: to the host that sent an earlier message.
     INJECTED = "INJECTED"
     FAILED = "FAILED"
@@ -56,7 +61,8 @@ class Kind(enum.StrEnum):
 
 MESSAGE_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST, Kind.COORD})
 RECEIPT_KINDS = frozenset({Kind.INJECTED, Kind.FAILED, Kind.NO_WAITER, Kind.TOO_LATE, Kind.ABANDONED, Kind.OUTCOME})
-CONTROL_KINDS = frozenset(Kind) - MESSAGE_KINDS - RECEIPT_KINDS - {Kind.PRESENCE}
+CONTROL_KINDS = frozenset(Kind) - MESSAGE_KINDS - RECEIPT_KINDS - {Kind.PRESENCE, Kind.CHUNK}
+FILE_KINDS = frozenset({Kind.CHUNK, Kind.WANT, Kind.NO_FILES})
 
 _SECOND = 1000
 _MINUTE = 60 * _SECOND

@@ -8,7 +8,8 @@ Invariants:
 3. With `required`, no host gets plaintext. Otherwise one member that needs it makes a whole broadcast plaintext.
 4. A host that may get no plaintext but cannot decrypt is sent no messages. Its own are refused, because it could not
    read their receipts.
-5. Refusals and dead-letter reports are never encrypted, because the sender's key may be unknown.
+5. Refusals and dead-letter reports are never encrypted, because the sender's key may be unknown. Attachments
+   always are.
 """
 
 from __future__ import annotations
@@ -19,11 +20,13 @@ from collections.abc import Callable, Iterable, Sequence
 import msgspec
 
 from fleettrio.core.model.actions import Action, AppendJournal, Publish, RecordSetting
+from fleettrio.core.model.envelopes import gateway_of
 from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.rows import Peer
 from fleettrio.ids import FleetId, HostId, Now
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.fleet import Fleet, needs_grant
+from fleettrio.wire.kinds import FILE_KINDS
 from fleettrio.wire.sealing import OPENS, SEALED_KINDS
 from fleettrio.wire.signing import SKEW_MS
 
@@ -88,6 +91,7 @@ class Encryption:
         self._fleet: Fleet | None = None
         self._keys: dict[HostId, bytes] = {}
         self._valid_keys: dict[HostId, bytes] = {}
+        self._gateways: dict[str, HostId] = {}
 
     def support(self, host: HostId) -> Support:
         opens = self._opens.get(host)
@@ -119,7 +123,9 @@ class Encryption:
             # A host whose members were reported as failed must not be able to read its copy after an upgrade.
             return tuple([key for host, key in self._valid_keys.items() if not self.send_error(host)])
         host = publish.bridge_to or (publish.sent[0].to_host if publish.sent else HostId(envelope.to))
-        if self._gets_plaintext(host):
+        if envelope.kind == Kind.CHUNK:
+            host = self._gateways.get(envelope.to, host)
+        if self._gets_plaintext(host) and envelope.files is None and envelope.kind not in FILE_KINDS:
             return None
         key = (self._keys if envelope.kind in RECEIPT_KINDS else self._valid_keys).get(host)
         return (key,) if key else ()
@@ -140,6 +146,7 @@ class Encryption:
             if entry.keys
         }
         self._valid_keys = {host: key for host, key in self._keys.items() if fleet.trusts(host)}
+        self._gateways = {gateway_of(fleet.fleet_id, host): host for host in fleet.hosts}
 
     # --- receiving
 

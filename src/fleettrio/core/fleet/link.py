@@ -18,7 +18,7 @@ from typing import TypeVar
 import msgspec
 
 from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S
-from fleettrio.core.model.actions import Action, AppendJournal, AtCoordinator, Publish, RecordKey, Republish
+from fleettrio.core.model.actions import Action, AppendJournal, AtCoordinator, ChunkId, Publish, RecordKey, Republish
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.events import CloseCause, LinkActive, LinkBlocked
 from fleettrio.core.model.handlers import Handlers
@@ -98,7 +98,7 @@ class ForHeartbeat(msgspec.Struct, frozen=True):
     """Marks the publish of a heartbeat or an entity's presence entry."""
 
 
-Purpose = ForSent | ForReceipt | ForAbandon | ForControl | ForCall | ForHeartbeat
+Purpose = ForSent | ForReceipt | ForAbandon | ForControl | ForCall | ForHeartbeat | ChunkId
 
 
 class _PendingPublish(msgspec.Struct, gc=False):

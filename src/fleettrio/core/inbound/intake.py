@@ -251,4 +251,5 @@ class Intake:
             on_stale=envelope.on_stale or "",
             supersedes=envelope.supersedes,
             claim=envelope.claim or "",
+            files=envelope.files or b"",
         )

@@ -126,7 +126,9 @@ class LoopGuard:
             depth = min(depth, self._depths.next_hop(sender).depth - 1)
         else:
             key = (envelope.msg_id, recipient)
-            repeats = self._repeats.sent(key, sender, host, body, now.wall, is_call=bool(envelope.call))
+            repeats = self._repeats.sent(
+                key, sender, host, _content(envelope, body), now.wall, is_call=bool(envelope.call)
+            )
             after_call = self._after_call.pop((sender, recipient), None)
         budget, budget_at = self.budgets.get(trace_id)
         return msgspec.structs.replace(
@@ -279,7 +281,8 @@ class LoopGuard:
             return claimed  # `stamp` has counted it
         # The bridge can deliver several days' messages at once.
         sent_at = row.ts if row.from_host in self._roster.bridged else now.wall
-        return self._repeats.received(row.msg_id, pair_of(row.sender, row.gid), row.from_host, body, sent_at, claimed)
+        pair, content = pair_of(row.sender, row.gid), _content(envelope, body)
+        return self._repeats.received(row.msg_id, pair, row.from_host, content, sent_at, claimed)
 
     def _complete_call(self, reply: InboxRow, key: Key, awaited: Mapping[Key, SentRow] | None) -> bool:
         """Return whether `reply` completes a call, and account for its request `key` accordingly."""
@@ -359,3 +362,8 @@ def _flow(row: InboxRow) -> Flow:
 
 def _too_deep(row: InboxRow) -> str:
     return f"{row.depth} hops without operator input"
+
+
+def _content(envelope: Envelope, body: bytes) -> bytes:
+    """Return what must be identical for a message to count as a repeat."""
+    return body + envelope.files if envelope.files else body

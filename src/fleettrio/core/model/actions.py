@@ -17,6 +17,7 @@ from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.ids import Gid, HostId, MsgId, Tag, TraceId
 from fleettrio.wire.envelope import Envelope
+from fleettrio.wire.files import Chunk, Content
 
 __all__ = (
     "STORE_ACTION_TYPES",
@@ -25,13 +26,16 @@ __all__ = (
     "AppendJournal",
     "AtCoordinator",
     "CheckDrift",
+    "ChunkId",
     "CloseInbox",
+    "DiscardFiles",
     "DropBody",
     "DropEntity",
     "DropJob",
     "EndAgent",
     "EndSession",
     "Fail",
+    "FileAction",
     "ForgetPeer",
     "Inject",
     "KeepBody",
@@ -44,6 +48,7 @@ __all__ = (
     "PauseInbox",
     "ProbeStore",
     "Publish",
+    "ReadChunk",
     "RecordClaim",
     "RecordEntity",
     "RecordInbox",
@@ -57,8 +62,10 @@ __all__ = (
     "Reject",
     "Republish",
     "Reserve",
+    "ReserveFiles",
     "Resolve",
     "StoreAction",
+    "StoreChunk",
     "StoreMessage",
     "WatchEntity",
     "may_wait",
@@ -423,6 +430,46 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     """The received message, whose body is included if the operator has asked for that."""
 
 
+class ReserveFiles(msgspec.Struct, frozen=True):
+    """Make room for the files of a message from `host`. The result is `FilesReserved`."""
+
+    key: tuple[MsgId, Gid]
+    host: HostId
+    contents: list[Content]
+
+
+class StoreChunk(msgspec.Struct, frozen=True):
+    """Write a chunk from `host` to the disk. The result is `FilesStored`, which may cover several."""
+
+    tag: Tag
+    host: HostId
+    chunk: Chunk
+
+
+class DiscardFiles(msgspec.Struct, frozen=True):
+    """Delete those of these files from `host` that are incomplete."""
+
+    host: HostId
+    contents: list[Content]
+
+
+class ChunkId(msgspec.Struct, frozen=True):
+    """Identifies a chunk of a local client's file on its way to `host`. It also marks the chunk's publish."""
+
+    host: HostId
+    content: Content
+    index: int
+
+
+class ReadChunk(msgspec.Struct, frozen=True):
+    """Read a chunk from the disk. The result is `ChunkRead`."""
+
+    id: ChunkId
+
+
+FileAction = ReserveFiles | StoreChunk | DiscardFiles | ReadChunk
+
+
 class ProbeStore:
     """Test whether the store is writable again, and report `StoreRecovered` if it is."""
 
@@ -451,6 +498,7 @@ Action = (
     | Nudge
     | EndSession
     | ProbeStore
+    | FileAction
 )
 
 

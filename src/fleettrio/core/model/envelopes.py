@@ -42,7 +42,7 @@ __all__ = (
 _NO_MSG_ID = MsgId("")
 _PREVIEW_LENGTH = 60
 _EXCHANGES: dict[str, str] = {
-    **dict.fromkeys((Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST), topology.MSG),
+    **dict.fromkeys((Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST, Kind.CHUNK), topology.MSG),
     Kind.PRESENCE: topology.ROSTER,
     Kind.COORD: topology.OPS,
 }
@@ -116,6 +116,7 @@ def sent_row(envelope: Envelope, header: bytes, body: bytes, gid: Gid, host: Hos
         turn_id=envelope.turn_id or "",
         wants_reply=envelope.expects_reply,
         about=body_preview(body) if envelope.kind in MESSAGE_KINDS else "",
+        files=envelope.files or b"",
     )
 
 
@@ -198,12 +199,15 @@ def _gateway_envelope(
     )
 
 
-def check_body(call: int, body: bytes, limit: int, noun: str = "body") -> Fail | None:
+def check_body(call: int, body: bytes, limit: int, noun: str = "body", *, may_attach: bool = False) -> Fail | None:
     """Return an error if a body is blank or longer than `limit` bytes. `noun` names the body in the error text."""
     if not body or body.isspace():
         text = f"the {noun} is empty; nothing was sent"
         return Fail(call, USAGE, "empty", text, "pass it as the last argument", tool_hint="pass it in text")
     if len(body) > limit:
         text = f"the {noun} is {len(body)} bytes long, but this host's limit is {limit}"
-        return Fail(call, USAGE, "oversize", text, "put the content in a file or commit and send its location")
+        if may_attach:
+            return Fail(call, USAGE, "oversize", text, "attach it instead: --attach FILE", "save it and use `attach`")
+        hint = "shorten it, or attach it to a direct message with `fleettrio send NAME --attach FILE`"
+        return Fail(call, USAGE, "oversize", text, hint, "shorten it, or save it and use `attach` in fleet_send")
     return None

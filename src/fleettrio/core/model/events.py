@@ -11,11 +11,12 @@ from typing import Literal
 
 import msgspec
 
-from fleettrio.core.model.actions import StoreAction
+from fleettrio.core.model.actions import ChunkId, StoreAction
 from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.rows import BridgeStage, InboxRow, JournalRow, Key, SentRow
 from fleettrio.core.model.topology import QueueOwner
 from fleettrio.ids import Gid, HostId, MsgId, Seconds, Tag
+from fleettrio.wire.files import Content
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
@@ -29,12 +30,15 @@ __all__ = (
     "Arrived",
     "Backlog",
     "BridgeStatus",
+    "ChunkRead",
     "ClockAccepted",
     "CloseCause",
     "ControlLocked",
     "DriftChecked",
     "DuplicateArrived",
     "Event",
+    "FilesReserved",
+    "FilesStored",
     "FleetFileChecked",
     "FleetFileDue",
     "FromCoordinator",
@@ -492,3 +496,35 @@ class PromptTyped(Event, frozen=True):
     gid: Gid
     turn: str = ""
     is_queued: bool = False
+
+
+# --- attached files -----------------------------------------------------------------------------
+
+
+class FilesStored(Event, frozen=True):
+    """The state of some files from `host`, after the chunks with `tags` were written or dropped."""
+
+    host: HostId
+    missing: Mapping[Content, int]
+    """A bit for each chunk that is not stored. A file without any has been checked against its hash."""
+    corrupt: frozenset[Content] = frozenset()
+    """The files that did not match their hashes, and were deleted."""
+    error: str = ""
+    """Why a write failed."""
+    tags: tuple[Tag, ...] = ()
+
+
+class FilesReserved(Event, frozen=True):
+    """The result of `ReserveFiles`: the state of the message's files, or why there is no room for them."""
+
+    key: Key
+    files: FilesStored
+    refusal: str = ""
+
+
+class ChunkRead(Event, frozen=True):
+    """The result of `ReadChunk`. `error` is a reason code."""
+
+    id: ChunkId
+    data: bytes
+    error: str = ""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol, TypeVar
 
-from fleettrio.core.model.actions import Action
+from fleettrio.core.model.actions import Action, ChunkId
 from fleettrio.core.model.events import AgentSeen, Event
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.ids import Gid, Now
@@ -69,6 +69,9 @@ class CoreCallbacks(Protocol):
 
     def reclaim_task(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
         """Offer a change to a pool task. Unless the result is None, the task is queued again instead."""
+
+    def chunk_settled(self, chunk: ChunkId, result: str, now: Now) -> list[Action]:
+        """Report the publish result of a chunk."""
 
     def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
         """Report that the store could not write the outbox rows of these messages."""

@@ -93,6 +93,8 @@ class SendRequested(Request, frozen=True, kw_only=True):
     """The sender will wait for the reply."""
     budget: int | None = None
     """The budget of direction changes that an operator gives the trace."""
+    files: bytes | None = None
+    """The attachments (`wire.files`), which this host has stored."""
     step: HopContext | None = None
     """The hop depth and trace, if the sender gave them or they are those of the turn that scheduled the send."""
     key: str = ""
@@ -138,12 +140,13 @@ class ScheduleCancelled(Request, frozen=True):
 
 
 class ReplyRequested(Request, frozen=True, kw_only=True):
-    """Reply to a received message. See `SendRequested` for `key` and `known`."""
+    """Reply to a received message. See `SendRequested` for `files`, `key` and `known`."""
 
     sender: Gid
     original: InboxRow
     body: bytes
     msg_id: MsgId
+    files: bytes | None = None
     key: str = ""
     known: tuple[SentRow, ...] = ()
 

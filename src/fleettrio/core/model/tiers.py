@@ -1,7 +1,7 @@
 """Quality-of-service tiers, and the lanes that carry them.
 
 Each lane has its own broker connections, so a backlog of data cannot delay heartbeats, receipts or control requests.
-Messages keep their order only within a tier. Everything addressed to an inbox is therefore `BULK`, whatever its size.
+Messages keep their order only within a tier. Everything addressed to an agent is therefore `BULK`, whatever its size.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ class Tier(enum.IntEnum):
     CONTROL = 7
     TELEMETRY = 4
     BULK = 1
+    FILES = 0
 
 
 class Lane(enum.StrEnum):

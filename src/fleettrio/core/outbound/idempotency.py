@@ -1,7 +1,7 @@
 """Idempotency keys: a request that repeats a sender's key returns the messages that the key first created.
 
 Recent keys are cached in memory, because the first request may still be in flight and not yet stored. Reusing a key
-with a different body or different recipients is a usage error and never returns the earlier messages.
+with another body, other files or other recipients is a usage error and never returns the earlier messages.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class IdempotencyKeys:
     ) -> list[Action] | None:
         """Like `replay`, but compare the address instead of the recipients, since group membership can change."""
         rows = self._rows(event.sender, event.key, event.known)
-        same = all(to == (row.pool or row.to) and leaf_of(row.header, event.body) == row.leaf for row in rows.values())
+        same = all(to == (row.pool or row.to) and _has_content(row, event) for row in rows.values())
         return self._answer(event.call, rows, None if same else _conflict(event, "another message")) if rows else None
 
     def register(self, key: str, sender: Gid, rows: dict[Key, SentRow]) -> RecordKey | None:
@@ -105,13 +105,17 @@ class IdempotencyKeys:
         same_recipients = {gid for gid in original if self._roster.knows(gid)} <= requested <= original
         is_live = isinstance(event, AskRequested | AnswerRequested)
         same_text = all(
-            leaf_of(row.header, event.body) == row.leaf and row.re == re and (row.kind in LIVE_KINDS) == is_live
-            for row in rows
+            _has_content(row, event) and row.re == re and (row.kind in LIVE_KINDS) == is_live for row in rows
         )
         if same_recipients and same_text:
             return None
         ids = ", ".join(sorted({short_id(row.msg_id) for row in rows}))
         return _conflict(event, f"{'other recipients' if same_text else 'another message'} ({ids})")
+
+
+def _has_content(row: SentRow, event: _Direct | BroadcastRequested | CoordRequested) -> bool:
+    files = event.files if isinstance(event, SendRequested | ReplyRequested) else None
+    return leaf_of(row.header, event.body) == row.leaf and row.files == (files or b"")
 
 
 def _conflict(event: _Direct | BroadcastRequested | CoordRequested, earlier_use: str) -> Fail:

@@ -10,7 +10,8 @@ member that gets it. A job holds the request for as long as the task may be hand
 Invariants:
 1. A task returns to the queue only if no copy of it can be delivered: a timeout never suffices.
 2. A task that has waited in a member's inbox for `OVERDUE_S` is withdrawn with a recall, if a member that is known to
-   be running has nothing to do. One that a client has ever fetched stays, so that it is still redelivered there.
+   be running has nothing to do. One that a client has ever fetched stays, so that it is still redelivered there. So
+   does one whose files are on their way.
 3. A task never goes again to a member whose host has recorded an outcome for it, since that host would refuse the id.
 4. A task whose publish has no result, or that the broker lost, is resent to the same member.
 5. The wait for the reply to an `unconfirmed` task ends when its member is seen not to work on it, so that a batch
@@ -154,9 +155,11 @@ class Pools:
                 f"{', '.join(event.to)} matches only you or agents on bridged hosts, which cannot take a pool's tasks"
             )
             return Fail(event.call, FAILED, "no-such-recipient", text, "send it to one agent, as NAME@HOST")
-        for host in sorted({member.host for member in members}) if event.budget else ():
-            if text := self._roster.unsupported_budget_error(host):
+        for host in sorted({member.host for member in members}) if event.budget or event.files else ():
+            if event.budget and (text := self._roster.unsupported_budget_error(host)):
                 return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
+            if event.files and (error := self._outbound.recipients.check_files(event.call, host)):
+                return error
         if len(self._tasks) >= MAX_TASKS or self._bytes + len(event.body) > MAX_BYTES:
             text = f"this host has queued its limit of {MAX_TASKS} pool tasks or {MAX_BYTES >> 20} MiB"
             return Fail(event.call, FAILED, "too-many", text, "wait for some to finish, or start more workers")
@@ -278,7 +281,8 @@ class Pools:
                 continue
             task, self._handed_out[msg_id] = self._tasks[msg_id], Seconds(now.mono + OVERDUE_S)
             received = self._ledger.get(row.key)
-            must_stay = row.reason == LOOP or (received is not None and received.may_be_seen)
+            is_transferring = bool(row.files) and not row.files_sent
+            must_stay = row.reason == LOOP or (received.may_be_seen if received else is_transferring)
             if not must_stay and self._has_taker(task, reserved, now):
                 actions += self._outbound.cancel(CancelRequested(NO_CALL, row), now)
             elif row.state is SentState.OUTCOME_UNKNOWN or self._outbox.is_absent(row):

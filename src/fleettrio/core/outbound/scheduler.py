@@ -107,6 +107,14 @@ class Scheduler:
         """Return the body of a scheduled send that has recipients."""
         return bytes(load_request(job.request)["body"])
 
+    @staticmethod
+    def files(job: ScheduledJob) -> bytes:
+        """Return the attachments of a job, as `wire.files` encodes them."""
+        try:
+            return bytes(load_request(job.request).get("files", b""))
+        except MalformedEnvelope:
+            return b""
+
     def start(self, now: Now) -> list[Action]:
         self._first_session_deadline = Seconds(now.mono + FIRST_SESSION_S)
         return self.session_opened(now)

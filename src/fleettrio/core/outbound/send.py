@@ -33,7 +33,7 @@ from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.state.outbox import Outbox, may_have_copy
 from fleettrio.core.state.outcomes import REFUSED, Receipt
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE
-from fleettrio.ids import Gid, MsgId, Now, TraceId, WallMs
+from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, WallMs
 from fleettrio.wire.envelope import (
     Envelope,
     Kind,
@@ -92,6 +92,8 @@ class Recipients:
                 text = self._roster.unsupported_budget_error(target.host)
             if text:
                 return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {target.host}")
+            if event.files and (error := self.check_files(event.call, target.host)):
+                return error
             targets.append(target)
         return self._check_lifetime(event, targets) or targets
 
@@ -125,14 +127,21 @@ class Recipients:
                 return Fail(event.call, NO_BROKER, *problem, NOT_LIVE_HINT)
         return None
 
-    def check_body(self, call: int, body: bytes) -> Fail | None:
+    def check_files(self, call: int, host: HostId) -> Fail | None:
+        """Return an error if `host` cannot receive attachments."""
+        if not self._roster.unsupported_kind_error(host, Kind.CHUNK):
+            return None
+        text = f"{host} runs fleettrio {self._roster.peers[host].version}, which cannot receive attachments"
+        return Fail(call, FAILED, "files-unsupported", f"{text}; nothing was sent", f"update fleettrio on {host}")
+
+    def check_body(self, call: int, body: bytes, *, may_attach: bool = False) -> Fail | None:
         """Return an error if `body` cannot be sent, for example because it is empty or too large."""
-        return envelopes.check_body(call, body, self._body_limit)
+        return envelopes.check_body(call, body, self._body_limit, may_attach=may_attach)
 
     def _check_sender_and_body(self, event: SendRequested) -> Fail | None:
         if event.sender not in self._roster.entities:
             return _not_attached(event.call)
-        return self.check_body(event.call, event.body)
+        return self.check_body(event.call, event.body, may_attach=True)
 
     def _check_arbiter(self, event: SendRequested) -> Fail | None:
         arbiter = split_key(event.claim)[0] if event.claim else None
@@ -234,6 +243,7 @@ class Sender:
             claim=event.claim or None,
             call=event.is_call or None,
             budget=event.budget,
+            files=event.files,
             opens=OPENS,
             blind=self._me.new_blind(),
         )
@@ -260,7 +270,9 @@ class Sender:
         if original.from_host == self._me.host and original.sender not in self._roster.entities:
             text = "the sender of the original message is no longer on this host"
             return [_recipient_gone(event.call, text)]
-        if failed := self.recipients.check_body(event.call, event.body):
+        if failed := self.recipients.check_body(event.call, event.body, may_attach=True):
+            return [failed]
+        if event.files and (failed := self.recipients.check_files(event.call, target.host)):
             return [failed]
         envelope = message(
             self._me,
@@ -273,6 +285,7 @@ class Sender:
             now=now,
             re=original.msg_id,
             depth=self._depths.answer_depth(sender.gid, original),
+            files=event.files,
         )
         keyed = RecordKey(event.key, event.sender, (event.msg_id,)) if event.key else None
         actions = self.router.dispatch(event.call, [(target, envelope)], event.body, keyed, now, is_durable=True)

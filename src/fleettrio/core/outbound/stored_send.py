@@ -32,6 +32,7 @@ _OPTIONS = (
     "any",
     "is_call",
     "budget",
+    "files",
 )
 
 

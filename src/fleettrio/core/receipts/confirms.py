@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterable
 from itertools import zip_longest
 
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S, BrokerLink, ForAbandon, ForCall, ForReceipt, ForSent, Purpose
-from fleettrio.core.model.actions import Action, Resolve, with_body
+from fleettrio.core.model.actions import Action, ChunkId, Resolve, with_body
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten, SessionClosed
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import Key
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.outbox import SLOW_LINK, Outbox
+from fleettrio.core.state.outbox import NO_CONFIRM, SLOW_LINK, Outbox
 from fleettrio.ids import Now
 
 __all__ = ("STORE", "UNKNOWN", "ConfirmHandler")
@@ -79,12 +79,13 @@ class ConfirmHandler:
     def on_timeout(self, now: Now) -> list[Action]:
         """Report `outcome-unknown` for messages whose confirm is overdue. A result that arrives later still counts."""
         detail = f"the broker did not confirm within {CONFIRM_LIMIT_S:.0f} s"
-        return [
-            action
-            for purpose, is_stalled in self._link.timed_out(now)
-            if isinstance(purpose, ForSent)
-            for action in self.apply_result(purpose, UNKNOWN, detail if is_stalled else SLOW_LINK, now)
-        ]
+        actions: list[Action] = []
+        for purpose, is_stalled in self._link.timed_out(now):
+            if isinstance(purpose, ForSent):
+                actions += self.apply_result(purpose, UNKNOWN, detail if is_stalled else SLOW_LINK, now)
+            elif isinstance(purpose, ChunkId):
+                actions += self.apply_result(purpose, NO_CONFIRM, "", now)
+        return actions
 
     def session_closed(self, event: SessionClosed, now: Now) -> list[Action]:
         """Resolve all open publishes. Written ones may have arrived, so their outcome is unknown; the rest fail."""
@@ -109,6 +110,8 @@ class ConfirmHandler:
                 return self._ledger.on_receipt_result(purpose, result, now)
             case ForAbandon():
                 return self._abandon_notifier.on_publish_result(purpose, result, now)
+            case ChunkId():
+                return self._callbacks.chunk_settled(purpose, result, now)
             case ForCall(call, journal_entry):
                 return [*([journal_entry] if journal_entry and result in _FINAL_RESULTS else []), Resolve(call, result)]
         return []

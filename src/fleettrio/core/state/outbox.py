@@ -161,8 +161,9 @@ class Outbox:
         if row.said_by in ("peer", "report"):
             self._earlier_reports[row.key] = row.at
         said_by = COPIES if may_have_copy(row) else ""
+        files_sent = row.files_sent and is_open(row)
         return msgspec.structs.replace(
-            row, state=SentState.ACCEPTED, reason="", detail="", said_by=said_by, at=now.wall
+            row, state=SentState.ACCEPTED, reason="", detail="", said_by=said_by, at=now.wall, files_sent=files_sent
         )
 
     def mark_copied(self, row: SentRow, now: Now) -> list[Action]:
@@ -372,6 +373,10 @@ class Outbox:
     def set_owed(self, row: SentRow, owes: str, now: Now) -> list[Action]:
         """Record what still has to be sent to the recipient's host, or that nothing has."""
         return self._change(row, now, owes=owes, at=row.at)
+
+    def mark_files_sent(self, row: SentRow, now: Now) -> list[Action]:
+        """Record that the message's files no longer depend on this host."""
+        return [] if row.files_sent else self._change(row, now, files_sent=True, at=row.at)
 
     # --- receipts and replies
 

@@ -31,10 +31,11 @@ from fleettrio.daemon.api.hooks.handler import HookMethods
 from fleettrio.daemon.api.mcp.context import McpContext
 from fleettrio.daemon.api.mcp.endpoint import McpEndpoint
 from fleettrio.daemon.api.messages.ask import AskMethods
+from fleettrio.daemon.api.messages.files import FileMethods
 from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
-from fleettrio.daemon.api.server.listener import serve
+from fleettrio.daemon.api.server.listener import Connection, serve
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.launch.launcher import Launcher
 from fleettrio.daemon.runtime.executor import Executor
@@ -71,9 +72,10 @@ async def run_local_socket(
     """
     uses = TokenUse()
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
-    attach = AttachMethods(executor, uses, environments)
+    attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
     handlers = (
         messages,
+        files,
         attach,
         StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen, relay),
         RegionMethods(executor, relay),
@@ -94,7 +96,11 @@ async def run_local_socket(
     )
     methods = {name: method for handler in handlers for name, method in handler.methods().items()}
     methods["pull"] = attach.reviving(methods["pull"])
-    on_disconnect = messages.waiting.on_disconnect
+
+    async def on_disconnect(connection: Connection) -> None:
+        await messages.waiting.on_disconnect(connection)
+        await files.on_disconnect(connection)
+
     mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect))
     methods["attach"] = mcp.preloading(methods["attach"])
     await serve(

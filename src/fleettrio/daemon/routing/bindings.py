@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
@@ -22,6 +23,7 @@ import msgspec
 
 from fleettrio.core.fleet.roster import MAX_ENTITIES
 from fleettrio.core.model.actions import RecordSetting
+from fleettrio.core.model.envelopes import gateway_of
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG, Binding, broadcast_key
 from fleettrio.daemon.routing.context import Context
@@ -140,6 +142,7 @@ class RemoteBindings:
             if before is not None:
                 self._bind(host, before.gids)
                 self._leave(host, before)
+            self._bind(host, (gateway_of(context.fleet_id, host),), math.inf)  # for the chunks of attachments
             context.emit(RecordSetting(_SETTING + host, _LOCAL if region == context.region else region))
         self._hosts[host].keep_until = context.now.mono + KEEP_S
 
@@ -181,7 +184,7 @@ class RemoteBindings:
                 if len(known.gids) >= 2 * MAX_ENTITIES:
                     continue
                 self._host_of[gid], self._undeclared[gid] = host, None
-            known.gids[gid] = self._context.now.mono + keep_s
+            known.gids[gid] = max(known.gids.get(gid, 0), self._context.now.mono + keep_s)
 
 
 def _control_binding(region: str, host: HostId) -> Binding:

@@ -56,6 +56,7 @@ from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.broker.port import CONTENT_TYPE, BrokerSession, RawPublish
 from fleettrio.daemon.clock import Clock, StallDetector
 from fleettrio.daemon.runtime.calls import PendingCalls
+from fleettrio.daemon.runtime.files.task import FileTask
 from fleettrio.daemon.runtime.outcomes import OutcomeStats
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.daemon.store.crash_guard import InFlightSlot
@@ -168,6 +169,7 @@ class Executor:
         drift_checks: Sink[do.CheckDrift] | None = None,
         launches: Sink[do.Launch | do.EndAgent] | None = None,
         notifications: Sink[do.Notify] | None = None,
+        files: FileTask | None = None,
         stall_detector: StallDetector | None = None,
         agent_states: AgentStateTracker | None = None,
         calls: PendingCalls | None = None,
@@ -189,6 +191,7 @@ class Executor:
         self.coordinator: SessionPorts | None = None
         """The open session with the coordinator's broker."""
         self._bridge: Sink[BridgeAction] | None = None
+        self._files = files
         self.workers: dict[Gid, DeliveryWorker] = {}
         """The registered delivery worker of each agent."""
         self._reads = reads
@@ -216,6 +219,7 @@ class Executor:
             do.Notify: self._notify,
             do.CheckDrift: self._check_drift,
             do.EndSession: self._end_sessions,
+            **dict.fromkeys(do.FileAction.__args__, self._to_files),
         }
         """Keyed by action type, because a lookup is faster than a `match` that tries each class in turn."""
 
@@ -232,6 +236,12 @@ class Executor:
     @property
     def encryption(self) -> Encryption:
         return self.gateway.encryption
+
+    @property
+    def files(self) -> FileTask:
+        """The task that stores attached files."""
+        assert self._files is not None
+        return self._files
 
     def storage_gid(self, gid: Gid) -> Gid:
         """Return the gid under which messages addressed to `gid` are stored."""
@@ -417,6 +427,9 @@ class Executor:
     def _to_coordinator(self, action: do.AtCoordinator) -> Event | None:
         follow_up = _to_broker(action.action, self.coordinator, self.gateway.coordination.link)
         return follow_up and FromCoordinator(follow_up)
+
+    def _to_files(self, action: do.FileAction) -> None:
+        self.files.send_nowait(action)
 
     def _resolve(self, action: do.Resolve) -> None:
         self.calls.resolve(action.call, action.result)

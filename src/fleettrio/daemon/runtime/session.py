@@ -133,7 +133,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
     realm = session.realm
     host = realm.gateway.settings.me.host
     owners: dict[str, QueueOwner] = await _declare_own(lanes.control, host, session.is_coordinator)
-    inboxes = Inboxes(host)
+    inboxes = Inboxes(host, realm.gateway.settings.me.gid)
     intake_send, intake_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
     control_send, control_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
     inbox_requests = InboxRequests()
@@ -278,7 +278,7 @@ async def _run_events(
                 inboxes.consumer_stopped(queue)
                 if owner is None:
                     end_request.set(f"the consumer of {queue} ended: {reason}")
-                elif realm.session is not None and owner.gid in realm.gateway.roster.entities:
+                elif realm.session is not None and realm.gateway.has_inbox(owner.gid):
                     log.warning("consumer ended", queue=queue, reason=reason)
                     realm.session.inboxes.send_nowait(do.OpenInbox(owner))
 

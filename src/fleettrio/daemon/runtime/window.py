@@ -23,7 +23,13 @@ __all__ = ("BACKLOG_BYTES", "BACKLOG_MESSAGES", "WINDOW_BYTES", "PublishWindow")
 
 _MIB = 1024 * 1024
 WINDOW_BYTES = {Lane.CONTROL: _MIB // 4, Lane.DATA: _MIB}
-BACKLOG_BYTES = {Tier.LIVENESS: _MIB, Tier.CONTROL: 16 * _MIB, Tier.TELEMETRY: _MIB, Tier.BULK: 128 * _MIB}
+BACKLOG_BYTES = {
+    Tier.LIVENESS: _MIB,
+    Tier.CONTROL: 16 * _MIB,
+    Tier.TELEMETRY: _MIB,
+    Tier.BULK: 128 * _MIB,
+    Tier.FILES: 16 * _MIB,
+}
 BACKLOG_MESSAGES = 16_384
 _OVERHEAD = 768
 """The approximate size of a message's headers and frames."""

@@ -23,6 +23,7 @@ from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState
 from fleettrio.daemon.api.agents.claims import check_key
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.messages.attachments import Attachments, body_for
 from fleettrio.daemon.api.messages.causal import WorktreeSnapshots
 from fleettrio.daemon.api.messages.scheduled import ScheduledSends
 from fleettrio.daemon.api.server.jsonrpc import failure
@@ -97,6 +98,7 @@ class SendMethods:
         self._lookup = lookup
         self._scheduled = scheduled
         self._viewer = viewer
+        self._attachments = Attachments(executor)
         self._snapshots = WorktreeSnapshots(executor)
 
     def methods(self) -> dict[str, Handler]:
@@ -121,6 +123,8 @@ class SendMethods:
         (result,) = found
         if isinstance(result, FleetTrioError):
             raise result
+        if params.files:
+            result.warnings += await self._attachments.pushed(view.msg_id for view in result.messages)
         return result
 
     async def send_many(self, params: schema.SendMany, caller: Caller, connection: Connection) -> schema.SentMany:
@@ -132,6 +136,11 @@ class SendMethods:
 
         items = [BatchItem(each, partial(keep, number)) for number, each in enumerate(params.messages)]
         await self._submit(items, caller, connection, self._compact_result)
+        with_files = [result for result, each in zip(sent, params.messages, strict=True) if each.files]
+        if with_files:
+            await self._attachments.pushed(status.msg_id for result in with_files for status in result.messages)
+        for result in with_files:
+            result.warnings += self._attachments.warnings(status.msg_id for status in result.messages)
         return schema.SentMany(sent)
 
     async def _send_batch(self, items: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
@@ -209,11 +218,13 @@ class SendMethods:
             if _is_plain(params)
             else await self._snapshots.for_send(params, caller, warnings.setdefault(call, []))
         )
+        files = await self._attachments.field(params.files, snapshot) if params.files else None
         request = ask.SendRequested(
             call=call,
             sender=sender,
             to=to,
-            body=params.body,
+            body=params.body if files is None else body_for(params.body),
+            files=files,
             msg_ids=self._executor.new_msg_ids(1 if params.any else len(to), wall),
             trace_id=self._executor.new_trace_id(),
             when=params.when,
@@ -288,13 +299,15 @@ class SendMethods:
         sender = identity_of(caller)
         known = await self.rows_for_key(params.key, sender)
         original = await self._lookup.to_reply(params.re, sender)
+        files = await self._attachments.field(params.files) if params.files else None
         call = self._executor.calls.new()
         await self._executor.handle(
             ask.ReplyRequested(
                 call=call,
                 sender=sender,
                 original=original,
-                body=params.body,
+                body=params.body if files is None else body_for(params.body),
+                files=files,
                 msg_id=self._executor.new_msg_id(),
                 key=params.key,
                 known=known,
@@ -372,7 +385,8 @@ class SendMethods:
     async def accepted(self, result: object, caller: Caller) -> schema.SendResult:
         """Convert the core's `Accepted` result to a response for `caller`."""
         rows = self._rows(result)
-        return schema.SendResult(_trace_of(rows), await self._viewer.sent(rows, tools=caller.uses_tools))
+        warnings = await self._attachments.pushed(row.msg_id for row in rows) if rows and rows[0].files else []
+        return schema.SendResult(_trace_of(rows), await self._viewer.sent(rows, tools=caller.uses_tools), warnings)
 
     def _full_result(self, caller: Caller, event: _Event, result: object, now: WallMs) -> schema.SendResult:
         """Build the response to an immediate or scheduled `send`. Unlike `accepted`, this never reads the store."""
@@ -403,8 +417,10 @@ class SendMethods:
 
 
 def _is_plain(params: schema.Send) -> bool:
-    """Return whether a send needs neither a store look-up nor a worktree snapshot."""
-    return not (params.key or params.supersedes or params.cwd or params.paths or params.on_stale == "drop")
+    """Return whether a send needs no store look-up, worktree snapshot or file."""
+    return not (
+        params.key or params.files or params.supersedes or params.cwd or params.paths or params.on_stale == "drop"
+    )
 
 
 def _check_queueing(params: schema.Send) -> None:

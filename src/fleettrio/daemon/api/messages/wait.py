@@ -24,6 +24,7 @@ from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of, result_within
 from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.daemon.api.views.files import file_views
 from fleettrio.daemon.api.views.holds import hold_of, with_hold
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
@@ -237,6 +238,7 @@ class WaitMethods:
                 framed=frame_for_display(row, message.body, self._executor).framed if is_framed else "",
                 sender_gid=row.sender,
                 depth=row.depth,
+                files=file_views(row.files) if row.files else [],
             )
             for row, message in zip(rows, stored, strict=True)
             if row is not None and message is not None

@@ -12,6 +12,7 @@ from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, Journal
 from fleettrio.core.state.outbox import HOST_REMOVED
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
 from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
+from fleettrio.daemon.api.views.files import file_views
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.reasons import HELD
@@ -93,6 +94,7 @@ def sent_view(
         preview=one_line(preview, PREVIEW),
         encrypted=is_encrypted,
         encryption_warning=unencrypted_warning(row, gateway, members) if is_encrypted is False else "",
+        files=file_views(row.files) if row.files else [],
     )
 
 
@@ -159,6 +161,7 @@ def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", 
         sender_gid=row.sender,
         to=row.to if row.kind == Kind.BROADCAST else "",
         preview=one_line(row.about, PREVIEW) or preview,
+        files=file_views(row.files) if row.files else [],
     )
 
 

@@ -28,6 +28,7 @@ from fleettrio.daemon.store.crash_guard import InFlightSlot, header_digest
 from fleettrio.errors import SessionLost, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope
+from fleettrio.wire.kinds import FILE_KINDS
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Verifier, parse_delivery, parse_many
 
 __all__ = ("CRASH_SUSPECT", "MAX_BATCH", "Consumer", "log_refusal")
@@ -236,7 +237,8 @@ class Consumer:
                     events.append(DuplicateArrived(raw.tag, request))
                 case Refusal():
                     events.append(RefusedArrival(raw.tag, owner, result))
-                case _ if len(result.body) > self._body_limit:  # the exact size is not for an unencrypted refusal
+                case _ if len(result.body) > self._body_limit and item.envelope.kind not in FILE_KINDS:
+                    # The exact size is not for an unencrypted refusal.
                     detail, outer = f"body: over the limit of {self._body_limit} bytes", item.envelope
                     refusal = Refusal("malformed", detail, outer, item.leaf, True, outer.host, outer.trace_id)
                     events.append(RefusedArrival(raw.tag, owner, refusal))

@@ -38,6 +38,7 @@ FIRST_RETRY_S, MAX_RETRY_S = 0.5, 5.0
 DRAIN_LIMIT_S = 10.0
 POLL_S = 0.05
 MAX_PREFETCH, SHARED_PREFETCH, MIN_PREFETCH = 256, 4096, 4
+CHUNK_PREFETCH = 32
 
 Request = OpenInbox | PauseInbox | CloseInbox
 
@@ -67,8 +68,9 @@ class _Locked(msgspec.Struct):
 class Inboxes:
     """Tracks the owner of each inbox queue in a session, and whether the queue is being consumed."""
 
-    def __init__(self, host: HostId) -> None:
+    def __init__(self, host: HostId, gateway: Gid | None = None) -> None:
         self._host = host
+        self._chunk_queue = gateway and inbox_name(host, gateway)
         self._owners: dict[str, InboxQueue] = {}
         self._mailboxes: dict[Gid, str] = {}
         self._consumed: set[str] = set()
@@ -99,7 +101,9 @@ class Inboxes:
     def drop(self, gid: Gid) -> None:
         self._owners.pop(self.name_of(gid), None)
 
-    def prefetch(self) -> int:
+    def prefetch(self, queue: str = "") -> int:
+        if queue == self._chunk_queue:
+            return CHUNK_PREFETCH
         return max(MIN_PREFETCH, min(MAX_PREFETCH, SHARED_PREFETCH // max(1, len(self._owners))))
 
 
@@ -182,7 +186,7 @@ async def _ensure_consumed(
     queue: str, inboxes: Inboxes, broker: BrokerSession, deliveries: trio.MemorySendChannel[list[RawDelivery]]
 ) -> None:
     if not inboxes.is_consumed(queue):
-        await broker.consume(queue, prefetch=inboxes.prefetch(), deliveries=deliveries)
+        await broker.consume(queue, prefetch=inboxes.prefetch(queue), deliveries=deliveries)
         inboxes.consumer_started(queue)
 
 
