@@ -55,6 +55,7 @@ COMMANDS = {
     "cli.admin.uninstall": ("uninstall",),
     "cli.agents.spawn": ("spawn", "stop", "prune"),
     "cli.messages.inbox": ("inbox", "show", "cancel"),
+    "cli.messages.files": ("files",),
     "cli.messages.trace": ("trace",),
     "cli.messages.history": ("history",),
     "cli.agents.pause": ("pause", "resume"),

@@ -63,7 +63,7 @@ def _send(
     **options: Any,
 ) -> int:
     to, argument = split_recipients(arguments, has_file=file is not None)
-    body = read_body(argument, file)
+    body = read_body(argument, file, True)
     with connect_as(LightClient, socket) as client:
         is_call = wait == "answer" and timeout > 0
         result = send_message(client, to, body, has_file=file is not None, is_call=is_call, **options)
@@ -71,7 +71,7 @@ def _send(
 
 
 def _reply(socket: str, arguments: list[str], file: str | None = None, key: str = "", as_json: bool = False) -> int:
-    body = read_body(arguments[1] if arguments[1:] else None, file)
+    body = read_body(arguments[1] if arguments[1:] else None, file, True)
     return report(send_reply(lambda: connect_as(LightClient, socket), arguments[0], body, key), as_json=as_json)
 
 

@@ -24,6 +24,7 @@ HELP_SECTIONS = {
         "answer": "Answer a question",
         "inbox": "List or read your queued messages",
         "show": "Show the delivery status or content of a message",
+        "files": "Save the attachments of a message",
         "history": "Read or search past conversations",
         "trace": "Show the timeline of a conversation across hosts",
         "cancel": "Cancel a message that has not been delivered yet",

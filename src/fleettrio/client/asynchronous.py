@@ -6,15 +6,18 @@ import contextlib
 import functools
 import inspect
 import os
+import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
+from pathlib import Path
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
 import anyio
 import anyio.lowlevel
+import anyio.to_thread
 
-from fleettrio.client.effects import Acquire, Effect, Invoke, Operation, Ready, Sleep
+from fleettrio.client.effects import Acquire, Effect, Invoke, Offload, Operation, Ready, Sleep
 from fleettrio.client.errors import ClientClosed, ClientError
-from fleettrio.client.operations import RECONNECT_S, BaseClient, MapOptions, Operations
+from fleettrio.client.operations import RECONNECT_S, AttachOptions, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
 
 __all__ = ("AsyncClaim", "AsyncClient", "AsyncMessage", "connect_async")
@@ -22,6 +25,8 @@ __all__ = ("AsyncClaim", "AsyncClient", "AsyncMessage", "connect_async")
 P = ParamSpec("P")
 T = TypeVar("T")
 R = TypeVar("R", bound=contextlib.AbstractAsyncContextManager[Any, None])
+
+_CLEAN_UP_S = 5.0
 
 
 async def _perform(effect: Effect) -> bool:
@@ -45,7 +50,26 @@ async def _perform(effect: Effect) -> bool:
         case Invoke(function, argument):
             if inspect.isawaitable(result := function(argument)):
                 await result
+        case Offload(work, stop):
+            await _offload(work, stop)
     return True
+
+
+async def _offload(work: Callable[[], object], stop: Callable[[], object]) -> None:
+    """Run `work` in a thread. If the task is cancelled, stop it and give it time to remove its partial files."""
+    running = threading.Lock()
+
+    def run() -> None:
+        with running:
+            work()
+
+    try:
+        await anyio.to_thread.run_sync(run, abandon_on_cancel=True)
+    finally:
+        stop()
+        if running.locked():
+            with anyio.CancelScope(shield=True):
+                await anyio.to_thread.run_sync(running.acquire, True, _CLEAN_UP_S)
 
 
 async def _run(operation: Operation[T]) -> T:
@@ -97,9 +121,13 @@ class AsyncMessage(BaseMessage["AsyncClient"]):
         """Acknowledge this message, so that it is not delivered again."""
         await self._client.ack(self)
 
-    async def reply(self, body: str | bytes, *, key: str = "") -> Sent:
+    async def reply(self, body: str | bytes = b"", *, key: str = "", **options: Unpack[AttachOptions]) -> Sent:
         """Reply to this message or answer this question, which also acknowledges it."""
-        return await self._client.reply(self, body, key=key)
+        return await self._client.reply(self, body, key=key, **options)
+
+    async def save_files(self, to: str | os.PathLike[str] | None = None) -> list[Path]:
+        """Save the attachments in the folder `to`, or in a new one under `TMPDIR`, and return their paths."""
+        return await self._client.save_files(self, to)
 
 
 class AsyncClaim(BaseClaim["AsyncClient"]):
@@ -169,6 +197,7 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
     broadcast = _method(_Operations.broadcast)
     receive = _method(_Operations.receive)
     ack = _method(_Operations.ack)
+    save_files = _method(_Operations.save_files)
     release = _method(_Operations.release)
     agents = _method(_Operations.agents)
     history = _method(_Operations.history)

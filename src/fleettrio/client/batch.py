@@ -27,7 +27,7 @@ import msgspec
 from fleettrio import schema
 from fleettrio.client.effects import Operation
 from fleettrio.client.errors import CallFailed
-from fleettrio.client.link import REQUEST_LIMIT
+from fleettrio.client.link import ATTACH_HINT, REQUEST_LIMIT
 from fleettrio.client.pool import Channel, Pool, Use
 from fleettrio.client.rivals import ViewKey, view_key, without_losers
 from fleettrio.errors import USAGE, FleetTrioError
@@ -125,7 +125,7 @@ class Batch:
         task = Task(number, until, request, len(msgspec.json.encode(request)) + len(',"queue":true,'))
         if task.size > MAX_BYTES:
             text = f"the request is too large: {task.size} bytes (maximum {MAX_BYTES})"
-            return self.refuse(number, schema.Sent(error=NotSent("too-large", text, "send a file path", USAGE)))
+            return self.refuse(number, schema.Sent(error=NotSent("too-large", text, ATTACH_HINT, USAGE)))
         self.unsent.append(task)
         self.unsent_bytes += task.size
         return task

@@ -5,49 +5,20 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
-import selectors
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
-from fleettrio.client.effects import Acquire, Effect, Invoke, Operation, Ready, Sleep
+from fleettrio.client.effects import Operation, run
 from fleettrio.client.errors import ClientClosed, ClientError
-from fleettrio.client.operations import RECONNECT_S, BaseClient, MapOptions, Operations
+from fleettrio.client.operations import RECONNECT_S, AttachOptions, BaseClient, MapOptions, Operations
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent
 
-__all__ = ("Claim", "Client", "Message", "connect", "run")
+__all__ = ("Claim", "Client", "Message", "connect")
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-
-def _perform(effect: Effect) -> bool:
-    match effect:
-        case Ready(socket, for_writing, limit_s):
-            with selectors.PollSelector() as selector:
-                selector.register(socket, selectors.EVENT_WRITE if for_writing else selectors.EVENT_READ)
-                return bool(selector.select(limit_s))
-        case Acquire(semaphore, limit_s):
-            return bool(semaphore.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX)))
-        case Sleep(seconds):
-            time.sleep(seconds)
-        case Invoke(function, argument):
-            function(argument)
-    return True
-
-
-def run(operation: Operation[T]) -> T:
-    """Perform an operation's effects and return its result."""
-    with contextlib.closing(operation):
-        step: Callable[[], Effect] = operation.__next__
-        while True:
-            try:
-                effect = step()
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            step = functools.partial(operation.send, _perform(effect))
 
 
 def _method(operation: Callable[Concatenate[Any, P], Operation[T]]) -> Callable[Concatenate[Client, P], T]:
@@ -67,9 +38,13 @@ class Message(BaseMessage["Client"]):
         """Acknowledge this message, so that it is not delivered again."""
         self._client.ack(self)
 
-    def reply(self, body: str | bytes, *, key: str = "") -> Sent:
+    def reply(self, body: str | bytes = b"", *, key: str = "", **options: Unpack[AttachOptions]) -> Sent:
         """Reply to this message or answer this question, which also acknowledges it."""
-        return self._client.reply(self, body, key=key)
+        return self._client.reply(self, body, key=key, **options)
+
+    def save_files(self, to: str | os.PathLike[str] | None = None) -> list[Path]:
+        """Save the attachments in the folder `to`, or in a new one under `TMPDIR`, and return their paths."""
+        return self._client.save_files(self, to)
 
 
 class Claim(BaseClaim["Client"]):
@@ -107,6 +82,7 @@ class Client(BaseClient[Message, Claim]):
     broadcast = _method(_Operations.broadcast)
     receive = _method(_Operations.receive)
     ack = _method(_Operations.ack)
+    save_files = _method(_Operations.save_files)
     claim = _method(_Operations.claim)
     release = _method(_Operations.release)
     agents = _method(_Operations.agents)

@@ -5,11 +5,16 @@ A driver that is cancelled or interrupted closes the generator, so an operation'
 
 from __future__ import annotations
 
+import contextlib
+import functools
+import selectors
 import socket
+import threading
+import time
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple, Protocol, TypeAlias, TypeVar
 
-__all__ = ("Acquire", "Effect", "Invoke", "Operation", "Ready", "Semaphore", "Sleep")
+__all__ = ("Acquire", "Effect", "Invoke", "Offload", "Operation", "Ready", "Semaphore", "Sleep", "run")
 
 
 class Semaphore(Protocol):
@@ -46,6 +51,43 @@ class Invoke(NamedTuple):
     argument: object
 
 
+class Offload(NamedTuple):
+    """Call a function that blocks. The async driver uses a worker thread, and calls `stop` to make it return early."""
+
+    function: Callable[[], object]
+    stop: Callable[[], object]
+
+
 T = TypeVar("T")
-Effect: TypeAlias = Ready | Acquire | Sleep | Invoke
+Effect: TypeAlias = Ready | Acquire | Sleep | Invoke | Offload
 Operation: TypeAlias = Generator[Effect, bool, T]
+
+
+def _perform(effect: Effect) -> bool:
+    match effect:
+        case Ready(socket, for_writing, limit_s):
+            with selectors.PollSelector() as selector:
+                selector.register(socket, selectors.EVENT_WRITE if for_writing else selectors.EVENT_READ)
+                return bool(selector.select(limit_s))
+        case Acquire(semaphore, limit_s):
+            return bool(semaphore.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX)))
+        case Sleep(seconds):
+            time.sleep(seconds)
+        case Invoke(function, argument):
+            function(argument)
+        case Offload(work):
+            work()
+    return True
+
+
+def run(operation: Operation[T]) -> T:
+    """Perform an operation's effects in this thread, and return its result."""
+    with contextlib.closing(operation):
+        step: Callable[[], Effect] = operation.__next__
+        while True:
+            try:
+                effect = step()
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            step = functools.partial(operation.send, _perform(effect))

@@ -29,8 +29,18 @@ if TYPE_CHECKING:
     Params = msgspec.Struct | dict[str, Any]
     _S = TypeVar("_S", bound=_socket.socket)
 
-__all__ = ("CALL_TIMEOUT_S", "CHUNK", "REQUEST_LIMIT", "BaseCodec", "Link", "open_socket", "timeout_error")
+__all__ = (
+    "ATTACH_HINT",
+    "CALL_TIMEOUT_S",
+    "CHUNK",
+    "REQUEST_LIMIT",
+    "BaseCodec",
+    "Link",
+    "open_socket",
+    "timeout_error",
+)
 
+ATTACH_HINT = "attach the content as a file: `--attach FILE`, or `attach=[path]` in Python"
 REQUEST_LIMIT = 2 * 1024 * 1024
 """Maximum size in bytes of a request line that the daemon accepts."""
 _RESPONSE_LIMIT = 128 * 1024 * 1024
@@ -61,7 +71,7 @@ class BaseCodec:
         if len(line) > REQUEST_LIMIT:
             raise CallFailed(
                 f"the request is too large: {len(line)} bytes (maximum {REQUEST_LIMIT})",
-                hint="send a smaller body or a file path",
+                hint=ATTACH_HINT if method in ("send", "reply") else "send a smaller body",
                 reason="too-large",
                 exit_code=USAGE,
             )

@@ -40,6 +40,7 @@ class Mapping:
         bodies: Iterator[str | bytes],
         to_request: Callable[[str | bytes], schema.Send],
         *,
+        prepare: Callable[[], Operation[object]],
         key: str,
         deadline: float,
         on_question: Callable[[InboxMessage], object] | None,
@@ -49,6 +50,9 @@ class Mapping:
         self._close = weakref.finalize(self, pool.discard)
         self._bodies = enumerate(bodies)
         self._to_request = to_request
+        self._prepare = prepare
+        """Runs before the first request is made, and again if it failed."""
+        self._is_prepared = False
         self._deadline = deadline
         self._on_question = on_question
         self._on_hold = on_hold
@@ -58,6 +62,9 @@ class Mapping:
 
     def next(self) -> Operation[InboxMessage | ClientError | None]:
         """Return the next item's reply, already acknowledged, or its error. Return None after the last item."""
+        if not self._is_prepared:
+            yield from self._prepare()
+            self._is_prepared = True
         if len(self._tasks) <= WINDOW // 2:
             self._fill()
         if not self._tasks:

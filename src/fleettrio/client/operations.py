@@ -20,6 +20,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack
 
 import msgspec
@@ -38,10 +39,11 @@ from fleettrio.client.errors import (
     OutcomeUnknown,
     ReplyTimeout,
 )
+from fleettrio.client.files import AttachOptions, Files, split_options
 from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error
-from fleettrio.config.paths import resolve_paths
+from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import EXPIRED, NO_BROKER, USAGE
 from fleettrio.schema import AgentView, HistoryMessage, InboxMessage, MessageView
 from fleettrio.schema.asks import Answer, Ask
@@ -50,7 +52,7 @@ from fleettrio.schema.claims import Claim, Claimed, Release
 from fleettrio.schema.history import MAX_LIMIT
 from fleettrio.schema.messages import Ack
 
-__all__ = ("RECONNECT_S", "BaseClient", "BroadcastOptions", "MapOptions", "Operations", "SendOptions")
+__all__ = ("RECONNECT_S", "AttachOptions", "BaseClient", "BroadcastOptions", "MapOptions", "Operations", "SendOptions")
 
 M = TypeVar("M", bound=BaseMessage[Any])
 K = TypeVar("K", bound=BaseClaim[Any])
@@ -75,7 +77,7 @@ class BroadcastOptions(TypedDict, total=False):
     wants_reply: bool
 
 
-class SendOptions(BroadcastOptions, total=False):
+class SendOptions(BroadcastOptions, AttachOptions, total=False):
     """Optional arguments of `send` and `request`."""
 
     live: bool
@@ -116,12 +118,15 @@ class Operations(Generic[M, K]):
     def __init__(
         self,
         pool: Pool,
+        paths: Paths,
         owner: object,
         message_type: type[M],
         claim_type: type[K],
         on_failure: Callable[[str], object] | None,
     ) -> None:
         self.pool = pool
+        self._paths = paths
+        self._files = Files(pool, paths)
         self._owner = owner
         self._message_type = message_type
         self._claim_type = claim_type
@@ -136,17 +141,23 @@ class Operations(Generic[M, K]):
 
     def for_child(self) -> Operations[M, K]:
         """Return the state for a forked process. Calls in progress and fetched messages stay with the parent."""
-        child = Operations(self.pool.for_child(), self._owner, self._message_type, self._claim_type, self._on_failure)
+        child = Operations(
+            self.pool.for_child(), self._paths, self._owner, self._message_type, self._claim_type, self._on_failure
+        )
         child._depth, child._returned = self._depth, self._returned
         return child
 
     # --- sending
 
-    def send(self, to: str, body: str | bytes, *, key: str = "", **options: Unpack[SendOptions]) -> Operation[Sent]:
+    def send(
+        self, to: str, body: str | bytes = b"", *, key: str = "", **options: Unpack[SendOptions]
+    ) -> Operation[Sent]:
         """Send a message to `name`, `name@host` or `role:NAME`, and return once it is queued for the recipient."""
-        params = schema.Send(to=[to], body=_encode(body), key=key or _new_key(), **options)
+        attach, fields = split_options(options)
+        params = schema.Send(to=[to], body=_encode(body), key=key or _new_key(), **fields)
+        notes = yield from self._files.attach(params, attach)
         result = yield from self._submit("send", params)
-        return Sent.of(result.messages, result.warnings)
+        return Sent.of(result.messages, [*result.warnings, *notes, *_binary_warning(body)])
 
     def broadcast(
         self, body: str | bytes, *, group: str = "all", key: str = "", **options: Unpack[BroadcastOptions]
@@ -155,12 +166,19 @@ class Operations(Generic[M, K]):
         params = schema.Broadcast(group=group, body=_encode(body), key=key or _new_key(), **options)
         return Sent.of((yield from self._submit("broadcast", params)).messages)
 
-    def reply(self, message: M | str, body: str | bytes, *, key: str = "") -> Operation[Sent]:
+    def reply(
+        self, message: M | str, body: str | bytes = b"", *, key: str = "", **options: Unpack[AttachOptions]
+    ) -> Operation[Sent]:
         """Reply to a message or message id, which also acknowledges it. A `Message` that is a question is answered."""
+        attach, fields = split_options(options)
         if not isinstance(message, str) and message.is_question:
+            if attach:
+                text, hint = "an answer cannot have attachments; nothing was sent", "send them in a separate message"
+                raise CallFailed(text, hint=hint, reason="bad-request", exit_code=USAGE)
             return (yield from self.answer(message, body, key=key))
-        params = schema.Reply(re=_id_of(message), body=_encode(body), key=key or _new_key())
-        return (yield from self._respond("reply", params, params.re))
+        params = schema.Reply(re=_id_of(message), body=_encode(body), key=key or _new_key(), **fields)
+        notes = yield from self._files.attach(params, attach)
+        return (yield from self._respond("reply", params, params.re, [*notes, *_binary_warning(body)]))
 
     def answer(self, question: M | str, body: str | bytes, *, key: str = "") -> Operation[Sent]:
         """Answer a question, given as a message or its id."""
@@ -172,15 +190,17 @@ class Operations(Generic[M, K]):
         shown: schema.Shown = yield from self.pool.call("cancel", schema.Cancel(msg_id))
         return Sent.of(shown.messages)
 
-    def _respond(self, method: str, params: schema.Reply | Answer, msg_id: str) -> Operation[Sent]:
+    def _respond(
+        self, method: str, params: schema.Reply | Answer, msg_id: str, warnings: Iterable[str] = ()
+    ) -> Operation[Sent]:
         try:
-            views = (yield from self._submit(method, params)).messages
+            result = yield from self._submit(method, params)
         except (MessageFailed, MessageExpired) as problem:
             if problem.reason in _UNDELIVERABLE:  # nobody is left to respond to, so a redelivery would fail again
                 yield from self.ack(msg_id)
             raise
         self.pool.settle(msg_id)
-        return Sent.of(views)
+        return Sent.of(result.messages, [*result.warnings, *warnings])
 
     def _submit(
         self, method: str, params: schema.Send | schema.Broadcast | schema.Reply | Answer, deadline: float = math.inf
@@ -207,7 +227,7 @@ class Operations(Generic[M, K]):
     def request(
         self,
         to: str,
-        body: str | bytes,
+        body: str | bytes = b"",
         *,
         timeout_s: float | None = 600.0,
         on_question: Callable[[M], object] | None = None,
@@ -222,7 +242,9 @@ class Operations(Generic[M, K]):
         """
         awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question, on_hold)
         options.setdefault("wants_reply", True)
-        params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **options)
+        attach, fields = split_options(options)
+        params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **fields)
+        yield from self._files.attach(params, attach)
         params.call = timeout_s != 0
         try:
             awaited.views = (yield from self._submit("send", params, awaited.deadline)).messages
@@ -262,11 +284,13 @@ class Operations(Generic[M, K]):
         if isinstance(bodies, str | bytes):
             raise TypeError("bodies must be an iterable of bodies; use request() for a single one")
         options.setdefault("wants_reply", True)
-        template = schema.Send(to=[to], body=b"", depth=self._depth, call=timeout_s != 0, **options)
+        attach, fields = split_options(options)
+        template = schema.Send(to=[to], body=b"", depth=self._depth, call=timeout_s != 0, **fields)
         return Mapping(
             self.pool.dedicated(),
             iter(bodies),
             lambda body: msgspec.structs.replace(template, body=_encode(body)),
+            prepare=lambda: self._files.attach(template, attach),
             key=key,
             deadline=_deadline(timeout_s),
             on_question=(lambda question: on_question(self._message(question))) if on_question else None,
@@ -379,6 +403,7 @@ class Operations(Generic[M, K]):
             trace_id=view.trace_id,
             re=view.re,
             redelivered=True,
+            files=tuple(view.files),
             _client=self._owner,
         )
 
@@ -398,6 +423,12 @@ class Operations(Generic[M, K]):
         """Acknowledge one message, given as a message or its full id, so that it is not delivered again."""
         yield from self.pool.call("ack", Ack([_id_of(message)]))
         self.pool.settle(_id_of(message))
+
+    def save_files(self, message: M | str, to: str | os.PathLike[str] | None = None) -> Operation[list[Path]]:
+        """Save a message's attachments in the folder `to`, or in a new one under `TMPDIR`, and return their paths."""
+        if not isinstance(message, str) and not message.files:
+            return []
+        return (yield from self._files.save(_id_of(message), to))
 
     def _receive(self, deadline: float, *, listen: bool) -> Operation[M | None]:
         def pull(channel: Channel) -> Operation[schema.Pulled]:
@@ -442,6 +473,7 @@ class Operations(Generic[M, K]):
             redelivered=message.repeat,
             intent=message.intent,
             stale=message.stale,
+            files=tuple(message.files),
             _client=self._owner,
         )
 
@@ -519,8 +551,10 @@ class BaseClient(Generic[M, K]):
         if home is not None:
             env["FLEETTRIO_HOME"] = os.path.abspath(os.path.expanduser(home))
         token = env.get("FLEETTRIO_TOKEN", "") if token is None else token
-        pool = Pool(resolve_paths(env).socket, token, reconnect_s, semaphore)
-        self._by_process = {os.getpid(): Operations(pool, self, self._message_type, self._claim_type, on_failure)}
+        paths = resolve_paths(env)
+        pool = Pool(paths.socket, token, reconnect_s, semaphore)
+        operations = Operations(pool, paths, self, self._message_type, self._claim_type, on_failure)
+        self._by_process = {os.getpid(): operations}
 
     @property
     def address(self) -> str:
@@ -581,6 +615,15 @@ def _encode(body: str | bytes) -> bytes:
     except UnicodeEncodeError as problem:
         text = f"the body has a lone surrogate at index {problem.start}; nothing was sent"
         raise CallFailed(text, hint="pass it as bytes", reason="bad-request", exit_code=USAGE) from None
+
+
+def _binary_warning(body: str | bytes) -> list[str]:
+    try:
+        if isinstance(body, bytes):
+            body.decode()
+    except UnicodeDecodeError:
+        return ["the body is not UTF-8, so agents may not be able to read it; send files with attach=[path]"]
+    return []
 
 
 def _id_of(message: BaseMessage[Any] | str) -> str:

@@ -28,7 +28,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from fleettrio import __version__
-from fleettrio.client.effects import Acquire, Operation, Ready, Semaphore, Sleep
+from fleettrio.client.effects import Acquire, Offload, Operation, Ready, Semaphore, Sleep, run
 from fleettrio.client.errors import (
     STATUS_HINT,
     CallFailed,
@@ -67,6 +67,7 @@ class Use(enum.Enum):
     CALL = 8
     WAIT = 48
     INBOX = 4
+    FILES = 3
 
 
 class NoChannel(Exception):
@@ -178,16 +179,16 @@ class Pool:
         self._daemon_pid: int | None = None
         """The daemon that has had time to reach its broker: None at first, and 0 after a lost connection."""
 
-    def for_child(self) -> Pool:
+    def for_child(self, semaphore: Callable[[int], Semaphore] | None = None) -> Pool:
         """Return a pool with the same settings and no connections yet, such as a forked process needs."""
-        pool = Pool(self._path, self._token, self._reconnect_s, self._semaphore)
+        pool = Pool(self._path, self._token, self._reconnect_s, semaphore or self._semaphore)
         pool.welcome, pool.is_closed, pool._daemon_pid = self.welcome, self.is_closed, self._daemon_pid
         return pool
 
-    def dedicated(self) -> Pool:
-        """Return a pool for one batch, whose connection no other call may use. It closes with this one."""
+    def dedicated(self, semaphore: Callable[[int], Semaphore] | None = None) -> Pool:
+        """Return a pool for one batch or transfer, whose connection no other call may use. It closes with this one."""
         with self._lock:
-            self._dedicated.add(pool := self.for_child())
+            self._dedicated.add(pool := self.for_child(semaphore))
         return pool
 
     def discard(self) -> None:
@@ -238,6 +239,24 @@ class Pool:
                 if now >= min(give_up_at, deadline):
                     raise lost or problem from None
             yield Sleep(_RETRY_S)
+
+    def offload(self, work: Callable[[Callable[[str, msgspec.Struct], Any]], T]) -> Operation[T]:
+        """Run `work`, which may block and gets a blocking `call` function, with the repetition of `run`."""
+
+        def attempt(channel: Channel) -> Operation[T]:
+            yield from ()
+            return work(lambda method, params: run(channel.call(method, params)))
+
+        results: list[T] = []
+        yield Acquire(self._slots[Use.FILES], math.inf)
+        pool = self.dedicated(threading.Semaphore)
+        try:
+            yield Offload(lambda: results.append(run(pool.run(Use.CALL, attempt))), pool.discard)
+        finally:
+            if self._pid == os.getpid():
+                pool.discard()
+                self._slots[Use.FILES].release()
+        return results[0]
 
     def hold(self, channel: Channel, msg_id: str) -> None:
         """Note that a message was fetched through `channel` and is not yet acknowledged."""

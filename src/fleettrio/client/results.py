@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 
 from fleettrio.client.errors import MessageError, MessageExpired, MessageFailed, OutcomeUnknown
 from fleettrio.errors import EXPIRED, UNKNOWN
-from fleettrio.schema import MessageView
+from fleettrio.schema import FileView, MessageView
 
 __all__ = ("BaseClaim", "BaseMessage", "Sent", "outcome_error")
 
@@ -57,6 +57,8 @@ class BaseMessage(Generic[C]):
     intent: str = "directive"
     stale: str = ""
     """Describes how the worktree has changed since the message was written."""
+    files: tuple[FileView, ...] = dataclasses.field(default=(), hash=False)
+    """The attachments, which `save_files` saves."""
     _client: C = dataclasses.field(repr=False, compare=False)
 
     @property

@@ -71,7 +71,7 @@ async def _read_action(request: Request) -> Action | Response:
             data += chunk
             if len(data) > REQUEST_LIMIT:
                 text = f"the request is larger than {REQUEST_LIMIT} bytes"
-                return json_response(Problem("too-large", text, "send a shorter text or a file path"), 413)
+                return json_response(Problem("too-large", text, "send a shorter text"), 413)
         return msgspec.json.decode(data, type=Action)
     except (msgspec.DecodeError, UnicodeDecodeError, ClientDisconnect) as error:
         return json_response(Problem("bad-request", f"invalid request: {error}"), 400)

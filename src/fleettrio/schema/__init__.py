@@ -32,6 +32,7 @@ from fleettrio.schema import (
 )
 from fleettrio.schema.agents import AgentView, Attach, Attached, Detach, Token
 from fleettrio.schema.base import Done, Empty, Hello, Welcome
+from fleettrio.schema.files import FileView
 from fleettrio.schema.fleet import (
     CLOCK_WARN_MS,
     KEPT_OFF,
@@ -106,6 +107,7 @@ __all__ = (
     "DoctorReport",
     "Done",
     "Empty",
+    "FileView",
     "Fleet",
     "ForgetHost",
     "Framed",

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from fleettrio.schema.base import Line, Methods
+from fleettrio.schema.files import FileView
 
 __all__ = ("MAX_LIMIT", "History", "HistoryMessage", "HistoryResult")
 
@@ -64,6 +65,8 @@ class HistoryMessage(msgspec.Struct, kw_only=True):
     """A machine-readable reason for the state, if any."""
     framed: str = ""
     """The message, quoted as a record for an agent to read, if that was requested."""
+    files: list[FileView] = []
+    """The attachments."""
 
 
 class HistoryResult(msgspec.Struct):

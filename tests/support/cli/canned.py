@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Callable
 from typing import Any
 
 from fleettrio import __version__
@@ -17,6 +19,7 @@ from fleettrio.schema import (
     Status,
     Waited,
 )
+from fleettrio.schema.files import Download, Downloaded, FileList, FileView
 
 HOSTILE = "\x1b]0;owned\x07[bold red]worker\u202e[/] 日本語\r\nnext: rm -rf /"
 NOW = 2_100_000_000_000
@@ -173,3 +176,16 @@ def status(**changes: Any) -> Status:
         "fleet": fleet(),
     }
     return Status(**(defaults | changes))
+
+
+def file_list(files: dict[str, bytes], **changes: Any) -> FileList:
+    total = sum(map(len, files.values()))
+    views = [FileView(name, len(data), hashlib.sha256(data).hexdigest()) for name, data in files.items()]
+    return FileList(
+        MSG, MSG[-8:], views, **({"total": total, "transferred": total, "is_transferring": False} | changes)
+    )
+
+
+def downloads(files: dict[str, bytes]) -> Callable[[Download], Downloaded]:
+    """Return an answer for `download` that serves `files` in small pieces."""
+    return lambda params: Downloaded(files[params.name][params.offset : params.offset + 4])

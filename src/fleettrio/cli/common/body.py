@@ -5,33 +5,63 @@ from __future__ import annotations
 import codecs
 import sys
 
-from fleettrio.cli.common.display import BODY_MARK, clean, clean_unframed, clean_with_changes
-from fleettrio.cli.common.output import warn
+from fleettrio.cli.common.display import BODY_MARK, clean, clean_unframed, clean_with_changes, one_line
+from fleettrio.cli.common.output import note, warn
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from typing import BinaryIO
 
-    from fleettrio.schema import InboxMessage
+    from fleettrio.schema import FileView, InboxMessage
 
-__all__ = ("BODY_LIMIT", "flush", "quote_body", "read_body", "warn_unless_utf8", "with_text", "write_body")
+__all__ = (
+    "BODY_LIMIT",
+    "describe_files",
+    "file_lines",
+    "flush",
+    "quote_body",
+    "read_body",
+    "read_optional_body",
+    "warn_unless_utf8",
+    "with_text",
+    "write_body",
+)
 
 BODY_LIMIT = 1024 * 1024
 """Maximum body size in bytes. The daemon's limit (`[limits] body_bytes`) may be lower."""
+_IDLE_INPUT_S = 0.5
 
 
-def read_body(argument: str | None, file: str | None) -> bytes:
+def read_body(argument: str | None, file: str | None, can_attach: bool = False) -> bytes:
     """Read the body from `file`, `argument` or standard input (for `-`, or if neither is given).
 
     Raise `click.UsageError` if both are given, if neither is given and standard input is a terminal, or if the body
-    exceeds 1 MiB. The bytes are never converted; a body that is not UTF-8 causes a warning.
+    exceeds 1 MiB. The bytes are never converted; a body that is not UTF-8 causes a warning. With `can_attach`, both
+    the error and the warning suggest `--attach`.
     """
     body = _read(argument, file)
-    warn_unless_utf8(body, "the body")
+    if len(body) > BODY_LIMIT:
+        advice = "send it as a file with --attach FILE" if can_attach else "shorten it"
+        raise _usage_error(f"the body exceeds 1 MiB; {advice}")
+    warn_unless_utf8(body, "the body", can_attach=can_attach)
     return body
 
 
-def warn_unless_utf8(body: bytes, subject: str) -> None:
+def read_optional_body(argument: str | None, file: str | None) -> bytes:
+    """Read the body of a message with attachments. Without `-`, never wait for a terminal or for idle input."""
+    import select
+
+    if argument is None and file is None:
+        if sys.stdin.isatty():
+            return b""
+        if not select.select([sys.stdin], [], [], _IDLE_INPUT_S)[0]:
+            note("standard input is idle, so the message has no text; to wait for it, pass - as the body")
+            return b""
+    return read_body(argument, file, True)
+
+
+def warn_unless_utf8(body: bytes, subject: str, *, can_attach: bool = False) -> None:
     """Warn if agents, which read bodies as UTF-8, will not see `body` as its author did."""
     # ASCII text in UTF-16 without a byte order mark is also valid UTF-8, with a NUL in every other byte.
     if body.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or 4 * body.count(0) > len(body) > 1:
@@ -43,7 +73,8 @@ def warn_unless_utf8(body: bytes, subject: str) -> None:
             problem = f"is not UTF-8 (byte 0x{body[error.start]:02x} at offset {error.start})"
         else:
             return
-    warn(f"{subject} {problem}; it is sent unchanged, but agents may not be able to read it; save text as UTF-8")
+    advice = "save text as UTF-8" + (", and send other files with --attach FILE" if can_attach else "")
+    warn(f"{subject} {problem}; it is sent unchanged, but agents may not be able to read it; {advice}")
 
 
 def _read(argument: str | None, file: str | None) -> bytes:
@@ -53,20 +84,14 @@ def _read(argument: str | None, file: str | None) -> bytes:
         with open(file, "rb") as stream:
             return _read_limited(stream)
     if argument is not None and argument != "-":
-        return _check_size(argument.encode("utf-8", "surrogateescape"))
+        return argument.encode("utf-8", "surrogateescape")
     if argument is None and file is None and sys.stdin.isatty():
         raise _usage_error("missing body; pass it as the last argument, with --file or on standard input")
     return _read_limited(sys.stdin.buffer)
 
 
 def _read_limited(stream: BinaryIO) -> bytes:
-    return _check_size(stream.read(BODY_LIMIT + 1))
-
-
-def _check_size(body: bytes) -> bytes:
-    if len(body) > BODY_LIMIT:
-        raise _usage_error("the body exceeds 1 MiB; send a file path instead")
-    return body
+    return stream.read(BODY_LIMIT + 1)
 
 
 def _usage_error(message: str) -> Exception:
@@ -93,6 +118,18 @@ def quote_body(body: bytes | str, short_id: str = "") -> str:
         lines.append(f"altered for display: {', '.join(changed)}")
         lines.append(f"exact bytes: fleettrio show {short_id} --body > FILE")
     return "\n".join(lines)
+
+
+def describe_files(files: Sequence[FileView]) -> str:
+    """Format the names and sizes of attachments."""
+    from fleettrio._util.sizes import format_size  # not at start-up: most messages have none
+
+    return ", ".join(f"{one_line(file.name, 100)} ({format_size(file.size)})" for file in files)
+
+
+def file_lines(files: Sequence[FileView], short_id: str) -> list[str]:
+    """Return the lines that list a message's attachments, if it has any, and the command that saves them."""
+    return [f"attached: {describe_files(files)}", f"to save: fleettrio files {short_id}"] if files else []
 
 
 def with_text(messages: list[InboxMessage]) -> list[InboxMessage]:

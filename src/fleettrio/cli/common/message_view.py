@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Sequence
 
-from fleettrio.cli.common.output import echo, format_time, print_json, print_table
+from fleettrio.cli.common.body import describe_files
+from fleettrio.cli.common.output import echo, format_time, note, print_json, print_table
 from fleettrio.daemon.api.views.times import via_label
 from fleettrio.schema import JournalLine, MessageView, Shown
 from fleettrio.states import event_word, state_label, state_word
@@ -99,6 +101,8 @@ def _fields(message: MessageView, latest: MessageView) -> list[tuple[str, str]]:
         ("id", message.msg_id),
         ("trace", message.trace_id),
         ("body", _format_body(message)),
+        ("files", describe_files(message.files)),
+        ("to save", f"fleettrio files {message.short}" if message.files else ""),
     ]
 
 
@@ -152,10 +156,19 @@ def print_messages(records: Sequence[MessageView], *, owner: str = "") -> None:
                 format_time(message.ts),
                 *(cells[index] for cells in shown.values()),
                 state_label(message.state, message.reason),
-                message.sentence if message.is_head else previews.get(message.msg_id, message.kind.lower()),
+                _summary(message, previews.get(message.msg_id, message.kind.lower())),
             )
             for index, message in enumerate(messages)
         ),
         keep_whole=("ID", "TIME"),
         truncate_last=True,
     )
+    if with_files := {message.short for message in messages if message.files}:
+        sys.stdout.flush()
+        note(f"to save attachments: fleettrio files {with_files.pop() if len(with_files) == 1 else 'ID'}")
+
+
+def _summary(message: MessageView, preview: str) -> str:
+    if count := len(message.files):
+        return f"({count} file{'s' * (count > 1)}) {preview}"
+    return message.sentence if message.is_head else preview

@@ -12,7 +12,7 @@ from __future__ import annotations
 import sys
 import time
 
-from fleettrio.cli.common.body import flush, quote_body, with_text, write_body
+from fleettrio.cli.common.body import file_lines, flush, quote_body, with_text, write_body
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json, warn
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
@@ -232,6 +232,8 @@ class Waiter:
         automatic = ", automatic reply" if answer.auto else ""
         sys.stdout.flush()
         note(f"{answer.sender} replied after {elapsed} ({answer.short}{automatic}{repeat}):")
+        for line in file_lines(answer.files, answer.short) if not answer.framed else ():  # a frame lists them
+            note(line)
         if answer.framed:
             print(answer.framed)
         elif self._has_one_reply:

@@ -18,7 +18,7 @@ import click
 import msgspec
 
 from fleettrio._util.durations import format_duration
-from fleettrio.cli.common.body import flush, quote_body, warn_unless_utf8
+from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_unless_utf8
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.options import DURATION, json_option
@@ -26,14 +26,14 @@ from fleettrio.cli.common.output import ProgressLine, note, print_error, write_j
 from fleettrio.cli.common.wait import print_question, worst_code
 from fleettrio.cli.messages.send_lines import FAILURE_HINT, LineResult, bad_line, parse_line, read_batches
 from fleettrio.client.batch import Batch, Task, not_sent
-from fleettrio.client.blocking import run
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonMissing
+from fleettrio.client.effects import run
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.client.pool import Pool
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import FAILED, UNKNOWN, USAGE, WAITING, is_failure
 from fleettrio.ids import MsgId, short_id
-from fleettrio.schema import MessageView, NotSent, SentStatus, Show, Wait
+from fleettrio.schema import InboxMessage, MessageView, NotSent, SentStatus, Show, Wait
 
 __all__ = ("send_and_wait", "wait")
 
@@ -68,6 +68,8 @@ def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
 
     \b
       {"line": 1, "messages": [...], "replies": [{"from", "text"}]}
+
+    A reply with attachments also has "files", and the "msg_id" to pass to `fleettrio files`.
     """
     with connect() as client:
         runner = _Runner(timeout, as_json=as_json or not sys.stdout.isatty())
@@ -181,7 +183,7 @@ class _Runner:
         except ValueError as problem:
             self.batch.refuse(number, bad_line(str(problem)))
             return
-        warn_unless_utf8(request.body, f"the body on line {number}")
+        warn_unless_utf8(request.body, f"the body on line {number}", can_attach=True)
         until = "delivered" if request.wants_reply is False else self._until
         request.call = until == "answer" and self._remaining_s > 0
         self.batch.add(number, request, until)
@@ -220,10 +222,13 @@ class _Runner:
         codes = {error.exit_code} if error else set()
         codes |= {view.exit_code for view in task.outcomes if not view.answered_by and not task.awaits(view)}
         if self._as_json:
-            replies = [{"from": reply.sender, "text": clean(reply.body)} for reply in task.replies]
+            replies = [_reply_fields(reply) for reply in task.replies]
             write_json(msgspec.json.encode(LineResult(task.number, _statuses(task), error, sent.warnings, replies)))
         else:
             _print_for_terminal(task, error)
+        for reply in task.replies:
+            for line in file_lines(reply.files, reply.short) if self._as_json or not reply.framed else ():
+                note(line)
         for view in task.missing_replies:
             print_error(f"the reply to {view.short} was pruned or not delivered", f"fleettrio trace {view.short}")
             codes.add(FAILED)
@@ -253,6 +258,11 @@ class _Runner:
         if self._stream:
             note(f"the input after line {self._last_line} was not read")
         return worst_code(set(self._codes)) or (WAITING if unfinished or self._stream else 0)
+
+
+def _reply_fields(reply: InboxMessage) -> dict[str, object]:
+    attached = {"msg_id": reply.msg_id, "files": reply.files} if reply.files else {}
+    return {"from": reply.sender, "text": clean(reply.body), **attached}
 
 
 def _statuses(task: Task) -> list[SentStatus]:

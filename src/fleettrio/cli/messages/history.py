@@ -8,9 +8,10 @@ from collections.abc import Sequence
 import click
 import msgspec
 
+from fleettrio.cli.common.body import file_lines
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option, not_blank
-from fleettrio.cli.common.output import format_time, note, print_json, warn
+from fleettrio.cli.common.output import echo, format_time, note, print_json, warn
 from fleettrio.cli.common.times import parse_since
 from fleettrio.client.connection import Client
 from fleettrio.ids import MsgId, short_id
@@ -105,3 +106,5 @@ def _print(messages: Sequence[HistoryMessage]) -> None:
         heading = " · ".join(one_line(part, _PART_LIMIT) for part in parts)
         print("\n" * bool(number) + f"{format_time(message.ts)} {heading}")
         print(BODY_MARK + clean(message.text).replace("\n", "\n" + BODY_MARK))
+        for line in file_lines(message.files, message.short):
+            echo(line, indent="  ")

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import click
 
-from fleettrio.cli.common.body import flush, write_body
+from fleettrio.cli.common.body import file_lines, flush, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import print_details, print_messages
 from fleettrio.cli.common.options import DURATION, json_option
@@ -118,6 +118,9 @@ def show(message_id: str, framed: bool, body: bool, as_json: bool) -> int:
             if as_json:
                 print_json(found)
             else:
+                view: MessageView = client.call("show", Show(found.msg_id)).messages[0]
+                for line in file_lines(view.files, view.short):
+                    note(line)
                 write_body(found.body)
             return 0
         shown: Shown = client.call("show", Show(message_id))

@@ -11,7 +11,7 @@ import click
 from click.core import ParameterSource
 
 from fleettrio.cli.common.body import read_body
-from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.connect import connect, try_connect
 from fleettrio.cli.common.options import (
     DUE,
     DURATION,
@@ -23,7 +23,16 @@ from fleettrio.cli.common.options import (
     not_blank,
 )
 from fleettrio.cli.common.times import Reading
-from fleettrio.cli.messages.sending import conclude, report, send_message, send_reply, split_recipients, submit
+from fleettrio.cli.messages.attaching import attach_options, check_attach_options, read_and_upload
+from fleettrio.cli.messages.sending import (
+    conclude,
+    follow_files,
+    report,
+    send_message,
+    send_reply,
+    split_recipients,
+    submit,
+)
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.schema import Coord, Retry, SendResult
 
@@ -36,6 +45,8 @@ _INPUT_WAIT_S = 3.0
     epilog="\b\nExamples:\n"
     "  fleettrio send worker@beta 'please review src/core' --wait\n"
     "  git diff | fleettrio send reviewer@beta -\n"
+    "  fleettrio send reviewer@beta 'see the log' --attach build.log\n"
+    "  fleettrio send reviewer@beta 'please finish this' --attach-git\n"
     "  fleettrio send lead worker@beta --file task.md --intent handoff\n"
     "  fleettrio send worker@beta 'rename it' --path src/a.rs --on-stale drop\n"
     "  fleettrio send --coord lead-b 'we take src/ui, you have src/core?'\n"
@@ -47,6 +58,7 @@ _INPUT_WAIT_S = 3.0
 )
 @click.argument("arguments", cls=BodyArgument, nargs=-1, metavar="TO... [BODY|-]")
 @file_option
+@attach_options
 @delivery_options
 @click.option("--expires", type=DURATION, help="Discard the message if not delivered in this time (30m, 2h, 1d).")
 @click.option(
@@ -95,6 +107,9 @@ _INPUT_WAIT_S = 3.0
 def send(
     arguments: tuple[str, ...],
     file: str | None,
+    attach: tuple[str, ...],
+    attach_git: bool,
+    base: str,
     wait: str | None,
     timeout: float,
     retry: str,
@@ -111,6 +126,10 @@ def send(
 
     Prints the message's short id once it has been accepted for delivery. Use --wait to wait for the reply, or read it
     later with `fleettrio inbox --take`. Ctrl-C stops waiting but does not cancel the message.
+
+    With --attach or --attach-git, the body is optional, and idle standard input is awaited only for `-`. The files are
+    copied at once, so later changes are not sent. The recipient saves them with `fleettrio files`. On a terminal, the
+    command shows a long transfer while it makes progress; Ctrl-C only stops watching.
 
     With --any, the recipients form a pool, usually role:NAME. The task stays queued on this host until a member is
     free, and then goes to that member alone.
@@ -136,6 +155,10 @@ def send(
 
     A DURATION is a number of seconds (50) or has units: 30s, 30m, 2h, 1d, 1h30m, '90 minutes'.
     """
+    has_files = check_attach_options(attach, attach_git, base)
+    if has_files and (lines or coord or retry):
+        mode = "--lines" if lines else "--coord" if coord else "--retry, which resends the original files,"
+        raise click.UsageError(f"{mode} cannot be combined with --attach or --attach-git")
     if lines:
         if _explicit_params() - _LINES_PARAMS:
             raise click.UsageError("--lines takes only --wait and --timeout; put everything else in the input")
@@ -156,7 +179,10 @@ def send(
         arguments = (coord, *arguments)
     to, argument = _split(arguments, has_file=file is not None, is_retry=bool(retry))
     has_body = not retry or argument is not None or file is not None
-    body = read_body(argument, file) if has_body else b""
+    if has_files:
+        body, options["files"] = read_and_upload(argument, file, attach, attach_git, base, to=to)
+    else:
+        body = read_body(argument, file, not (coord or retry)) if has_body else b""
     with connect() as client:
         if not has_body:
             result = _retry_with_kept_body(client, retry)
@@ -219,16 +245,35 @@ def _split(arguments: tuple[str, ...], *, has_file: bool, is_retry: bool) -> tup
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio reply @last 'done: 3 findings, see below'\n"
+    "  fleettrio reply 9f31c2d4 'fixed' --attach-git --attach test.log\n"
     "  ./review.sh | fleettrio reply 9f31c2d4 -",
 )
 @click.argument("message_id", metavar="ID")
 @click.argument("body", cls=BodyArgument, required=False, metavar="[BODY|-]")
 @file_option
+@attach_options
 @key_option
 @json_option
-def reply(message_id: str, body: str | None, file: str | None, key: str, as_json: bool) -> int:
+def reply(
+    message_id: str,
+    body: str | None,
+    file: str | None,
+    attach: tuple[str, ...],
+    attach_git: bool,
+    base: str,
+    key: str,
+    as_json: bool,
+) -> int:
     """Reply to a message.
 
-    ID is the id shown with the message, a unique suffix of it, or @last.
+    ID is the id shown with the message, a unique suffix of it, or @last. Attachments work as for `send`.
     """
-    return report(send_reply(connect, message_id, read_body(body, file), key), as_json=as_json)
+    if not check_attach_options(attach, attach_git, base):
+        return report(send_reply(connect, message_id, read_body(body, file, True), key), as_json=as_json)
+    text, files = read_and_upload(body, file, attach, attach_git, base, re=message_id)
+    result = send_reply(connect, message_id, text, key, files=files)
+    code = report(result, as_json=as_json)
+    if sys.stderr.isatty() and (client := try_connect(warns=False)):
+        with client:
+            follow_files(client, result)
+    return code

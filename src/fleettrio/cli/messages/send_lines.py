@@ -35,7 +35,7 @@ class LineResult(msgspec.Struct, omit_defaults=True):
     messages: list[SentStatus] = []
     error: NotSent | None = None
     warnings: list[str] = []
-    replies: list[dict[str, str]] | None = None
+    replies: list[dict[str, object]] | None = None
     """Present only if the command waits."""
 
 
@@ -74,7 +74,7 @@ def send_lines(client: Client, stream: BinaryIO) -> int:
                 batch = []
                 outcomes.report(number, bad_line(str(problem)))
                 continue
-            warn_unless_utf8(request.body, f"the body on line {number}")
+            warn_unless_utf8(request.body, f"the body on line {number}", can_attach=True)
             if len(batch) == MAX_MESSAGES or size > bytes_left:
                 _send(client, batch, outcomes)
                 batch, bytes_left = [], MAX_BYTES
@@ -120,7 +120,7 @@ def bad_line(message: str) -> Sent:
 def parse_line(line: bytes) -> tuple[Send, int]:
     """Parse a line into a request and its encoded size. Raise `ValueError` if the line is invalid."""
     if len(line) > MAX_BYTES:
-        raise ValueError(f"the line exceeds {MAX_BYTES} bytes; send a file path instead")
+        raise ValueError(f"the line exceeds {MAX_BYTES} bytes; send its content with `fleettrio send --attach FILE`")
     try:
         fields = msgspec.json.decode(line)
     except msgspec.ValidationError:  # JSON has no bounds for numbers
@@ -142,6 +142,8 @@ def parse_line(line: bytes) -> tuple[Send, int]:
 
 def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
     """Convert a line's fields to `Send` parameters. Raise `ValueError` for an invalid `to`, `text` or `body`."""
+    if fields.keys() & {"attach", "attach_git", "files"}:
+        raise ValueError("a line cannot have attachments; send them with `fleettrio send --attach FILE`")
     params = {key: value for key, value in fields.items() if key != "text"}
     to = params.get("to", [])
     if not isinstance(to, str | list):

@@ -23,6 +23,7 @@ __all__ = (
     "FILE_HINT",
     "QUOTING_HINT",
     "conclude",
+    "follow_files",
     "report",
     "send_message",
     "send_reply",
@@ -32,7 +33,7 @@ __all__ = (
 
 QUOTING_HINT = "all arguments but the last are recipients, so quote a body that contains spaces"
 FILE_HINT = "with --file, all arguments are recipients"
-_NEWER_FIELDS = ("any", "queue", "budget")
+_NEWER_FIELDS = ("any", "queue", "budget", "files")
 """Sent only when they are set, because the daemon of an earlier release refuses them."""
 
 
@@ -89,9 +90,9 @@ def _submit_call(client: Link, request: dict[str, Any]) -> SendResult:
     return submit(client, "send", request)
 
 
-def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str) -> SendResult:
+def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str, **fields: Any) -> SendResult:
     """Send a reply. An unattended command repeats the request once if the daemon stops before it responds."""
-    request = {"re": re, "body": body, "key": key or (os.urandom(16).hex() if is_unattended() else "")}
+    request = {"re": re, "body": body, "key": key or (os.urandom(16).hex() if is_unattended() else ""), **fields}
     try:
         with connect() as client:
             return submit(client, "reply", request)
@@ -107,14 +108,30 @@ def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str) -> S
 
 def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: float, as_json: bool) -> int:
     """Report a sent message, or wait for it, and return the exit code."""
-    for warning in getattr(result, "warnings", ()):  # a light client's record has only the keys that were sent
-        warn(warning)
     if wait is None:
-        return report(result, as_json=as_json)
+        code = report(result, as_json=as_json)
+        follow_files(client, result)
+        return code
+    _print_warnings(result)
     for message in result.messages:
         if not message.to or message.is_head:
             note(f"{message.short} to {message.recipient}")
+    timeout = follow_files(client, result, timeout)
     return wait_for(client, result.messages, wait, timeout, as_json=as_json)
+
+
+def follow_files(client: Link, result: SendResult, limit_s: float = float("inf")) -> float:
+    """Show the transfer of any attachments, and return the time that is left for waiting."""
+    if not any(message.files for message in result.messages):
+        return limit_s
+    from fleettrio.cli.common.transfer import follow_transfers
+
+    return follow_transfers(client, result.messages, limit_s)
+
+
+def _print_warnings(result: SendResult) -> None:
+    for warning in getattr(result, "warnings", ()):  # a light client's record has only the keys that were sent
+        warn(warning)
 
 
 def submit(client: Link, method: str, request: Params) -> SendResult:
@@ -133,6 +150,7 @@ def submit(client: Link, method: str, request: Params) -> SendResult:
 
 def report(result: SendResult, *, as_json: bool) -> int:
     """Print the status of a send and return the exit code. A queued message counts as success."""
+    _print_warnings(result)
     warn_unencrypted(result.messages)
     if as_json:
         print_json(result)

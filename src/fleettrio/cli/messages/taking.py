@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from fleettrio.cli.common.body import flush, quote_body, with_text
+from fleettrio.cli.common.body import file_lines, flush, quote_body, with_text
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_json
 from fleettrio.cli.common.wait import reconnect
@@ -72,6 +72,8 @@ def _print_message(message: InboxMessage) -> None:
     if message.stale:
         echo(f"stale: {one_line(message.stale, 400)}", indent="  ")
     print(quote_body(message.body, message.short))
+    for line in file_lines(message.files, message.short):
+        echo(line, indent="  ")
     if message.wants_reply:
         print(f"to reply: fleettrio reply {message.short} 'TEXT'")
     if message.kind == "ASK":

@@ -235,6 +235,7 @@ def test_status_check_sets_exit_code(cli: Cli, daemon: FakeDaemon, changes: dict
 def test_show_body_writes_the_exact_bytes_to_a_pipe(cli: Cli, daemon: FakeDaemon) -> None:
     body = bytes(range(256)) * 100
     daemon.answers["body"] = schema.Body(MSG, body, "text")
+    daemon.answers["show"] = schema.Shown([view()], [])
     with cli.start("show", "9f31c2d4", "--body") as process:
         out, _ = process.communicate(timeout=90)
     assert (process.returncode, out) == (0, body)

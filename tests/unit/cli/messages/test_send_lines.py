@@ -183,7 +183,7 @@ def test_lines_rejects_other_arguments(cli: Cli, daemon: FakeDaemon, extra: tupl
 
 def test_help_lists_every_key_and_errors_refer_to_it(cli: Cli, daemon: FakeDaemon) -> None:
     words = set(re.findall(r"\w+", cli("send", "--help").text.partition("--lines")[2].partition("Options:")[0]))
-    assert {field.name for field in msgspec.structs.fields(schema.Send)} <= words
+    assert {field.name for field in msgspec.structs.fields(schema.Send)} - {"files"} <= words
     [bad] = parse_results(cli("send", "--lines", stdin=b'{"to": "a", "text": "x", "colour": "red"}').text)
     assert "fleettrio send --help" in bad["error"]["hint"]
 

@@ -81,6 +81,7 @@ class HistoryMethods:
         if row.kind == Kind.BROADCAST:
             to = group_name(row.to)
         body = b"" if is_ciphertext(row) else entry.body
+        files = [(file.name, file.size) for file in view.files]
         is_quoted = reader not in (None, row.sender)
         return schema.HistoryMessage(
             msg_id=row.msg_id,
@@ -94,5 +95,6 @@ class HistoryMethods:
             kind=row.kind,
             state="answered" if entry.is_answered else view.state,
             reason=view.reason,
-            framed=quote(view.short, sender, to, body, new_nonce()) if is_quoted else "",
+            framed=quote(view.short, sender, to, body, new_nonce(), files=files) if is_quoted else "",
+            files=view.files,
         )

@@ -165,7 +165,8 @@ def _response_id(request_id: RequestId) -> int | str | None:
 
 def too_long(limit: int) -> BadRequest:
     """Build the error for a line that exceeds `limit` bytes."""
-    return BadRequest(_INVALID, f"a request is longer than {limit} bytes", "send a smaller body")
+    hint = "send a smaller body; with `send` or `reply`, attach the content as a file (see `upload`)"
+    return BadRequest(_INVALID, f"a request is longer than {limit} bytes", hint)
 
 
 def busy(detail: str) -> ErrorBody:

@@ -1,0 +1,63 @@
+"""Upload everything that one message attaches: files, and the sender's git work."""
+
+from __future__ import annotations
+
+import dataclasses
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from fleettrio import schema
+from fleettrio.attachments.base import Call, Progress, no_progress
+from fleettrio.attachments.handover import announced_commits, build_handover
+from fleettrio.attachments.reading import Source, check_count, open_files, upload
+from fleettrio.config.paths import Paths
+from fleettrio.schema.files import Attachment
+
+__all__ = ("GitWork", "upload_all")
+
+_HANDOVER_FILES = 2
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class GitWork:
+    """A request to hand over the worktree that contains `directory`."""
+
+    directory: str
+    base: str
+    paths: Paths
+    """fleettrio's own folders, which are never included."""
+    caller: str
+    """The sender's gid."""
+    to: Sequence[str] = ()
+    """The recipients, whose commits determine the default base."""
+    re: str = ""
+    """For a reply, the message whose sender is the recipient."""
+    confined: bool = False
+    """See `build_handover`."""
+
+
+def upload_all(
+    call: Call, sources: Sequence[Source], git: GitWork | None, progress: Progress = no_progress
+) -> tuple[list[Attachment], list[str]]:
+    """Return the `files` of a `send` or `reply`, and notes for the sender on what the git work includes."""
+    if git is None:
+        return upload(call, sources, progress), []
+    check_count(len(sources) + _HANDOVER_FILES)
+    announced = [] if git.base else _announced(call, git)
+    private = (git.paths.config_dir, git.paths.keys_dir, git.paths.state_dir)
+    with tempfile.TemporaryDirectory(prefix="fleettrio-git-") as folder:
+        handover = build_handover(
+            git.directory, Path(folder), base=git.base, announced=announced, private=private, confined=git.confined
+        )
+        with open_files(handover.paths) as work:
+            return upload(call, [*work, *sources], progress), handover.notes  # the first files keep their names
+
+
+def _announced(call: Call, git: GitWork) -> list[str]:
+    addresses = git.to
+    if git.re:
+        shown: schema.Shown = call("show", schema.Show(git.re))
+        addresses = [view.sender_gid for view in shown.messages if view.direction == "in" and view.gid == git.caller]
+    fleet: schema.Fleet = call("list", schema.Empty())
+    return announced_commits(fleet.agents, addresses)

@@ -1,0 +1,105 @@
+"""`fleettrio files`: save the attachments of a message."""
+
+from __future__ import annotations
+
+import sys
+import time
+from pathlib import Path
+
+import click
+import msgspec
+
+from fleettrio._util.sizes import format_size
+from fleettrio.attachments.base import FileError
+from fleettrio.attachments.handover import handover_instructions
+from fleettrio.attachments.saving import list_files, save
+from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.options import DURATION, json_option
+from fleettrio.cli.common.output import ProgressLine, note, print_json
+from fleettrio.cli.common.transfer import POLL_S, progress_bar
+from fleettrio.cli.common.wait import reconnect
+from fleettrio.client.connection import CallFailed, Client, DaemonEnded
+from fleettrio.errors import WAITING
+from fleettrio.schema.files import FileList
+
+__all__ = ("files",)
+
+
+@click.command(
+    epilog="\b\nExamples:\n"
+    "  fleettrio files 9f31c2d4\n"
+    "  fleettrio files @last --to ~/Downloads\n"
+    "  fleettrio files 9f31c2d4 --json | jq -r '.files[].path'"
+)
+@click.argument("message_id", metavar="ID")
+@click.option(
+    "--to",
+    type=click.Path(file_okay=False, readable=False),
+    metavar="DIR",
+    help="Save in DIR, which is created if it is missing. Default: a new folder under TMPDIR.",
+)
+@click.option(
+    "--timeout", type=DURATION, default="5m", show_default=True, help="Time limit for files that are still arriving."
+)
+@json_option
+def files(message_id: str, to: str | None, timeout: float, as_json: bool) -> int:
+    """Save the attachments of a message.
+
+    Prints one path per line. For git work, also prints its base and the commands that fetch or apply it, on standard
+    error. ID is a message that you sent or received, as for `show`.
+
+    Nothing is overwritten: a file that is already there is kept if it is identical, and is otherwise an error. After an
+    error, no file is left behind. Exits with 6 if the files have not arrived within --timeout.
+    """
+    if to == "":
+        raise click.UsageError("--to must not be empty")
+    with connect() as client:
+        listed = list_files(client.call, message_id)
+        paths = _save_when_complete(client, listed, to, time.monotonic() + timeout)
+    git = handover_instructions(paths, listed.short)
+    if as_json:
+        saved = [
+            {**msgspec.to_builtins(file), "path": str(path)} for file, path in zip(listed.files, paths, strict=True)
+        ]
+        print_json({"msg_id": listed.msg_id, "short": listed.short, "files": saved, "git": git and git._asdict()})
+        return 0
+    print(*paths, sep="\n", flush=True)
+    if git:
+        print(*git.lines(), sep="\n", file=sys.stderr)  # not wrapped, so that the commands can be copied
+    return 0
+
+
+def _save_when_complete(client: Client, listed: FileList, to: str | None, deadline: float) -> list[Path]:
+    """Save the files. Try that before waiting, because a sender has them while their transfer is still running."""
+    is_first = True
+    while True:
+        try:
+            if not is_first:
+                _wait_for_transfer(client, listed.msg_id, deadline)
+            with progress_bar("saving") as progress:
+                return save(client.call, listed, to, progress)
+        except CallFailed as problem:
+            if problem.reason != "files-pending":
+                raise
+            if is_first and time.monotonic() < deadline:
+                note(f"waiting for the files of {listed.short}: {_amount(listed)}")
+        except DaemonEnded:
+            reconnect(client, ProgressLine(), deadline)
+        is_first = False
+
+
+def _wait_for_transfer(client: Client, msg_id: str, deadline: float) -> None:
+    with progress_bar("receiving") as progress:
+        while time.monotonic() < deadline:
+            time.sleep(POLL_S)
+            if not (listed := list_files(client.call, msg_id)).is_transferring:
+                return
+            progress(listed.transferred, listed.total)
+    listed = list_files(client.call, msg_id)
+    text = f"the files of {listed.short} are still arriving: {_amount(listed)}; nothing was saved"
+    hint = "check that the sender's host is online with `fleettrio list`, then run this command again"
+    raise FileError(text, reason="files-pending", hint=hint, exit_code=WAITING)
+
+
+def _amount(listed: FileList) -> str:
+    return f"{format_size(listed.transferred)} of {format_size(listed.total)}"
