@@ -5,7 +5,7 @@ Uncommitted changes and untracked, unignored files become one commit on top of H
 Invariants:
 1. The sender's worktree, index, refs and objects do not change, and no program that git is configured with runs.
 2. The same worktree and base give the same bytes, so a send can be repeated with its idempotency key.
-3. Whatever is left out is named in a note.
+3. A note names each change that is left out.
 4. The recipient's side runs no git command. It reads the bundle's header and suggests commands.
 """
 
@@ -182,12 +182,13 @@ def _merge_base(repo: ScratchRepository, commit: str) -> str:
 def _stage(repo: ScratchRepository, private: list[Path], into: Path) -> dict[str, Collection[str]]:
     """Update the temporary index from the worktree. Return the paths that need a note, by the text of the note."""
     changed, untracked = repo.changes()
-    untracked = [path for path in untracked if not _is_below(repo.tree, path, [into])]
+    in_output, in_private = _prefixes(repo.tree, [into]), _prefixes(repo.tree, private)
+    untracked = [path for path in untracked if not path.casefold().startswith(in_output)]
     deleted = {path for path, (mode, _) in changed.items() if mode == _ABSENT}
     conflicts = {path for path, (_, status) in changed.items() if status == "U"}
     written = {*changed, *untracked} - deleted
     nested = {path for path in written if path.endswith("/") or changed.get(path, ("",))[0] == SUBMODULE}
-    secret = {path for path in written if _is_below(repo.tree, path, private)}
+    secret = {path for path in written if path.casefold().startswith(in_private)}
     # Without its filter, such a file would be committed as plain text (git-crypt) or in full (Git LFS).
     filtered = _filtered(repo, written - nested - secret)
     omitted = nested | secret | filtered
@@ -206,10 +207,10 @@ def _stage(repo: ScratchRepository, private: list[Path], into: Path) -> dict[str
     }
 
 
-def _is_below(tree: Path, path: str, folders: Iterable[Path]) -> bool:
-    """Return whether `path` is in one of the `folders` that are inside `tree`. Case may not matter to the disk."""
-    inside = (folder for folder in folders if f"{folder}/".casefold().startswith(f"{tree}/".casefold()))
-    return f"{tree}/{path}/".casefold().startswith(tuple(f"{folder}/".casefold() for folder in inside))
+def _prefixes(tree: Path, folders: Iterable[Path]) -> tuple[str, ...]:
+    """Return the case-folded path prefixes of those `folders` that are in `tree`. The disk may ignore case."""
+    top, *others = (os.path.join(folder, "").casefold() for folder in (tree, *folders))
+    return tuple(folder.removeprefix(top) for folder in others if folder.startswith(top))
 
 
 def _filtered(repo: ScratchRepository, paths: Iterable[str], only: str = "") -> set[str]:

@@ -58,8 +58,8 @@ class ScratchRepository:
         scratch = Path(tempfile.mkdtemp(dir=folder))
         copied = (f"{key}={self.settings[key]}" for key in _COPIED_SETTINGS if key in self.settings)
         self._options = [f"--git-dir={scratch}", "--work-tree=.", *(part for one in copied for part in ("-c", one))]
-        init = ("init", "-q", "--bare", "--template=", f"--object-format={self.object_format}", str(scratch))
-        self._run((), init, git_environment(str(tree)))
+        env = git_environment(str(tree)) | {"GIT_DEFAULT_HASH": self.object_format}
+        self._run((), ("init", "-q", "--bare", "--template=", str(scratch)), env)
         # `init` describes the temporary folder's file system, which may differ from the worktree's.
         defaults = "[core]\nbare = false\nfilemode = true\nsymlinks = true\nignorecase = false\nsplitIndex = false\n"
         (scratch / "config").write_text((scratch / "config").read_text() + defaults)
