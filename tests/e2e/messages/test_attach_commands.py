@@ -44,6 +44,12 @@ def test_each_recipient_saves_the_contents_at_the_time_of_the_send(host, log, tm
         assert (tmp_path / name / "build_log.txt").read_bytes() == data
 
 
+def test_a_scheduled_message_lists_its_files(host, log):
+    (message,) = json.loads(host.ok("send", "human", "--after", "1h", "--attach", str(log), "--json").out)["messages"]
+    shown = host.ok("show", message["short"]).text
+    assert (message["files"][0]["name"] in shown, "fleettrio files" in shown) == (True, False)
+
+
 def test_a_key_covers_the_files(host, log):
     token = attach(host, "keyed")
     command = ("send", "keyed", "text", "--attach", str(log), "--key", "once")

@@ -102,8 +102,13 @@ def _fields(message: MessageView, latest: MessageView) -> list[tuple[str, str]]:
         ("trace", message.trace_id),
         ("body", _format_body(message)),
         ("files", describe_files(message.files)),
-        ("to save", f"fleettrio files {message.short}" if message.files else ""),
+        ("to save", f"fleettrio files {message.short}" if _can_save(message) else ""),
     ]
+
+
+def _can_save(message: MessageView) -> bool:
+    """Return whether `files` can save anything. A scheduled message, which has no expiry yet, is unknown to it."""
+    return bool(message.files and message.expires_at)
 
 
 def _format_body(message: MessageView) -> str:
@@ -163,7 +168,7 @@ def print_messages(records: Sequence[MessageView], *, owner: str = "") -> None:
         keep_whole=("ID", "TIME"),
         truncate_last=True,
     )
-    if with_files := {message.short for message in messages if message.files}:
+    if with_files := {message.short for message in messages if _can_save(message)}:
         sys.stdout.flush()
         note(f"to save attachments: fleettrio files {with_files.pop() if len(with_files) == 1 else 'ID'}")
 

@@ -75,8 +75,8 @@ def follow_transfers(client: Link, sent: Sequence[MessageView], limit_s: float) 
     leaving = [view for view in sent if view.state not in ("scheduled", "queued") and not is_failure(view.exit_code)]
     try:
         for view in leaving if sys.stderr.isatty() else ():
-            if _follow(client, view, deadline):
-                note(f"{view.short}: its files are transferred in the background while both hosts are online")
+            if status := _follow(client, view, deadline):
+                note(f"{view.short}: {status}")
     except KeyboardInterrupt:
         note("stopped watching; the transfer continues")
         return 0.0
@@ -85,16 +85,23 @@ def follow_transfers(client: Link, sent: Sequence[MessageView], limit_s: float) 
     return deadline - time.monotonic()
 
 
-def _follow(client: Link, view: MessageView, deadline: float) -> bool:
-    """Show one transfer until it ends or stalls, and return whether it is unfinished."""
+def _follow(client: Link, view: MessageView, deadline: float) -> str:
+    """Show one transfer until it ends or stalls, and return its status. That is empty if it had already ended."""
     transferred, stalled_at = -1, math.inf
     with progress_bar(f"sending to {one_line(view.recipient, 24)}") as progress:
         while time.monotonic() < min(deadline, stalled_at):
             listed: FileList = client.call("files", FilesOf(view.msg_id))
             if not listed.is_transferring:
-                return False
+                if transferred < 0:
+                    return ""
+                is_complete = listed.transferred == listed.total
+                return (
+                    "its files have been sent"
+                    if is_complete
+                    else f"the transfer ended; see `fleettrio show {view.short}`"
+                )
             if listed.transferred > transferred:
                 transferred, stalled_at = listed.transferred, time.monotonic() + _STALL_S
             progress(listed.transferred, listed.total)
             time.sleep(POLL_S)
-    return True
+    return "the transfer continues in the background while both hosts are online"

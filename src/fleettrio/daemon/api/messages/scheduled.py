@@ -8,6 +8,7 @@ from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.requests import ScheduleCancelled
 from fleettrio.core.model.rows import ScheduledJob
 from fleettrio.core.outbound.scheduler import SEND, Scheduler
+from fleettrio.daemon.api.views.files import file_views
 from fleettrio.daemon.api.views.messages import PREVIEW
 from fleettrio.daemon.api.views.times import dated
 from fleettrio.daemon.runtime.executor import Executor
@@ -92,6 +93,7 @@ class ScheduledSends:
                     sender_gid=job.sender,
                     pool=pool,
                     preview=one_line(body[:400], PREVIEW),
+                    files=file_views(Scheduler.files(job)),
                 )
             )
         return views
