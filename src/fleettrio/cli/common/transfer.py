@@ -27,7 +27,7 @@ POLL_S = 0.2
 _DELAY_S = 0.3
 """Shorter work gets no progress bar."""
 _STALL_S = 5.0
-"""How long `send` watches a transfer that makes no progress."""
+"""The time without progress after which `send` stops watching a transfer."""
 
 
 @contextlib.contextmanager

@@ -9,11 +9,14 @@ import msgspec
 import pytest
 
 from fleettrio import schema
+from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.ignored import RULES, warn_about_ignored_options
 from fleettrio.cli.main import cli as root
 from fleettrio.schema.claims import Claimed, Claims
+from fleettrio.schema.files import Uploaded
 from fleettrio.schema.pauses import Paused
 from tests.support.cli.canned import MSG, TRACE, answered, sent, view
+from tests.support.repositories import Repo
 
 COMMANDS = {
     "send": ["w"],
@@ -38,6 +41,8 @@ VALUES = {
     "--reply": "nag",
     "--pane": "%3",
     "--file": __file__,
+    "--attach": __file__,
+    "--base": "HEAD",
 }
 IMPLIED = {("send", "--lines", "--json"), ("broadcast", "--wait", "--reply")}
 """The first option already does what the second one asks for."""
@@ -71,6 +76,7 @@ def answering(daemon, monkeypatch):
         "send_many": schema.SentMany([schema.Sent()]),
         "ask": schema.Waited(False, [view()], [], 0),
         "wait": answered(),
+        "upload": Uploaded("handle"),
         "confirm": schema.Done(),
         "inbox": schema.InboxRows("human", [view()], 1),
         "pull": schema.Pulled([], 0),
@@ -94,7 +100,11 @@ def without_elapsed_time(params):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", COMMANDS)
-def test_no_option_is_silently_ignored_beside_another(cli, answering, name):
+def test_no_option_is_silently_ignored_beside_another(cli, answering, name, tmp_path, monkeypatch):
+    Repo.new(tmp_path / "repo", a_txt="old").write(0, a_txt="new")
+    monkeypatch.chdir(tmp_path / "repo")
+    monkeypatch.setattr("fleettrio.cli.messages.attaching.read_optional_body", read_body)  # `select` needs a real file
+
     def outcome(*options):
         answering.calls.clear()
         result = cli(name, *COMMANDS[name], *options, stdin=b'{"to": "w", "text": "x"}')
