@@ -443,7 +443,9 @@ class Components:
         )
 
     def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
-        self.alerts = OperatorAlerts(settings.me, self.roster, self.link, self.timers, settings.notify_on)
+        self.alerts = OperatorAlerts(
+            settings.me, self.roster, self.link, self.files.receiver, self.timers, settings.notify_on
+        )
         self.failures = Failures(self.outbox, restored.unreported)
         self.operator_activity = OperatorActivity(settings.operator_seen_at)
         jobs = [job for job in restored.jobs if job.what == NUDGE]

@@ -145,6 +145,8 @@ class Status(msgspec.Struct, kw_only=True):
     """The failing checks from which `problems` is derived."""
     build: str = ""
     """A checksum of the daemon's source files at start-up. Empty before release 0.3.0."""
+    files_bytes: int = 0
+    """The space that stored attachments use."""
 
 
 class ForgetHost(msgspec.Struct, forbid_unknown_fields=True):

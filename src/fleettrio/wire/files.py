@@ -36,7 +36,6 @@ __all__ = (
     "contents_of",
     "decode_files",
     "encode_files",
-    "format_size",
     "is_file_name",
     "safe_names",
     "total_size",
@@ -146,14 +145,6 @@ def contents_of(field: bytes) -> list[Content]:
 def total_size(field: bytes) -> int:
     """Return the number of bytes that a `files` field takes to transfer."""
     return sum(content.size for content in contents_of(field))
-
-
-def format_size(size: int) -> str:
-    """Format a number of bytes for people, such as `512 bytes` or `4.2 MiB`."""
-    for shift, unit in ((30, "GiB"), (20, "MiB"), (10, "KiB")):
-        if size >> shift:
-            return f"{size / (1 << shift):.1f}".removesuffix(".0") + f" {unit}"
-    return "1 byte" if size == 1 else f"{size} bytes"
 
 
 class Chunk(msgspec.Struct, frozen=True, gc=False):

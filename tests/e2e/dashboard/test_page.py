@@ -15,6 +15,7 @@ from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import delete_queue, replace_queue
+from tests.support.e2e.calls import send
 from tests.support.hostile_corpus import HOSTILE, leaks
 
 MARKUP = (
@@ -176,6 +177,17 @@ def test_agent_is_paused_and_resumed(fleet, page, host):
     press(row, "resume")
     assert [message.body for message in worker.take()] == [b"later"]
     expect(badge(row, "paused")).to_have_count(0)
+
+
+def test_conversation_lists_attachments_as_text(fleet, page):
+    with fleet["alpha"].client() as client:
+        handle = client.call("upload", {"size": len(MARKUP[0]), "data": MARKUP[0].encode()}).handle
+    message = send(fleet["alpha"], Agent(fleet, "beta").address, files=[{"handle": handle, "name": "page.html"}])
+    open_conversation(page, message)
+    listed = page.locator(f"[data-message='{message.msg_id}'] .attachments")
+    expect(listed).to_contain_text(f"page.html ({len(MARKUP[0])} bytes)")
+    expect(listed.locator("code")).to_have_text(f"fleettrio files {message.short}")
+    expect(listed.locator("a, img")).to_have_count(0)
 
 
 def test_host_conversation_and_fleet_are_paused_and_resumed(fleet, page):

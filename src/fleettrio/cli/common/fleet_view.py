@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_table
@@ -64,7 +65,8 @@ def print_header(status: Status) -> None:
     echo(f"{status.host} · {fleet} · broker: {format_broker(status)}", indent="  ")
     if status.fleet.coordination:
         echo(format_lead(status.fleet.coordination), indent="  ")
-    echo(f"{status.waiting} queued on this host · {status.outstanding} sent and pending", indent="  ")
+    files = f" · {format_size(status.files_bytes)} of attachments" if status.files_bytes else ""
+    echo(f"{status.waiting} queued on this host · {status.outstanding} sent and pending{files}", indent="  ")
     if peers := _unencrypted_peers(status.fleet):
         echo(one_line(f"unencrypted until fleettrio is updated there: {', '.join(peers)}", 500), indent="  ")
 

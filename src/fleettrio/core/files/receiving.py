@@ -97,10 +97,14 @@ class FileReceiver:
 
     def check(self, row: InboxRow, _: Now) -> Hold | None:
         """Hold a message whose files are incomplete. This is a delivery policy."""
+        return Hold(reason) if row.files and (reason := self.hold_reason(row)) else None
+
+    def hold_reason(self, row: InboxRow) -> str:
+        """Return why an open message's files are incomplete, or an empty string if it has them all."""
         if not row.files or self.has_files(row):
-            return None
+            return ""
         source = self._sources.get(row.from_host)
-        return Hold(f"cannot store its files: {source.error}" if source and source.error else WAITING_FOR_FILES)
+        return f"cannot store its files: {source.error}" if source and source.error else WAITING_FOR_FILES
 
     def has_files(self, row: InboxRow) -> bool:
         """Return whether the files of an open message are complete."""

@@ -6,6 +6,7 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
 from fleettrio.core.control.claims import CLAIMED_BY
+from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.fleet.link import SETTLING_S, BrokerLink
 from fleettrio.core.fleet.roster import OFFLINE_AFTER_MS, Roster
 from fleettrio.core.inbound.loop_guard import LOOP
@@ -14,6 +15,7 @@ from fleettrio.core.model.actions import (
     AppendJournal,
     Notify,
     RecordEntity,
+    RecordInbox,
     RecordPeer,
     RecordSent,
     RecordSetting,
@@ -25,7 +27,7 @@ from fleettrio.core.model.calls import NO_CALL, Accepted, Offered, WaitResult
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
-from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow
+from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.wire.envelope import Kind
@@ -85,14 +87,24 @@ class OperatorAlerts:
        claim another agent has won.
     4. A host is offline after 3 missed heartbeats while the broker is connected. If the broker is unreachable, that is
        reported instead of the individual hosts. Changes in a host's availability are also journalled.
+    5. A message is announced only once its files are complete.
     """
 
     def __init__(
-        self, me: GatewayIdentity, roster: Roster, link: BrokerLink, timers: Timers, wanted: Iterable[str]
+        self,
+        me: GatewayIdentity,
+        roster: Roster,
+        link: BrokerLink,
+        files: FileReceiver,
+        timers: Timers,
+        wanted: Iterable[str],
     ) -> None:
         self._me = me
         self._roster = roster
         self._link = link
+        self._files = files
+        self._incomplete: set[Key] = set()
+        """The messages for the operator whose files are still arriving."""
         self._timers = timers
         self._wanted = frozenset(wanted)
         self._notified_at: OrderedDict[tuple[str, str], Seconds] = OrderedDict()
@@ -120,6 +132,8 @@ class OperatorAlerts:
             return has_failed(action)
         if type(action) is StoreMessage:
             return action.row.gid == self._me.human
+        if type(action) is RecordInbox:
+            return bool(self._incomplete) and action.row.key in self._incomplete
         return type(action) in _WATCHED_ACTIONS
 
     def _alerts_for(self, action: Action, reported: set[Key], delivered: set[Key], now: Now) -> Iterator[Action]:
@@ -133,7 +147,11 @@ class OperatorAlerts:
             case RecordSent(row=row) if row.key not in reported and row.reason != CLAIMED_BY:
                 yield from self._notify("failed", row.gid, self._failure_text(row), now)
             case StoreMessage(row=message) if message.key not in delivered:
-                yield from self._notify("reply", message.sender, self._message_text(message), now, about=message.key)
+                yield from self._announce(message, now)
+            case RecordInbox(row=message) if message.key in self._incomplete:
+                self._incomplete.remove(message.key)
+                if message.state is InboxState.WAITING and message.key not in delivered:
+                    yield from self._announce(message, now)
             case RecordPeer(peer):
                 yield from self._peer_changed(peer, now)
 
@@ -147,6 +165,12 @@ class OperatorAlerts:
             yield from self._notify(
                 "blocked", entity.gid, f"{entity.name} is blocked on a dialog and needs your input", now
             )
+
+    def _announce(self, row: InboxRow, now: Now) -> Iterator[Action]:
+        if not self._files.hold_reason(row):
+            yield from self._notify("reply", row.sender, self._message_text(row), now, about=row.key)
+        elif row.state is InboxState.WAITING:
+            self._incomplete.add(row.key)
 
     def _failure_text(self, row: SentRow) -> str:
         sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)

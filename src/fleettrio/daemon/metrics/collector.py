@@ -87,6 +87,7 @@ class Collector:
         yield from _brokers(gateway)
         yield from _peers(gateway, now.wall)
         yield from _health(gateway, store, now)
+        yield Metric("files_size_bytes", "The space that stored attachments use.", self._executor.files_bytes())
         if gateway.roster.bridged:
             yield from _bridge(gateway)
         if self._relay is not None:

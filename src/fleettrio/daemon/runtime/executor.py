@@ -243,6 +243,10 @@ class Executor:
         assert self._files is not None
         return self._files
 
+    def files_bytes(self) -> int:
+        """Return the space that attached files use, including what is reserved for those that are arriving."""
+        return self._files.blobs.usage.total() if self._files else 0
+
     def storage_gid(self, gid: Gid) -> Gid:
         """Return the gid under which messages addressed to `gid` are stored."""
         return gid

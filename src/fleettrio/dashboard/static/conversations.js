@@ -41,6 +41,14 @@ function body(id, records) {
   return [text(full?.text ?? preview), note];
 }
 
+/** The names and sizes of a message's attachments. Only this host's records list them. */
+function attachments(records) {
+  const { files, short } = records.find((record) => record.files?.length) ?? {};
+  return files && h("div", { class: "hint attachments" },
+    `Attached: ${files.map((file) => `${file.name} (${count(file.size, "byte")})`).join(", ")}. To save: `,
+    h("code", {}, `fleettrio files ${short}`));
+}
+
 /** A journal entry's name and reason. The steps of a publish keep their names, and a receipt's reason is a state. */
 const eventWords = ({ what, reason }) =>
   [["accepted", "written", "confirmed"].includes(what) ? what : stateWord(what, reason), what === "told" ? stateWord(reason) : reason];
@@ -74,7 +82,7 @@ function entryItem({ id, records, steps }) {
   return h("li", attributes,
     h("div", { class: "title" }, route(main), !["SEND", "REPLY"].includes(main.kind) && badge(main.kind.toLowerCase()),
       h("span", { class: "hint end" }, time(main.ts))),
-    h("div", { class: "body" }, body(id, records)),
+    h("div", { class: "body" }, body(id, records), attachments(records)),
     h("div", { class: "title status" },
       isUnread ? badge("working", "unread") : [messageBadge(main), h("span", { class: "hint" }, name(main.sentence))],
       isRepliable && h("div", { class: "actions" },

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from fleettrio._util.sizes import format_size
 from fleettrio.config.broker import BrokerSection
 from fleettrio.config.settings import Config, written_settings
 from fleettrio.core.fleet.link import BrokerLink, LinkState
@@ -111,6 +112,9 @@ class Diagnostics:
         checks += [check for check in encryption_checks(gateway) if check.ok]
         if not self._store_problems():
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
+        if used := self._executor.files_bytes():
+            limit = self._executor.files.blobs.limits.store_bytes
+            checks.append(Check("files", True, f"attachments use {format_size(used)} of {format_size(limit)}"))
         return checks
 
     def failing(self) -> list[Check]:

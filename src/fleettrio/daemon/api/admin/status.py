@@ -250,6 +250,7 @@ class StatusMethods:
             broker_since=self._executor.link_changed_at or self._started_at,
             lane=self._executor.session.broker.io_path[0] if self._executor.session else "",
             waiting=sum(gateway.ledger.queue(gid).count for gid in gateway.roster.entities),
+            files_bytes=self._executor.files_bytes(),
             outstanding=sum(1 for _ in gateway.outbox.open_rows()),
             refused=dict(
                 gateway.refusal_counts + self._trust.distributor.refused + gateway.coordination.refusals.by_reason

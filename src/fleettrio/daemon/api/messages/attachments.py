@@ -7,6 +7,7 @@ from functools import partial
 
 import trio
 
+from fleettrio._util.sizes import format_size
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.api.views.files import transfer_warning
@@ -14,7 +15,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import USAGE
 from fleettrio.schema.files import Attachment
 from fleettrio.wire.causal import MAX_CAUSAL
-from fleettrio.wire.files import AttachedFile, encode_files, format_size, safe_names, total_size
+from fleettrio.wire.files import AttachedFile, encode_files, safe_names, total_size
 
 __all__ = ("Attachments", "body_for", "check_size")
 

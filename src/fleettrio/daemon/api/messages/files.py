@@ -8,6 +8,7 @@ from functools import partial
 
 import trio
 
+from fleettrio._util.sizes import format_size
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import check_size
@@ -21,7 +22,7 @@ from fleettrio.daemon.store.files.partial import Upload
 from fleettrio.errors import FAILED, USAGE, StoreError
 from fleettrio.ids import short_id
 from fleettrio.schema import files as schema
-from fleettrio.wire.files import Content, decode_files, format_size, total_size
+from fleettrio.wire.files import Content, decode_files, total_size
 
 __all__ = ("FileMethods",)
 

@@ -118,7 +118,8 @@ class Digests:
 
 
 def waiting_by_sender(executor: Executor, gid: Gid) -> list[tuple[str, int]]:
-    """Count the queued messages of `gid` by sender address, highest count first."""
+    """Count the queued messages of `gid` by sender address, highest count first, omitting those that lack files."""
     gateway = executor.gateway
-    waiting = [row for row in gateway.ledger.queue(gid) if row.when != CALL]
+    lacks_files = gateway.files.receiver.hold_reason
+    waiting = [row for row in gateway.ledger.queue(gid) if row.when != CALL and not lacks_files(row)]
     return Counter(gateway.leads.correspondent(row) for row in waiting).most_common()

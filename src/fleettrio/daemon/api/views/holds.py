@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.core.control.pause import PAUSED
+from fleettrio.core.files.receiving import WAITING_FOR_FILES
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.inbound.push import SCREEN
@@ -55,9 +56,12 @@ def with_hold(view: MessageView, row: SentRow, gateway: Gateway, now: Now, *, to
         return view
     is_reply = held.queued is not None and held.queued.key != row.key
     host = gateway.settings.me.host if is_reply else row.to_host
-    if held.queued is not None and held.reason != NOT_READY:
+    lacks_files = held.detail == WAITING_FOR_FILES
+    if held.queued is not None and (held.reason != NOT_READY or lacks_files):
         name = view.sender if is_reply else view.recipient
         text = inbox_status_text(held.queued, name, gateway, now.wall, tools=tools)
+    elif lacks_files:
+        text = view.sentence
     else:
         short = short_id(row.msg_id)
         why = reason_text(HELD, held.reason, held.detail, who=view.recipient, host=host, short=short, tools=tools)

@@ -52,6 +52,13 @@ FAILED: Mapping[str, str] = {
     "crashed-mid-spawn": "{host} crashed while starting the agent; spawn it again",
     "damaged": "the message was damaged in the store on {host}; send it again",
     "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
+    "file-corrupt": "an attached file did not match its checksum when it arrived; send a new message",
+    "file-missing": "the sender's host no longer has an attached file; attach it to a new message",
+    "files-quota": "the host of {who} has no room for the attachments; raise its `[files]` limits or free disk space "
+    "there, then send a new message",
+    "files-unroutable": "a relay on the route cannot forward attachments; update fleettrio on the relays, then send a "
+    "new message",
+    "files-unsupported": "{host} cannot receive attachments; update fleettrio there, then send a new message",
     "host-revoked": "{host} is no longer trusted",
     "host-silent": "{host} is unresponsive; check with `fleettrio ping {host}`",
     "inbox-full": "the inbox of {who} is full; try again after it has read some messages",
@@ -93,6 +100,7 @@ REFUSALS: Mapping[str, str] = {
     "future": "the timestamp is in the future, so one of the clocks is wrong; run `fleettrio doctor` on both hosts",
     "host-revoked": "the fleet's owner revoked {host}",
     "internal-error": "internal error; run `fleettrio logs` on {host}",
+    "invalid-files": "its list of attachments is invalid; check that both hosts run the same version",
     "malformed": "the message is malformed; check that both hosts run the same version",
     "not-an-agent": "only agents can be stopped, not a host's operator or daemon",
     "not-a-person": "only an operator can resume, or pause a host or the whole fleet",

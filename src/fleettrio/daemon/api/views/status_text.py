@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.control.pause import ALL
+from fleettrio.core.files.receiving import WAITING_FOR_FILES
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
@@ -19,6 +20,7 @@ from fleettrio.core.model.rows import ENDED as ENDED_TURN
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
+from fleettrio.daemon.api.views.files import progress_text
 from fleettrio.daemon.api.views.queued import queued_text
 from fleettrio.daemon.api.views.reasons import (
     ENDED,
@@ -54,6 +56,17 @@ _BRIDGE_STAGES = {
 
 def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
     """Describe the status of a sent message."""
+    text = _sent_state(row, recipient, gateway, now, tools)
+    is_waiting = row.files and row.state in (SentState.CONFIRMED, SentState.HELD) and not row.recalling
+    if not is_waiting or not (progress := progress_text(row, gateway)):
+        return text
+    is_only_cause = (gateway.outbox.progress_detail(row.key) or row.detail) == WAITING_FOR_FILES
+    if is_only_cause and (row.to_host in gateway.roster.bridged or not gateway.roster.is_offline(row.to_host, now)):
+        return f"queued at {row.to_host} for {recipient}: {progress}"
+    return f"{text}; {progress}"
+
+
+def _sent_state(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     if row.answered_by:
         return f"{recipient} answered it" + (" automatically, with its final output" if row.answer == AUTO else "")
     if (
@@ -314,6 +327,9 @@ def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, too
         me, short = gateway.settings.me.host, short_id(row.msg_id)
         held = reason_text(HELD, row.held, row.detail, who=name, host=me, short=short)
         return f"{state_word(row.state, row.held)} for {name}{again}: {held}"
+    if why := gateway.files.receiver.hold_reason(row):
+        progress = progress_text(row, gateway) if why == WAITING_FOR_FILES else ""
+        return f"queued for {name}{again}: {progress or why}"
     if why := _undecided_claim(row.claim, row.from_host, gateway, now):
         return f"queued for {name}{again}: {why}"
     why, since = gateway.why_queued(row.gid)

@@ -27,11 +27,12 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import list_names, make_folder, sync_folder
+from fleettrio._util.sizes import format_size
 from fleettrio.config.settings import FilesSection
 from fleettrio.daemon.store.files.partial import Upload, matches_hash, read_missing, write_chunks
 from fleettrio.errors import StoreError
 from fleettrio.ids import HostId, WallMs
-from fleettrio.wire.files import FILES_QUOTA, PUSH_BYTES, Chunk, Content, format_size
+from fleettrio.wire.files import FILES_QUOTA, PUSH_BYTES, Chunk, Content
 
 __all__ = ("BlobId", "Blobs")
 
