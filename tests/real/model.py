@@ -146,6 +146,10 @@ class Model(ThreadingHTTPServer):
         """Return the new input of each request that contained `text`."""
         return [one for one in self.inputs if text in one]
 
+    def script(self, text):
+        """Return the text to search for a script."""
+        return text
+
     def decide(self, request):
         """Return (final message, tool, arguments), or None for an API error."""
         tools = tool_names(request)
@@ -154,7 +158,7 @@ class Model(ThreadingHTTPServer):
         text = "\n".join(new_input(request))
         self.arrivals.setdefault(text, time.monotonic())
         self.inputs.append(text)
-        scripts = list(SCRIPT.finditer(text))
+        scripts = list(SCRIPT.finditer(self.script(text)))
         if not scripts:
             if rest := READ.search(text):
                 return call(tools, rest[1], {"id": rest[2], "offset": int(rest[3] or 0)})

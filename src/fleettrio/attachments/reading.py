@@ -13,7 +13,7 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.schema.files import PIECE_BYTES, Attachment, Upload
 from fleettrio.wire.files import MAX_FILES
 
-__all__ = ("Source", "check_count", "open_files", "read_error", "upload")
+__all__ = ("Source", "check_count", "check_regular", "open_files", "read_error", "upload")
 
 
 class Source:
@@ -23,7 +23,7 @@ class Source:
         self.path = path
         self._descriptor = file.fileno()
         self._opened = os.fstat(self._descriptor)
-        _check_regular(self._opened, path)
+        check_regular(self._opened, path)
         self.size = self._opened.st_size
 
     @property
@@ -52,7 +52,7 @@ def open_files(paths: Sequence[str | os.PathLike[str]]) -> Iterator[list[Source]
         sources = []
         for path in map(os.fsdecode, paths):
             try:
-                _check_regular(os.stat(path), path)  # before opening, which has side effects on FIFOs and devices
+                check_regular(os.stat(path), path)  # before opening, which has side effects on FIFOs and devices
                 file = stack.enter_context(open(path, "rb", buffering=0, opener=_open_without_blocking))
             except (OSError, ValueError) as problem:
                 raise read_error(path, problem) from None
@@ -94,7 +94,8 @@ def _open_without_blocking(path: str, flags: int) -> int:
     return os.open(path, flags | os.O_NONBLOCK | os.O_NOCTTY)
 
 
-def _check_regular(found: os.stat_result, path: str) -> None:
+def check_regular(found: os.stat_result, path: str) -> None:
+    """Raise `FileError` unless `found` describes a regular file."""
     if stat.S_ISDIR(found.st_mode):
         raise _error(path, "it is a directory", "file-is-directory", "pack it with tar, and attach the archive")
     if not stat.S_ISREG(found.st_mode):

@@ -4,7 +4,8 @@ A harness starts its MCP servers only once, so this process must outlive the dae
 imports only fast-loading parts of the standard library.
 
 Invariants:
-1. Lines are forwarded unchanged. They are parsed only to track the outstanding requests.
+1. Lines are forwarded unchanged, and parsed only to track the outstanding requests. The exception is a tool call that
+   involves files: it is marked, so that the daemon knows that it can have `integrations.mcp_files` started.
 2. Every request gets a response. A call that is in flight when the daemon stops, or arrives while it is down,
    immediately gets a tool error that says what to do. A call that was only waiting is the exception: the daemon has
    supplied a `fleet_poll` that continues it, which is held for the next daemon until the wait ends.
@@ -52,7 +53,9 @@ _REPLAY_ID = "fleettrio-mcp-replay"
 _COMPAT_NAMES = "seed4"
 """The socket protocol's value for `--names compat`. The command line accepts it too."""
 _ID = re.compile(rb'"id"\s*:\s*("(?:[^"\\]|\\.){0,200}"|-?\d{1,18})')
-_TOO_LONG = f"this call is longer than {LINE_LIMIT} bytes and was not made: send a file's path instead of its content"
+_TOO_LONG = (
+    f"this call is longer than {LINE_LIMIT} bytes and was not made: write the text to a file and pass it in `attach`"
+)
 
 
 class Shim:
@@ -88,6 +91,8 @@ class Shim:
         self._is_accepted = False
         self._listed_offline = False
         """Whether the client received the offline tool list."""
+        self._tag = os.urandom(4).hex()
+        """Part of the name of each folder that this proxy saves files to."""
 
     def run(self, stdin: int) -> None:
         """Relay messages until `stdin` is closed."""
@@ -135,6 +140,11 @@ class Shim:
         request = _parse(line)
         if request.get("method") == "notifications/cancelled":
             self._cancel(request.get("params"))
+        if _involves_files(request):
+            request["params"]["_meta"] = {**(request["params"].get("_meta") or {}), "fleettrio/files": True}
+            if len(line := _line(request)) > LINE_LIMIT:
+                self._fail(request, _TOO_LONG)
+                return
         self._forward(request, line)
         if request.get("method") == "notifications/initialized":
             self._initialized = line
@@ -278,6 +288,9 @@ class Shim:
             if resume["request"] in self._in_flight:
                 self._resumes[resume["request"]] = time.monotonic() + resume["arguments"]["wait_s"], resume
             return
+        if ticket := (message.get("result") or {}).get("ticket"):
+            _start_file_job(f"{ticket} {self._tag}", self._env)
+            return
         error = message.get("error") or {}
         hint = (error.get("data") or {}).get("hint", "")
         self._refused = f"The fleettrio daemon rejected this client: {error.get('message')}; {hint}." if error else ""
@@ -322,6 +335,26 @@ def _parse(line: bytes) -> dict[str, Any]:
 def _is_request(message: dict[str, Any]) -> bool:
     is_call = message.get("jsonrpc") == "2.0" and isinstance(message.get("method"), str)
     return is_call and type(message.get("id")) in (str, int)
+
+
+def _involves_files(request: dict[str, Any]) -> bool:
+    params = request.get("params")
+    if not _is_request(request) or request["method"] != "tools/call" or not isinstance(params, dict):
+        return False
+    arguments = params.get("arguments")
+    attaches = isinstance(arguments, dict) and (arguments.get("attach") or arguments.get("attach_git"))
+    return bool(attaches or params.get("name") == "fleet_files") and isinstance(params.get("_meta") or {}, dict)
+
+
+def _start_file_job(secrets: str, env: Mapping[str, str]) -> None:
+    """Run `integrations.mcp_files` in the background. It reports to the daemon, which notices if it fails."""
+    import subprocess
+    import threading
+
+    # Without -P, Python would import modules from the working directory, which the agent can write to.
+    command = [sys.executable, "-P", "-m", "fleettrio.integrations.mcp_files"]
+    options = {"input": secrets.encode(), "stdout": subprocess.DEVNULL, "env": env}
+    threading.Thread(target=subprocess.run, args=(command,), kwargs=options, daemon=True).start()
 
 
 def _cwd() -> str:

@@ -21,6 +21,8 @@ class Mcp(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """`seed4` adds the compatibility tools, as `fleettrio mcp --names compat` does."""
     cwd: Path = ""
     """The harness's working directory, used to attach a git worktree snapshot to its messages."""
+    ticket: Line = ""
+    """Internal to `fleettrio mcp`: use this connection to transfer the files of a tool call instead."""
 
 
 METHODS: Methods = {"mcp": (Mcp, Done)}

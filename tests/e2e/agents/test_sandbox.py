@@ -46,6 +46,28 @@ deep_prune='n() { if [ $1 = 0 ]; then $CLI prune; else (n $(($1 - 1)); exit $?);
   try own-terminal script -qec true /dev/null
 } > result.txt
 """
+FILES = """
+mcp() {
+  { printf '%s\\n' "$HANDSHAKE" "$1"; while [ ! -e /tmp/seen ]; do sleep 0.1; done; rm /tmp/seen; } |
+    $CLI mcp | { grep -m1 '"id":2'; touch /tmp/seen; }
+}
+tool() { mcp '{"jsonrpc":"2.0","id":2,"method":"tools/call","params":{"name":"'$1'","arguments":'"$2"'}}'; }
+ln -s "$KEY" link
+{
+  cat $($(grep -o 'fleettrio files .*' | sed "s|^fleettrio|$CLI|"))
+  cat $(tool fleet_files '{"id":"'$FLEETTRIO_MSG_ID'"}' | grep -o '"/[^"]*note.txt"' | tr -d '"')
+  for path in "$KEY" link; do
+    $CLI reply "$FLEETTRIO_MSG_ID" key --attach "$path" > /dev/null 2>&1; echo $?
+    tool fleet_reply '{"id":"@last","text":"key","attach":["'$path'"]}' | grep -o '"reason":"[a-z-]*"'
+  done
+} > result.txt
+rm link
+tool fleet_reply '{"id":"@last","text":"done","attach":["result.txt"],"attach_git":true}'
+"""
+HANDSHAKE = (
+    '{"jsonrpc":"2.0","id":1,"method":"initialize","params":{"protocolVersion":"2025-06-18","capabilities":{},'
+    '"clientInfo":{"name":"script","version":"1"}}}\n{"jsonrpc":"2.0","method":"notifications/initialized"}'
+)
 COMMIT = "git add result.txt && git commit -qm result"
 
 
@@ -69,7 +91,7 @@ def host(base):
     host = Host("desk", base / "home", env)
     paths, repository = host.paths, base / "user" / "repo"
     places = {"BASE": base, "REPO": repository, "STATE": paths.state_dir, "RUN": paths.run_dir, "CLI": FLEETTRIO}
-    places |= {"KEY": paths.key_file, "OPERATOR": paths.token_file}
+    places |= {"KEY": paths.key_file, "OPERATOR": paths.token_file, "HANDSHAKE": HANDSHAKE}
     places["SERVER"] = base / f"tmux-{base.stat().st_uid}" / server_name(paths)
     (example,) = tomlkit.parse(EXAMPLE.read_text()).unwrap()["profile"]
     example |= {"roots": [str(repository)], "harness": "script", "env": {k: str(v) for k, v in places.items()}}
@@ -82,6 +104,7 @@ def host(base):
         bare | {"name": "lost", "sandbox": ["bwrap", "--ro-bind", "/", "/", "--tmpfs", str(repository.parent)]},
         bare | {"name": "plain", "command": ["sh", "-c", f"echo up; {record}", "plain"]},
         {"name": "once", "roots": example["roots"], "runtime": "process", "command": ["sh", "-c", record, "once"]},
+        example | {"name": "files", "runtime": "process", "command": ["sh", "-c", FILES]},
     ]
     profiles[2]["command"] = ["sh", "-c", "echo up; exec cat"]
     notify = f"[notify]\ncommand = {json.dumps(['sh', '-c', record, 'notify'])}\n"
@@ -114,6 +137,19 @@ def test_without_a_worktree_only_the_files_of_the_checkout_are_writable(host, ba
     host.ok("spawn", "pane")
     host.ok("stop", "pane")
     assert (repository / "result.txt").read_text().split() == [str(repository), "checkout", "own-terminal"]
+
+
+def test_sandboxed_agent_saves_and_attaches_its_files_but_not_the_host_key(host, base, tmp_path):
+    (tmp_path / "note.txt").write_text("from-outside\n")
+    host.ok("spawn", "files", "--worktree")
+    sent = host.ok("send", "files", "go", "--attach", str(tmp_path / "note.txt"), "--wait", "--timeout", "90", "--json")
+    host.ok("stop", "files")
+    (answer,) = sent.json()["answers"]
+    assert [file["name"] for file in answer["files"]] == ["work.bundle", "work.diff", "result.txt"]
+    host.ok("files", answer["msg_id"], "--to", str(tmp_path))
+    saved, refused = ["from-outside"] * 2, ["2", '"reason":"file-not-allowed"'] * 2
+    assert (tmp_path / "result.txt").read_text().split() == saved + refused
+    assert "+from-outside" in (tmp_path / "work.diff").read_text()
 
 
 def test_agent_whose_sandbox_hides_its_directory_does_not_start(host):

@@ -22,6 +22,7 @@ DEFAULT_TOOLS = [
     "fleet_send",
     "fleet_poll",
     "fleet_reply",
+    "fleet_files",
     "fleet_read",
     "fleet_ask",
     "fleet_answer",

@@ -96,9 +96,9 @@ class RawMcpClient:
 
 
 @contextlib.contextmanager
-def raw_mcp_client(host: Host, token: str, *arguments: str) -> Iterator[RawMcpClient]:
+def raw_mcp_client(host: Host, token: str, *arguments: str, **options: Any) -> Iterator[RawMcpClient]:
     """Start a shim and connect a raw client to it, without a handshake."""
-    process = host.popen("mcp", *arguments, token=token)
+    process = host.popen("mcp", *arguments, token=token, **options)
     try:
         yield RawMcpClient(process)
     finally:

@@ -1,8 +1,6 @@
 """Safe reading of worktree files whose paths come from another host.
 
-Each path component is opened relative to its parent without following symlinks, so nothing outside the worktree can be
-reached, even if files are moved concurrently. Only regular files of at most 4 MiB are opened: a pipe could block, and
-opening a device could have side effects.
+No symlink is followed, so nothing outside the worktree can be reached. Only regular files of at most 4 MiB are read.
 """
 
 from __future__ import annotations
@@ -15,12 +13,12 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.nofollow import NotRegularFile, open_folders, open_regular
 from fleettrio.ids import WallMs
 
 __all__ = ("MAX_BYTES", "FileContent", "FingerprintError", "find_worktree_root", "read_file", "read_regular_file")
 
 MAX_BYTES = 4 * 1024 * 1024
-_OPEN_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
 _MAX_ANCESTORS = 64
 
 
@@ -67,10 +65,7 @@ def read_file(tree: str, path: str) -> FileContent | None:
     try:
         with contextlib.ExitStack() as opened:
             *folders, name = path.split("/")
-            dir_fd = _open(tree, None, os.O_DIRECTORY, opened)
-            for folder in folders:
-                dir_fd = _open(folder, dir_fd, os.O_DIRECTORY, opened)
-            content, info = _read_regular(name, dir_fd, path)
+            content, info = _read_regular(name, open_folders(tree, folders, opened)[-1], path)
     except FileNotFoundError:
         return None
     except OSError as error:  # a symlink in the path, a file in place of a directory, or no permission
@@ -84,26 +79,18 @@ def read_regular_file(path: str) -> bytes:
 
 
 def _read_regular(name: str, dir_fd: int | None, path: str) -> tuple[bytes, os.stat_result]:
-    _check(os.stat(name, dir_fd=dir_fd, follow_symlinks=False), path)
-    fd = os.open(name, _OPEN_FLAGS | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=dir_fd)
-    try:
+    with contextlib.ExitStack() as opened:
+        try:
+            fd = open_regular(name, dir_fd, opened)
+        except NotRegularFile:
+            raise FingerprintError(f"{path} is not a regular file") from None
         info = os.fstat(fd)
-        _check(info, path)
+        _check_size(info.st_size, path)
         return _read(fd, path), info
-    finally:
-        os.close(fd)
 
 
-def _open(name: str, dir_fd: int | None, flags: int, opened: contextlib.ExitStack) -> int:
-    fd = os.open(name, _OPEN_FLAGS | flags, dir_fd=dir_fd)
-    opened.callback(os.close, fd)
-    return fd
-
-
-def _check(info: os.stat_result, path: str) -> None:
-    if not stat.S_ISREG(info.st_mode):
-        raise FingerprintError(f"{path} is not a regular file")
-    if info.st_size > MAX_BYTES:
+def _check_size(size: int, path: str) -> None:
+    if size > MAX_BYTES:
         raise FingerprintError(f"{path} is larger than {MAX_BYTES // 1024 // 1024} MiB")
 
 
@@ -112,6 +99,5 @@ def _read(fd: int, path: str) -> bytes:
     while part := os.read(fd, 64 * 1024):
         parts.append(part)
         size += len(part)
-        if size > MAX_BYTES:
-            raise FingerprintError(f"{path} is larger than {MAX_BYTES // 1024 // 1024} MiB")
+        _check_size(size, path)
     return b"".join(parts)

@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 __all__ = (
+    "DOWNLOAD_PREFIX",
     "MCP_NAME",
     "TOKEN_VARIABLE",
     "Style",
@@ -34,6 +35,8 @@ __all__ = (
 
 MCP_NAME = "fleet"
 """The MCP server's name in every harness. Claude Code and Codex expose its tools as `mcp__fleet__…`."""
+DOWNLOAD_PREFIX = "fleettrio-files-"
+"""The start of the name of each folder that the MCP server saves attachments to."""
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  the variable's name
 _FORWARDED = (
     TOKEN_VARIABLE,

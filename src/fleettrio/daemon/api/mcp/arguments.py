@@ -13,6 +13,7 @@ __all__ = (
     "AskArgs",
     "BroadcastArgs",
     "ClaimArgs",
+    "FilesArgs",
     "ListArgs",
     "PollArgs",
     "ReadArgs",
@@ -32,6 +33,9 @@ When = Annotated[
     Literal["idle", "turn", "now"], Meta(description="deliver when idle (default), at the end of the turn, or mid-turn")
 ]
 ExpiresS = Annotated[float, Meta(ge=0, description="drop if undelivered after this many seconds")]
+Attach = Annotated[list[str], Meta(description="files to send, below your working directory")]
+AttachGit = Annotated[bool, Meta(description="send your commits and uncommitted changes")]
+Base = Annotated[str, Meta(description="for attach_git: a commit that they have")]
 Text = str
 
 
@@ -57,6 +61,9 @@ class SendArgs(_Args, kw_only=True):
     remind_s: Annotated[float, Meta(ge=0, description="remind me if unanswered after this many seconds")] = 0
     queue: Annotated[bool, Meta(description="if offline, send later instead of failing")] = False
     coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's lead")] = ""
+    attach: Attach = []
+    attach_git: AttachGit = False
+    base: Base = ""
 
 
 class PollArgs(_Args):
@@ -75,6 +82,15 @@ class ReplyArgs(_Args):
 
     id: Annotated[str, Meta(description="message id, or @last")]
     text: Text
+    attach: Attach = []
+    attach_git: AttachGit = False
+    base: Base = ""
+
+
+class FilesArgs(_Args):
+    """Arguments of `fleet_files`."""
+
+    id: str
 
 
 class ReadArgs(_Args):

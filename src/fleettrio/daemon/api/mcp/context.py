@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import trio
@@ -19,6 +19,9 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FleetTrioError, ProtocolMisuse
 from fleettrio.schema import METHODS
 from fleettrio.transports.tools import Interface
+
+if TYPE_CHECKING:  # the daemon loads this with the SDK, on first use
+    from fleettrio.integrations.mcp_files import Job, Outcome
 
 __all__ = ("Call", "McpContext", "Refusal", "ToolResult")
 
@@ -72,6 +75,7 @@ class Call:
         interface: Interface,
         *,
         checkpoint: Checkpoint,
+        run_job: Callable[[Call, Job], Awaitable[Outcome]],
         until: str = "answer",
         cwd: str = "",
         progress: Progress | None = None,
@@ -80,6 +84,8 @@ class Call:
         self.caller = msgspec.structs.replace(caller, uses_tools=True)
         self.interface = interface
         self.checkpoint = checkpoint
+        self.run_job = run_job
+        """Has the client's proxy read or save files."""
         self.until = until
         """What `fleet_poll` with `re` waits for; `delivered` only when it continues such a wait."""
         self.cwd = cwd
@@ -94,9 +100,14 @@ class Call:
         """
         try:
             typed = msgspec.convert(params, METHODS[method][0], builtin_types=(bytes,))
-            return await self.context.methods[method](typed, self.caller, self._lease.connection)
         except msgspec.ValidationError as problem:
             raise Refusal("usage", describe_error(problem)) from None
+        return await self.invoke(method, typed, self._lease.connection)
+
+    async def invoke(self, method: str, params: msgspec.Struct, connection: Connection) -> Any:
+        """Call a socket method as this call's caller, on another connection. Raises `Refusal` if it fails."""
+        try:
+            return await self.context.methods[method](params, self.caller, connection)
         except ProtocolMisuse:
             raise
         except FleetTrioError as problem:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, ToolResult
 from fleettrio.daemon.api.mcp.formatting import budget_for, max_messages, size_of
 from fleettrio.daemon.api.views.times import dated
 from fleettrio.schema import HistoryResult
+from fleettrio.schema.files import FileView
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import quote
 
@@ -24,7 +27,9 @@ async def search(call: Call, params: args.ReadArgs) -> ToolResult:
     budget, texts = budget_for(call) - _ENTRY_SIZE * (len(found.messages) + 1), {}
     for done, message in enumerate(sorted(found.messages, key=lambda message: len(message.text))):
         share = budget // (len(found.messages) - done)
-        texts[message.msg_id] = record(call, message.short, message.sender, message.to, message.text, share)
+        texts[message.msg_id] = record(
+            call, message.short, message.sender, message.to, message.text, message.files, share
+        )
         budget -= size_of(call, texts[message.msg_id])
     now = call.context.executor.clock.now().wall
     listed = [
@@ -36,11 +41,21 @@ async def search(call: Call, params: args.ReadArgs) -> ToolResult:
     return ToolResult({"messages": listed, **older}, "\n\n".join([*lines, *older.values()]))
 
 
-def record(call: Call, short: str, sender: str, recipient: str, text: str, budget: int, offset: int = 0) -> str:
+def record(
+    call: Call,
+    short: str,
+    sender: str,
+    recipient: str,
+    text: str,
+    files: Sequence[FileView],
+    budget: int,
+    offset: int = 0,
+) -> str:
     """Frame as much of `text` as fits in `budget`, starting at character `offset`, and say how to read the rest."""
     nonce, end = new_nonce(), min(len(text), offset + budget)
+    listed = [(file.name, file.size) for file in files]
     while True:
-        framed = quote(short, sender, recipient, text[offset:end].encode(), nonce)
+        framed = quote(short, sender, recipient, text[offset:end].encode(), nonce, listed, call.interface)
         if end < len(text):
             framed += call.interface.qualify(f'\ncut; for the rest: fleet_read(id="{short}", offset={end})')
         if (size := size_of(call, framed)) <= budget or end <= offset + 1:

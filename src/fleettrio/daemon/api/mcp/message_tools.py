@@ -6,7 +6,7 @@ from typing import Any
 
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.mcp import arguments as args
-from fleettrio.daemon.api.mcp import history
+from fleettrio.daemon.api.mcp import file_tools, history
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import (
     NOT_DELIVERED,
@@ -33,20 +33,26 @@ __all__ = ("answer", "ask", "broadcast", "fetch", "parse_recipients", "poll", "r
 
 
 async def send(call: Call, params: args.SendArgs) -> ToolResult:
-    if bool(params.text) is bool(params.texts) or (params.coord and params.texts):
+    has_files = bool(params.attach or params.attach_git)
+    if has_files and (params.texts or params.coord):
+        text = "fleet_send: attach and attach_git cannot be combined with texts or coord"
+        raise Refusal("usage", text, "send the files in one message to agents of this fleet")
+    if bool(params.text or has_files) is bool(params.texts) or (params.coord and params.texts):
         problem = "text is missing or empty" if not params.texts else "texts cannot be combined with text or coord"
         raise Refusal("usage" if params.texts else "empty", f"fleet_send: {problem}", "give one message in text")
     if params.texts:
         return await _send_batch(call, params)
+    files, notes = await file_tools.upload(call, params, parse_recipients(params.to))
     if params.coord:
         body, expires_s = params.text.encode(), params.expires_s or None
         result = await call.request("coord", coord_id=params.coord, body=body, expires_s=expires_s)
     else:
-        result = await call.request("send", **_send_params(call, params, params.text))
+        result = await call.request("send", **_send_params(call, params, params.text), **files)
+    warnings = [*notes, *result.warnings]
     if params.wait == "no" or not params.wait_s or all_failed(result.messages):
-        return with_warnings(report(call, result.messages), result.warnings)
+        return with_warnings(report(call, result.messages), warnings)
     ids = sorted({view.msg_id for view in result.messages})
-    return with_warnings(await wait_for(call, ids, params.wait, params.wait_s), result.warnings)
+    return with_warnings(await wait_for(call, ids, params.wait, params.wait_s), warnings)
 
 
 async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
@@ -141,13 +147,19 @@ async def read(call: Call, params: args.ReadArgs) -> ToolResult:
     else:
         view = sent_view(row, call.context.executor.gateway, call.context.executor.clock.now().wall)
         whole = escape(body) if params.escaped else found.text
-        text = history.record(call, short, view.sender, view.recipient, whole, budget_for(call), params.offset)
+        budget = budget_for(call)
+        text = history.record(call, short, view.sender, view.recipient, whole, view.files, budget, params.offset)
     return ToolResult({"id": short, "text": text}, text)
 
 
 async def reply(call: Call, params: args.ReplyArgs) -> ToolResult:
-    result = await call.request("reply", re=params.id, body=params.text.encode())
-    return report(call, result.messages)
+    re, to = params.id, list[str]()
+    if params.attach or params.attach_git:  # `@last` may name another message by the end of the upload
+        original = await Lookup(call.context.executor).to_reply(re, Gid(call.caller.gid))
+        re, to = original.msg_id, [original.sender]
+    files, notes = await file_tools.upload(call, params, to)
+    result = await call.request("reply", re=re, body=params.text.encode(), **files)
+    return with_warnings(report(call, result.messages), [*notes, *result.warnings])
 
 
 async def ask(call: Call, params: args.AskArgs) -> ToolResult:

@@ -12,7 +12,7 @@ import msgspec
 
 from fleettrio.config.decoding import describe_error
 from fleettrio.core.agents.spawn_client import WORKER
-from fleettrio.daemon.api.mcp import agent_tools, compat_tools, message_tools
+from fleettrio.daemon.api.mcp import agent_tools, compat_tools, file_tools, message_tools
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.transports.text.sanitise import one_line
@@ -117,6 +117,8 @@ def _find_surrogate(value: Any, name: str = "") -> str:
     return ""
 
 
+_UNUSED_BASE = _Ignored("base", "without attach_git", lambda given: not given.attach_git)
+
 TOOLS = (
     Tool(
         "fleet_send",
@@ -128,6 +130,7 @@ TOOLS = (
                 "to any when wants_reply claim paths supersedes remind_s queue", "with coord", lambda given: given.coord
             ),
             _Ignored("wait_s", "without wait", lambda given: given.wait == "no" and given.wait_s),
+            _UNUSED_BASE,
         ),
     ),
     Tool(
@@ -145,6 +148,10 @@ TOOLS = (
         "Reply to a message you received: once, with your result.",
         args.ReplyArgs,
         message_tools.reply,
+        ignores=(_UNUSED_BASE,),
+    ),
+    Tool(
+        "fleet_files", "Save the files attached to a message, and return their paths.", args.FilesArgs, file_tools.save
     ),
     Tool(
         "fleet_read",

@@ -14,6 +14,7 @@ from mcp.server.lowlevel import Server as SdkServer
 from fleettrio import __version__
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.mcp.context import Call, McpContext, Refusal, ToolResult
+from fleettrio.daemon.api.mcp.file_jobs import FileJobs
 from fleettrio.daemon.api.mcp.registry import Tool, find_tool, tools_for
 from fleettrio.daemon.api.mcp.streams import ReadStream, Request, WriteStream
 from fleettrio.daemon.api.server import jsonrpc
@@ -43,10 +44,14 @@ class Server:
 
     def __init__(self, context: McpContext) -> None:
         self._context = context
+        self._jobs = FileJobs()
 
     async def serve(self, params: Mcp, lines: Lines) -> None:
         """Serve MCP over `lines` until the client disconnects. Cancellation requeues its unacknowledged messages."""
-        client = _Client(self._context, params, lines)
+        if params.ticket:
+            await self._jobs.serve(params.ticket, lines)
+            return
+        client = _Client(self._context, params, lines, self._jobs)
         sdk = SdkServer(
             "fleettrio",
             version=__version__,
@@ -66,8 +71,9 @@ class Server:
 class _Client:
     """The state and request handlers of one MCP client."""
 
-    def __init__(self, context: McpContext, params: Mcp, lines: Lines) -> None:
+    def __init__(self, context: McpContext, params: Mcp, lines: Lines, jobs: FileJobs) -> None:
         self._context = context
+        self._jobs = jobs
         self._params = params
         self._lines = lines
         self.leases = Leases(lines.connection, self._confirm, context.close_session)
@@ -101,6 +107,7 @@ class _Client:
     async def _run(self, ctx: _Context, tool: Tool, arguments: Any, caller: Caller) -> ToolResult:
         request = ctx.request
         assert isinstance(request, Request)
+        proxy = self._lines if (ctx.meta or {}).get("fleettrio/files") else None
         async with self.leases.session(caller.gid, tool.confirms(arguments)) as lease:
             request.on_unanswered.append(functools.partial(self.leases.drop, lease, lease.calls))
             call = Call(
@@ -109,6 +116,7 @@ class _Client:
                 lease,
                 self.registered.interface,
                 checkpoint=functools.partial(self._checkpoint, ctx),
+                run_job=functools.partial(self._jobs.run, proxy),
                 until="delivered" if (ctx.meta or {}).get("fleettrio/until") == "delivered" else "answer",
                 cwd=self._cwd_of(caller),
                 progress=ctx.session.report_progress if _wants_progress(ctx.meta) else None,

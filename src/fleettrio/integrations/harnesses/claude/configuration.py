@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
-from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, hook_command, mcp_command
+from fleettrio.integrations.harnesses.programs import DOWNLOAD_PREFIX, MCP_NAME, Style, hook_command, mcp_command
 
-__all__ = ("EVENTS", "PERMISSIONS", "hooks", "mcp_entry", "settings")
+__all__ = ("EVENTS", "PERMISSIONS", "READ_DOWNLOADS", "hooks", "mcp_entry", "settings")
 
 EVENTS = (
     "SessionStart",
@@ -22,6 +23,8 @@ EVENTS = (
 """The hook events to subscribe to. None of them reports an interrupt; only the session file does."""
 PERMISSIONS = (f"mcp__{MCP_NAME}__*",)
 """Pre-approves the fleet tools, so that an unattended agent does not stop at a permission prompt."""
+READ_DOWNLOADS = f"Read(//**/{DOWNLOAD_PREFIX}*/**)"
+"""Pre-approves reading saved attachments, which are outside the working directory."""
 WAKING = ("SessionStart", "UserPromptSubmit", "Stop")
 """Events that leave a waiting hook behind to wake the agent once it is idle. An interrupted turn has no Stop."""
 _HOOK_S, _END_S = 10, 1
@@ -45,9 +48,9 @@ def _handlers(event: str, style: Style) -> list[dict[str, Any]]:
     return handlers
 
 
-def settings(style: Style = Style.DIRECT) -> dict[str, Any]:
+def settings(style: Style = Style.DIRECT, *, also_allow: Sequence[str] = ()) -> dict[str, Any]:
     """Return the settings for `--settings` or `settings.json`."""
-    return {"hooks": hooks(style), "permissions": {"allow": list(PERMISSIONS)}}
+    return {"hooks": hooks(style), "permissions": {"allow": [*PERMISSIONS, *also_allow]}}
 
 
 def mcp_entry(style: Style = Style.DIRECT) -> dict[str, Any]:

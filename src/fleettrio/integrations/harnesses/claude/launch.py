@@ -31,6 +31,7 @@ def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -
     session_args = () if is_given else ("--session-id", session := str(uuid.uuid4()))
     known = session if UUID.fullmatch(session) and "--fork-session" not in arguments else ""
     servers = {"mcpServers": {MCP_NAME: configuration.mcp_entry()}}
+    settings = configuration.settings(also_allow=[configuration.READ_DOWNLOADS])
     # --mcp-config consumes all arguments up to the next option, so it must not directly precede the user's prompt.
-    config_args = ("--mcp-config", json.dumps(servers), "--settings", json.dumps(configuration.settings()))
+    config_args = ("--mcp-config", json.dumps(servers), "--settings", json.dumps(settings))
     return Launch((*config_args, *session_args, *arguments), session=known)

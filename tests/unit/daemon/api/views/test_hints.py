@@ -51,7 +51,9 @@ def tool_call(host: RuntimeHost, **handlers) -> Call:
     executor, gid = host.executor, host.gid("lead")
     methods = InspectMethods(executor).methods() | TraceMethods(executor).methods() | handlers
     context = McpContext(methods, executor, Sessions(executor), AsyncMock())
-    return Call(context, Caller(gid, "lead"), Lease(gid, CONNECTION), Interface(), checkpoint=AsyncMock())
+    return Call(
+        context, Caller(gid, "lead"), Lease(gid, CONNECTION), Interface(), checkpoint=AsyncMock(), run_job=AsyncMock()
+    )
 
 
 @pytest.mark.parametrize(("tool_hint", "expected"), [("tool", "tool"), ("", "command")])
