@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from fleettrio.demo.stories.agents import drift, spawned, stopped
 from fleettrio.demo.stories.asking import asked
+from fleettrio.demo.stories.attachments import handed_over
 from fleettrio.demo.stories.common import Story
 from fleettrio.demo.stories.dead_letters import dead_letter
 from fleettrio.demo.stories.delegation import beta_killed, broker_killed, delegate_and_reply, late_reply
@@ -29,6 +30,7 @@ STORIES: tuple[Story, ...] = (
     drift,
     traced,
     stopped,
+    handed_over,
     forged_message,
     misaddressed_message,
     dead_letter,
