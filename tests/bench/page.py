@@ -23,6 +23,7 @@ OTHERS = {
     "hop": ("G5", "Hop throughput"),
     "local": ("G11", "Message on one host"),
     "pool": ("pool.cpu", "CPU per task, pool of 20"),
+    "files": ("files.rate", "Attachment, 200 MiB"),
     "curve": ("curve.in-flight.1", "One message in flight"),
     "scale": ("G10", "CPU tracking 200 hosts"),
     "failover": ("failover", "Recovery from node failure"),

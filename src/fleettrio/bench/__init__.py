@@ -31,6 +31,7 @@ BENCHMARKS = {
     "latency": "fleettrio.bench.benchmarks.latency",
     "local": "fleettrio.bench.benchmarks.local",
     "pool": "fleettrio.bench.benchmarks.pool",
+    "files": "fleettrio.bench.benchmarks.files",
     "scale": "fleettrio.bench.benchmarks.scale",
     "monitoring": "fleettrio.bench.benchmarks.monitoring",
     "history": "fleettrio.bench.benchmarks.history",

@@ -72,6 +72,7 @@ def bench(
     latency    round-trip time of one message and its reply
     local      messages between agents on one host, without a broker
     pool       CPU per task at the sender, for a pool of 20 and a pool of 2
+    files      throughput and memory of a 200 MiB attachment between two hosts
     scale      a thousand agents, many hosts and broker recovery
     monitoring scrape time, the dashboard's first view and the cost of metrics
     history    search of 100,000 messages, and the cost of keeping sent text
