@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import os
+import re
 import shutil
 import socket
 import stat
@@ -18,6 +19,7 @@ import pytest
 from fleettrio._util.locations import SocketAddress
 from fleettrio.schema.hooks import Hook
 from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 from tests.integration.launch.conftest import git
 from tests.support.e2e.calls import attach, call, inbox, send, take
@@ -68,11 +70,8 @@ def test_files_are_sent_saved_and_returned_with_the_reply(agent, tmp_path):
     (sent,) = sender.call("fleet_send", to=recipient.name, attach=["logs/my build.log", f"{sender.cwd}/empty"])["sent"]
 
     (message,) = recipient.call("fleet_poll")["messages"]
-    for text in (
-        message["text"],
-        *(each.call("fleet_read", id=sent["id"])["text"] for each in (sender, recipient)),
-        recipient.call("fleet_read")["messages"][0]["text"],
-    ):
+    assert f'fleet_read(id="{sent["id"]}")' in recipient.call("fleet_read")["messages"][0]["text"]
+    for text in (message["text"], *(each.call("fleet_read", id=sent["id"])["text"] for each in (sender, recipient))):
         assert "my_build.log (1.4 MiB), empty (0 B)" in text
         assert f'fleet_files(id="{sent["id"]}")' in text
     log, empty = map(Path, recipient.call("fleet_files", id=sent["id"])["paths"])
@@ -86,6 +85,19 @@ def test_files_are_sent_saved_and_returned_with_the_reply(agent, tmp_path):
     (reply,) = sender.call("fleet_poll")["messages"]
     (returned,) = sender.call("fleet_files", id=reply["id"])["paths"]
     assert Path(returned).read_bytes() == content
+
+
+def test_page_of_messages_with_the_longest_file_lists_fits_the_limit_of_codex(host):
+    token, handle = attach(host, "paged"), call(host, "upload", size=1, data=b"x").handle
+    files = [{"handle": handle, "name": f"{number:0100}"} for number in range(16)]
+    for number in range(20):
+        send(host, "paged", f"message {number}", files=files)
+    with raw_mcp_client(host, token) as client:
+        client.initialize("codex")
+        for tool in ("fleet_poll", "fleet_read"):
+            result = result_of(client, tool)
+            assert len(result["messages"]) > 1
+            assert len(json.dumps(result, ensure_ascii=False, separators=(",", ":")).encode()) <= 10_000
 
 
 def test_git_work_is_fetched_with_the_commands_in_the_result(agent):
@@ -134,6 +146,22 @@ def test_host_key_cannot_be_attached_from_any_working_directory(host, agent, whe
     sender = agent({"/": Path("/"), "home": paths.config_dir.parent, "keys": paths.keys_dir}[where])
     for path in (paths.key_file, paths.store, paths.config_file):
         assert sender.call("fleet_send", to="human", attach=[str(path)])["reason"] == "file-not-allowed"
+
+
+def test_git_work_of_a_repository_around_the_home_omits_its_files(tmp_path):
+    repository(tmp_path)
+    host = Host("inner", tmp_path / "home", clean_environment())
+    host.configure()
+    host.ok("init")
+    host.up()
+    try:
+        with raw_mcp_client(host, attach(host, "bot"), cwd=tmp_path, env={"TMPDIR": str(tmp_path)}) as client:
+            client.initialize()
+            short = result_of(client, "fleet_send", to="human", attach_git=True)["sent"][0]["id"]
+            _, diff = result_of(client, "fleet_files", id=short)["paths"]
+    finally:
+        host.stop()
+    assert re.findall(r"^diff --git a/(\S+)", Path(diff).read_text(), re.MULTILINE) == ["a.txt"]
 
 
 def test_file_process_imports_nothing_from_the_working_directory(agent):

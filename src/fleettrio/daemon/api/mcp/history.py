@@ -27,9 +27,10 @@ async def search(call: Call, params: args.ReadArgs) -> ToolResult:
     budget, texts = budget_for(call) - _ENTRY_SIZE * (len(found.messages) + 1), {}
     for done, message in enumerate(sorted(found.messages, key=lambda message: len(message.text))):
         share = budget // (len(found.messages) - done)
-        texts[message.msg_id] = record(
-            call, message.short, message.sender, message.to, message.text, message.files, share
-        )
+        texts[message.msg_id] = record(call, message.short, message.sender, message.to, message.text, (), share)
+        if message.files:  # twenty lists of names would not fit on a page
+            note = f'attached files: {len(message.files)}; for their names: fleet_read(id="{message.short}")'
+            texts[message.msg_id] += f"\n{call.interface.qualify(note)}"
         budget -= size_of(call, texts[message.msg_id])
     now = call.context.executor.clock.now().wall
     listed = [

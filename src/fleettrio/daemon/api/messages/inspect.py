@@ -122,7 +122,8 @@ class InspectMethods:
         if isinstance(row, InboxRow):
             return schema.Framed(row.msg_id, frame_for_display(row, body, self._executor).framed)
         view = sent_view(row, self._gateway, self._now())
-        return schema.Framed(row.msg_id, quote(view.short, view.sender, view.recipient, body, new_nonce()))
+        files = [(file.name, file.size) for file in view.files]
+        return schema.Framed(row.msg_id, quote(view.short, view.sender, view.recipient, body, new_nonce(), files))
 
     # --- helpers
 
