@@ -8,18 +8,15 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import stat
-from pathlib import Path
 
 import msgspec
 
 from fleettrio._util.nofollow import NotRegularFile, open_folders, open_regular
 from fleettrio.ids import WallMs
 
-__all__ = ("MAX_BYTES", "FileContent", "FingerprintError", "find_worktree_root", "read_file", "read_regular_file")
+__all__ = ("MAX_BYTES", "FileContent", "FingerprintError", "read_file", "read_regular_file")
 
 MAX_BYTES = 4 * 1024 * 1024
-_MAX_ANCESTORS = 64
 
 
 class FingerprintError(Exception):
@@ -38,22 +35,6 @@ class FileContent(msgspec.Struct, frozen=True):
         blob = b"blob %d\0" % len(self.content) + self.content
         is_sha1 = len(like) == 40
         return (hashlib.sha1(blob, usedforsecurity=False) if is_sha1 else hashlib.sha256(blob)).hexdigest()
-
-
-def find_worktree_root(folder: str) -> str | None:
-    """Return the root of the worktree that contains `folder`, or None if there is none.
-
-    This does not run git, because a repository's configuration can point git at other directories.
-    """
-    if not os.path.isabs(folder):
-        return None
-    start = Path(os.path.realpath(folder))
-    for candidate in [start, *start.parents][:_MAX_ANCESTORS]:
-        with contextlib.suppress(OSError):
-            mode = os.lstat(candidate / ".git").st_mode
-            if stat.S_ISDIR(mode) or stat.S_ISREG(mode):
-                return str(candidate)
-    return None
 
 
 def read_file(tree: str, path: str) -> FileContent | None:

@@ -23,9 +23,10 @@ from typing import TypeVar
 import msgspec
 import trio
 
+from fleettrio._util.git import find_worktree_root
 from fleettrio.core.model.drift import Change, FileState, Relation, TreeState, WorktreeSnapshot
 from fleettrio.daemon.git.command import GitError, git_output, run_git
-from fleettrio.daemon.git.files import FingerprintError, find_worktree_root, read_file
+from fleettrio.daemon.git.files import FingerprintError, read_file
 from fleettrio.daemon.git.head import Head, read_head
 from fleettrio.daemon.git.roots import ROOT_COMMITS
 from fleettrio.daemon.git.tracked import answers_for

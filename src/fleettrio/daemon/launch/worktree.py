@@ -26,9 +26,9 @@ import msgspec
 import trio
 
 from fleettrio._util.environment import without_secrets
+from fleettrio._util.git import find_worktree_root
 from fleettrio._util.processes import environment_of, working_in
 from fleettrio.daemon.git.command import GitError
-from fleettrio.daemon.git.files import find_worktree_root
 from fleettrio.daemon.git.unsaved import Checkout, linked_git_dir, read_link, unsaved_work
 from fleettrio.daemon.launch.errors import LaunchError
 
