@@ -197,7 +197,7 @@ def _stage(repo: ScratchRepository, private: list[Path], into: Path) -> dict[str
     if repo.head and conflicts & omitted:  # a tree cannot hold a conflict, so these keep their committed version
         committed = repo.git("ls-tree", "-z", repo.head, "--", *conflicts & omitted)
         repo.git("update-index", "-z", "--index-info", data=committed)
-    repo.git_paths("update-index", "--add", "--replace", paths=sorted(written - omitted))
+    repo.add(sorted(written - omitted))
     return {
         "includes untracked files": set(untracked) - omitted,
         "includes files with unresolved conflicts, as they are in the worktree": conflicts - omitted,

@@ -7,15 +7,18 @@ repository is used only for commands that read refs and settings.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
+import stat
 import subprocess
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
 from fleettrio._util.git import GIT_OPTIONS, git_environment
+from fleettrio._util.nofollow import open_folders, open_regular
 from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
 from fleettrio.errors import FAILED
@@ -55,7 +58,7 @@ class ScratchRepository:
             text = f"the repository of {tree} uses objects from another place"
             raise FileError(text, reason="foreign-objects", hint="run `fleettrio send --attach-git` in a shell")
 
-        scratch = Path(tempfile.mkdtemp(dir=folder))
+        self._scratch = scratch = Path(tempfile.mkdtemp(dir=folder))
         copied = (f"{key}={self.settings[key]}" for key in _COPIED_SETTINGS if key in self.settings)
         self._options = [f"--git-dir={scratch}", "--work-tree=.", *(part for one in copied for part in ("-c", one))]
         env = git_environment(str(tree)) | {"GIT_DEFAULT_HASH": self.object_format}
@@ -104,6 +107,15 @@ class ScratchRepository:
         self.git("update-index", "-q", "--ignore-submodules", "--unmerged", "--refresh")
         changed = parse_raw_diff(self.git("diff-files", "--raw", "-z", "-0", "--ignore-submodules=dirty"))
         return changed, self.git("ls-files", "-z", "--others", "--exclude-standard").split("\0")[:-1]
+
+    def add(self, paths: Sequence[str]) -> None:
+        """Add files and symlinks to the index."""
+        options = self._options
+        if self._confined:  # git would follow a symlink that replaces a file after it was listed
+            _copy_files(self.tree, paths, self._scratch / "files")
+            options = [*options, "-C", str(self._scratch / "files")]
+        command = ("update-index", "--add", "--replace", "-z", "--stdin")
+        self._run(options, command, git_environment(str(self.tree)), data="".join(f"{path}\0" for path in paths))
 
     def _owns_objects(self, common: Path) -> bool:
         """Return whether the git directory belongs to the worktree, and holds all of its objects itself."""
@@ -156,6 +168,31 @@ def parse_raw_diff(output: str) -> dict[str, tuple[str, str]]:
     """Map each path in the output of `--raw -z` to its new mode and its status letter."""
     fields = output.split("\0")[:-1]
     return {path: (entry.split()[1], entry[-1]) for entry, path in zip(fields[::2], fields[1::2], strict=True)}
+
+
+def _copy_files(tree: Path, paths: Iterable[str], into: Path) -> None:
+    """Copy files and symlinks to the new folder `into`, without following a symlink on either side."""
+    into.mkdir()
+    links = {}
+    for path in paths:
+        *folders, name = parts = path.split("/")
+        if {"", ".", ".."}.intersection(parts):
+            raise _failure(f"the git index of {tree} has the invalid path {path!r}", "rebuild it with `git reset`")
+        (into / path).parent.mkdir(parents=True, exist_ok=True)
+        with contextlib.ExitStack() as opened:
+            folder = open_folders("/", [*tree.parts[1:], *folders], opened)[-1]
+            mode = os.lstat(name, dir_fd=folder).st_mode
+            if stat.S_ISLNK(mode):
+                links[into / path] = os.readlink(name, dir_fd=folder)
+                continue
+            with (
+                open(open_regular(name, folder, opened), "rb", closefd=False) as file,
+                (into / path).open("xb") as copy,
+            ):
+                shutil.copyfileobj(file, copy)
+        (into / path).chmod(0o600 | mode & stat.S_IXUSR)
+    for link, target in links.items():
+        link.symlink_to(target)
 
 
 def _failure(message: str, hint: str) -> FileError:

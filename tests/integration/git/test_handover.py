@@ -13,6 +13,7 @@ import pytest
 
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.handover import announced_commits, build_handover, handover_instructions
+from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.schema import AgentView
 from tests.support.repositories import Repo
 
@@ -154,7 +155,7 @@ def test_checkout_and_apply_work_in_a_subdirectory_and_do_not_write_to_the_repos
 
 def test_unchanged_worktree_gives_the_same_bytes(sender, build):
     change_everything(sender)
-    first = build(sender)
+    first = build(sender, confined=True)
     sender.git("gc", "-q", "--aggressive")
     os.utime(sender.folder / "image.bin", (1, 1))
     assert [path.read_bytes() for path in build(sender).paths] == [path.read_bytes() for path in first.paths]
@@ -292,12 +293,17 @@ def test_conflicts_are_sent_as_they_are_in_the_worktree(origin, sender, build):
     assert notes_on(handover, "a.txt")
 
 
-def test_line_endings_are_converted_as_git_add_would(origin, build):
-    sender = clone(origin, "crlf", "--config=core.autocrlf=true")
+@pytest.mark.parametrize("confined", [False, True])
+@pytest.mark.parametrize("has_attributes", [False, True])
+def test_line_endings_are_converted_as_git_add_would(origin, build, has_attributes, confined):
+    origin.commit(0, "lead", _gitattributes="a.txt eol=crlf\n" * has_attributes)
+    sender = clone(origin, "crlf", f"--config=core.autocrlf={not has_attributes}")
     assert refusal(build, sender) == ("no-changes", 2)
     (sender.folder / "a.txt").write_bytes(b"a\r\nb\r\n")
-    expected = files_of(origin.folder) | {"a.txt": (b"a\nb\n", False)}
-    assert received(build(sender), origin) == expected
+    handover = build(sender, confined=confined)
+    assert origin.git("cat-file", "-s", f"{fetch(handover, origin)}:a.txt") == str(len("a\nb\n"))
+    shell(handover_instructions(handover.paths, SHORT).apply, origin.folder)
+    assert (origin.folder / "a.txt").read_text() == "a\nb\n"
 
 
 def configure_programs(repo, marker, *scope):
@@ -399,6 +405,23 @@ def test_confined_caller_cannot_use_objects_of_another_repository(origin, build,
     sender.write(1, a_txt="new\n")
     assert refusal(build, sender, confined=True) == ("foreign-objects", 2)
     assert received(build(sender, base="HEAD"), origin) == files_of(sender.folder)
+
+
+def test_confined_caller_cannot_replace_a_listed_folder_with_a_symlink(sender, tmp_path, home, monkeypatch):
+    (home / "b.txt").write_text("private\n")
+    sender.write(1, doc__b_txt="new\n")
+    add = ScratchRepository.add
+
+    def replace_then_add(repo, paths):
+        shutil.rmtree(sender.folder / "doc")
+        (sender.folder / "doc").symlink_to(home)
+        add(repo, paths)
+
+    monkeypatch.setattr(ScratchRepository, "add", replace_then_add)
+    (into := tmp_path / "out").mkdir()
+    with pytest.raises(FileError) as caught:
+        build_handover(sender.folder, into, confined=True)
+    assert (caught.value.reason, list(into.iterdir())) == ("git-failed", [])
 
 
 @pytest.mark.parametrize("confined", [False, True])
