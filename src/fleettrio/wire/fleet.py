@@ -12,7 +12,7 @@ import msgspec
 
 from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.gids import is_name
-from fleettrio.wire.kinds import FILE_KINDS, RECEIPT_KINDS, Kind
+from fleettrio.wire.kinds import RECEIPT_KINDS, Kind
 
 __all__ = (
     "ALL_GRANTS",
@@ -42,12 +42,14 @@ _UNRESTRICTED_KINDS = RECEIPT_KINDS | {
     Kind.TRACED,
     Kind.QUERY,
     Kind.RECALL,
-    *FILE_KINDS,
+    Kind.WANT,
+    Kind.NO_FILES,
 }
 """Kinds that every trusted host may send. Whether it is a party to the message concerned is checked elsewhere."""
 _GRANT_OF: Mapping[str, str] = {
     Kind.SEND: "send",
     Kind.COORD: "send",
+    Kind.CHUNK: "send",
     Kind.REPLY: "reply",
     Kind.ANSWER: "reply",
     Kind.RPC: "reply",
@@ -140,7 +142,7 @@ class Fleet(msgspec.Struct, frozen=True):
         grants = self.grants(host)
         if kind in (Kind.SPAWN, Kind.STOP) and any(grant.startswith("spawn:") for grant in grants):
             return True
-        return _GRANT_OF.get(kind) in grants
+        return _GRANT_OF.get(kind) in grants or (kind == Kind.CHUNK and "reply" in grants)
 
     def is_expired(self, now: WallMs | int) -> bool:
         """Return whether this revision has expired.

@@ -66,7 +66,11 @@ def test_every_kind_round_trips(kind: str) -> None:
 
 
 def test_kinds_match_the_specification() -> None:
-    assert len(Kind) == len(MESSAGE_KINDS) + len(CONTROL_KINDS) + len(RECEIPT_KINDS) + 1 == 27
+    assert (
+        len(Kind)
+        == len(MESSAGE_KINDS) + len(CONTROL_KINDS) + len(RECEIPT_KINDS) + len({Kind.PRESENCE, Kind.CHUNK})
+        == 30
+    )
     assert not MESSAGE_KINDS & CONTROL_KINDS | MESSAGE_KINDS & RECEIPT_KINDS | CONTROL_KINDS & RECEIPT_KINDS
 
 

@@ -27,8 +27,8 @@ def with_grants(*grants: str) -> Any:
 @pytest.mark.parametrize(
     ("grant", "kinds"),
     [
-        ("send", "SEND COORD"),
-        ("reply", "REPLY ANSWER RPC"),
+        ("send", "SEND COORD CHUNK"),
+        ("reply", "REPLY ANSWER RPC CHUNK"),
         ("ask", "ASK"),
         ("broadcast", "BROADCAST"),
         ("spawn:reviewer", "SPAWN STOP"),
@@ -50,6 +50,8 @@ def test_each_grant_allows_its_kinds_and_no_others(grant: str, kinds: str) -> No
         "QUERY",
         "RECALL",
         "DIRECTORY",
+        "WANT",
+        "NO_FILES",
     }
     granted = with_grants(grant)
     assert is_grant(grant)

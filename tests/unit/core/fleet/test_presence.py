@@ -260,7 +260,7 @@ def test_startup_watches_every_agent_and_a_new_session_opens_every_inbox() -> No
     (beta,) = world.hosts
     assert summarise(beta.start())[1:] == ["watch human", "watch worker"]
     actions = beta.open()
-    assert summarise(actions) == ["open inbox", "open inbox", "publish PRESENCE gateway"]
+    assert summarise(actions) == [*["open inbox"] * 3, "publish PRESENCE gateway"]  # the last is for chunks
     assert not [a for a in actions if isinstance(a, do.RecordPeer)]
 
 

@@ -338,7 +338,7 @@ def test_an_inbox_that_was_full_is_still_full_after_a_restart() -> None:
     for _ in range(2):
         send_task(beta, alpha, "lead@alpha", sender="worker")
     alpha.start()
-    assert summarise(alpha.open()).count("open inbox") == 1  # only the operator's inbox
+    assert summarise(alpha.open()).count("open inbox") == 2  # only the operator's and the gateway's
 
 
 def test_local_send_to_full_inbox_fails_and_can_be_retried() -> None:

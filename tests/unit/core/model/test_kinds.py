@@ -18,10 +18,10 @@ SETS = {
     "RECEIPTED_KINDS": "SEND REPLY ASK ANSWER BROADCAST SPAWN STOP PAUSE COORD",
     "RETRYABLE_KINDS": "SEND REPLY BROADCAST",
     "FANOUT_KINDS": "PRESENCE BROADCAST",
-    "NEVER_REPORTED": f"{RECEIPTS} PRESENCE PONG TRACED ROSTER ROSTER_ASK DIRECTORY",
+    "NEVER_REPORTED": f"{RECEIPTS} PRESENCE PONG TRACED ROSTER ROSTER_ASK DIRECTORY WANT NO_FILES CHUNK",
     "REPORTED_KINDS": "SEND REPLY BROADCAST COORD ASK SPAWN STOP",
     "NEEDS_COURIER": "PING ASK SPAWN STOP RPC TRACE QUERY",
-    "SHORT_LIVED": "PING PONG QUERY TRACE TRACED RPC",
+    "SHORT_LIVED": "PING PONG QUERY TRACE TRACED RPC WANT NO_FILES CHUNK",
     "OUTLASTS_TRUST": f"{RECEIPTS} RECALL",
     "ENDS_ELSEWHERE": "ASK COORD",
     "LIVE_KINDS": "ASK ANSWER",
@@ -49,8 +49,9 @@ def test_heartbeats_list_the_kinds_of_the_fleets_broker():
     assert tuple(kind for kind in Kind if kind not in ("COORD", "DIRECTORY")) == kinds.SUPPORTED_KINDS
 
 
-def test_data_lane_carries_messages_and_traces():
-    assert {kind for kind in Kind if kinds.lane_of(kind) is Lane.DATA} == wire.MESSAGE_KINDS | {"TRACE", "TRACED"}
+def test_data_lane_carries_messages_chunks_and_traces():
+    data_kinds = {kind for kind in Kind if kinds.lane_of(kind) is Lane.DATA}
+    assert data_kinds == wire.MESSAGE_KINDS | {"CHUNK", "TRACE", "TRACED"}
 
 
 def test_unknown_kind_is_persistent_control_traffic():
