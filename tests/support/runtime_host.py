@@ -291,7 +291,7 @@ async def running(
             if connected:
                 nursery.start_soon(run_supervisor, shell.session)
                 await until(lambda: shell.link == "up", f"the session of {name}")
-                await until(lambda: len(gateway.inbox_state) == len(known), f"every inbox of {name}")
+                await until(lambda: not gateway.undeclared_inboxes, f"every inbox of {name}")
             yield shell
             shell.stopping.set()
             nursery.cancel_scope.cancel()
