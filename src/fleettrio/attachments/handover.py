@@ -97,8 +97,8 @@ def build_handover(
     """Write the bundle and the diff for the worktree that contains `directory` to the folder `into`. Blocks.
 
     The base is the merge base of HEAD with the revision `base`, or else with the recipients' `announced` commits.
-    Uncommitted files in the `private` folders are left out. `ScratchRepository` explains `confined`.
-    Raises `FileError`.
+    Uncommitted files in the `private` folders are left out. With `confined` (see `ScratchRepository`), so are untracked
+    files outside `directory`, because the worktree may be the home folder. Raises `FileError`.
     """
     into = into.resolve()
     try:
@@ -109,7 +109,8 @@ def build_handover(
         with tempfile.TemporaryDirectory(dir=into) as scratch:
             repo = ScratchRepository(Path(tree), Path(scratch), confined=confined)
             base = _given_base(repo, base) if base else _default_base(repo, announced)
-            named = _stage(repo, [folder.resolve() for folder in private], into)
+            within = Path(directory).resolve() if confined else repo.tree.resolve()
+            named = _stage(repo, [folder.resolve() for folder in private], into, within)
             submodules = _changed_submodules(repo, Path(scratch), confined=confined)
             return _write(repo, base, into, named, submodules)
     except OSError as error:
@@ -179,9 +180,9 @@ def _merge_base(repo: ScratchRepository, commit: str) -> str:
     return repo.git("merge-base", repo.head, commit, empty_on=_NOT_FOUND) if repo.head and is_object_id(commit) else ""
 
 
-def _stage(repo: ScratchRepository, private: list[Path], into: Path) -> dict[str, Collection[str]]:
+def _stage(repo: ScratchRepository, private: list[Path], into: Path, within: Path) -> dict[str, Collection[str]]:
     """Update the temporary index from the worktree. Return the paths that need a note, by the text of the note."""
-    changed, untracked = repo.changes()
+    (changed, untracked), top = repo.changes(), repo.tree.resolve()
     in_output, in_private = _prefixes(repo.tree, [into]), _prefixes(repo.tree, private)
     untracked = [path for path in untracked if not path.casefold().startswith(in_output)]
     deleted = {path for path, (mode, _) in changed.items() if mode == _ABSENT}
@@ -191,7 +192,8 @@ def _stage(repo: ScratchRepository, private: list[Path], into: Path) -> dict[str
     secret = {path for path in written if path.casefold().startswith(in_private)}
     # Without its filter, such a file would be committed as plain text (git-crypt) or in full (Git LFS).
     filtered = _filtered(repo, written - nested - secret)
-    omitted = nested | secret | filtered
+    outside = {path for path in untracked if not (top / path).is_relative_to(within)}
+    omitted = nested | secret | filtered | outside
 
     repo.git_paths("update-index", "--force-remove", paths=sorted(deleted | (conflicts & omitted)))
     if repo.head and conflicts & omitted:  # a tree cannot hold a conflict, so these keep their committed version
@@ -202,6 +204,7 @@ def _stage(repo: ScratchRepository, private: list[Path], into: Path) -> dict[str
         "includes untracked files": set(untracked) - omitted,
         "includes files with unresolved conflicts, as they are in the worktree": conflicts - omitted,
         "omits unstaged changes to files that need a git filter (stage or attach them)": filtered,
+        "omits untracked files outside the working directory (stage them)": outside - secret,
         "omits nested repositories": nested & set(untracked),
         "omits fleettrio's own files": secret,
     }

@@ -361,6 +361,18 @@ def test_submodule_changes_are_omitted_and_named(origin, build, tmp_path, home, 
     assert origin.git("diff", "--name-only", "HEAD", fetch(handover, origin)) == "a.txt"
 
 
+@pytest.mark.parametrize(("confined", "outside"), [(False, ["id.key"]), (True, [])])
+def test_confined_caller_gets_no_untracked_files_from_above_its_directory(origin, sender, build, confined, outside):
+    sender.write(1, a_txt="new\n", id_key="secret", src__new_txt="new\n")
+    handover = build(sender, "src", confined=confined)
+    assert origin.git("diff", "--name-only", "HEAD", fetch(handover, origin)).split() == [
+        "a.txt",
+        *outside,
+        "src/new.txt",
+    ]
+    assert notes_on(handover, "id.key")
+
+
 def test_nested_repositories_and_private_folders_are_omitted_and_named(origin, sender, build):
     sender.write(1, a_txt="new\n")
     expected = files_of(sender.folder)

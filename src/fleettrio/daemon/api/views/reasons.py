@@ -58,7 +58,6 @@ FAILED: Mapping[str, str] = {
     "there, then send a new message",
     "files-unroutable": "a relay on the route cannot forward attachments; update fleettrio on the relays, then send a "
     "new message",
-    "files-unsupported": "{host} cannot receive attachments; update fleettrio there, then send a new message",
     "host-revoked": "{host} is no longer trusted",
     "host-silent": "{host} is unresponsive; check with `fleettrio ping {host}`",
     "inbox-full": "the inbox of {who} is full; try again after it has read some messages",
