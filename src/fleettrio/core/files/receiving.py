@@ -5,8 +5,9 @@
 
 Invariants:
 1. At most `WINDOW_CHUNKS` are requested from one host. More are requested when half of them have arrived.
-2. One timer per host repairs every kind of loss: when no chunk has arrived for a while, all missing ones count as not
-   requested. It is short only while no chunk may be on its way, so that a slow link does not cause repeats.
+2. One timer per host repairs every kind of loss: when none of the earliest requested chunks has arrived for a while,
+   all missing ones count as not requested. Later files do not postpone it. It is short only while no chunk may be on
+   its way, so that a slow link does not cause repeats.
 3. The chunks of a small message count as requested, because its sender pushes them.
 4. Nothing is stored but the chunks. After a restart, each open message reserves its files again.
 """
@@ -65,6 +66,8 @@ class _Source(msgspec.Struct):
     waiting: dict[Key, list[Content]] = {}
     missing: dict[Content, int] = {}
     requested: dict[Content, int] = {}
+    awaited: dict[Content, int] = {}
+    """The earliest of the requested chunks. Only their arrival counts as progress."""
     patience_s: float = STALL_S
     error: str = ""
     """Why the latest chunks could not be written."""
@@ -130,6 +133,8 @@ class FileReceiver:
                 return []
             self._timers.set(("offer", row.gid), now.mono)  # deliver the messages that were behind it
             return [DiscardFiles(row.from_host, self._forget(key)), *self._request(row.from_host, now)]
+        if self._ledger.rows[key].state is not InboxState.WAITING:  # it has passed the gate
+            self._complete.add(key)
         if key in self._incomplete or self.has_files(row):
             return []
         contents = contents_of(row.files)
@@ -200,7 +205,10 @@ class FileReceiver:
         for content in event.missing.keys() & source.missing.keys():
             source.missing[content] = event.missing[content]
             source.requested[content] = source.requested.get(content, 0) & event.missing[content]
-        self._wait(event.host, source.patience_s if event.error else min(source.patience_s, STALL_S), now)
+        left = {content: chunks & source.requested.get(content, 0) for content, chunks in source.awaited.items()}
+        if left != source.awaited or not any(left.values()):
+            source.awaited = left if any(left.values()) else dict(source.requested)
+            self._wait(event.host, source.patience_s if event.error else min(source.patience_s, STALL_S), now)
         return [*acks, *self._advance(event, source, now)]
 
     def _advance(self, event: FilesStored, source: _Source, now: Now) -> list[Action]:
@@ -239,7 +247,7 @@ class FileReceiver:
         source = self._sources.get(host)
         if source is None:
             return []
-        source.requested.clear()
+        source.requested, source.awaited = {}, {}
         self._wait(host, min(max(STALL_S, 2 * source.patience_s), MAX_STALL_S), now)
         return self._request(host, now)
 

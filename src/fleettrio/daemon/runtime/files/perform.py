@@ -69,7 +69,7 @@ def _reserve(blobs: Blobs, action: ReserveFiles, in_use: InUse, now: WallMs) -> 
         with_room(lambda: blobs.reserve(host, contents, now), blobs, host, contents, in_use, now)
     except (StoreError, OSError) as error:
         return FilesReserved(action.key, FilesStored(host, {}), getattr(error, "strerror", None) or str(error))
-    # This completes empty files, and those whose last chunk was stored just before a crash.
+    # This checks empty files, and completes those whose last chunk was stored just before a crash.
     return FilesReserved(action.key, _write(blobs, host, dict.fromkeys(contents, ()), now))
 
 

@@ -9,6 +9,7 @@ Invariants:
 3. A file counts with its whole size from the moment that it is reserved, so a transfer cannot exceed the quota.
 4. A file that is in use is never deleted. Its modification time is when it was last seen to be in use.
 5. Chunks may precede their message. Such *unlisted* files are few, and they and unused uploads last one day.
+6. An empty file from another host is not stored. It has no chunk that could be requested again after a write error.
 
 Every method blocks. Only `read` may run while another does.
 """
@@ -16,6 +17,7 @@ Every method blocks. Only `read` may run while another does.
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import re
 import secrets
@@ -98,6 +100,8 @@ class Blobs:
 
     def read(self, blob_id: BlobId, offset: int, limit: int) -> bytes:
         """Read from a complete file. Raise `OSError`, which is `FileNotFoundError` if it is missing or cut off."""
+        if not blob_id[1].size:
+            return b""
         size = max(0, min(limit, blob_id[1].size - offset))
         with self._path(blob_id).open("rb") as file:
             file.seek(offset if size else 0)
@@ -142,6 +146,7 @@ class Blobs:
 
     def reserve(self, host: HostId, contents: Sequence[Content], now: WallMs) -> None:
         """Count the files of a message towards the quota, so that their chunks are accepted."""
+        contents = [content for content in contents if content.size]
         needed = [content for content in contents if not self.has((host, content))]
         if (size := sum(content.size for content in contents)) > self.limits.message_bytes:
             limit = format_size(self.limits.message_bytes)
@@ -159,11 +164,13 @@ class Blobs:
         Return False if the file did not match its hash and was deleted.
         """
         host, content = blob_id
+        if not content.size:
+            return content.digest == hashlib.sha256().digest()
         blob = self._blobs.get(blob_id) or self._add_unlisted(blob_id, now)
         if blob is None or blob.is_complete:
             return True
         part, chunks = self._path(blob_id, ".part"), [chunk for chunk in chunks if blob.missing >> chunk.index & 1]
-        if chunks or not content.size:
+        if chunks:
             make_folder(part.parent)
             try:
                 write_chunks(part, content, chunks)
@@ -185,7 +192,7 @@ class Blobs:
         """Return a bit for each chunk to fetch. The result is 0 only for a complete file."""
         blob = self._blobs.get(blob_id)
         if blob is None:
-            return (1 << blob_id[1].chunk_count) - 1 or 1
+            return (1 << blob_id[1].chunk_count) - 1
         return 0 if blob.is_complete else blob.missing or 1  # another chunk makes `write` try to complete it again
 
     def discard(self, host: HostId, contents: Sequence[Content]) -> None:
