@@ -184,3 +184,14 @@ def test_rolled_back_offer_does_not_affect_the_next_offer() -> None:
     alpha.run(requests.CallEnded(None, "one", gone=True))
     alpha.confirm(offered.cursor, "two")
     assert alpha.state(msg_id, "lead") == "drained"
+
+
+def test_unstored_publish_result_becomes_outcome_unknown_after_recovery() -> None:
+    _, alpha, _ = pair()
+    msg_id = alpha.send("worker@beta")
+    alpha.write_publish(*alpha.pop_publishes())
+    alpha.store_broken = True
+    alpha.run(ev.SessionClosed(1, "closed"))
+    alpha.store_broken = False
+    alpha.run(ev.StoreRecovered())
+    assert alpha.sent_state(msg_id) == "outcome-unknown(no-confirm)"

@@ -262,13 +262,19 @@ class Outbox:
 
     def start(self, now: Now) -> list[Action]:
         """Restore timers after a restart, and mark unconfirmed messages `outcome-unknown`: they may have been sent."""
+        for row in self.rows.values():
+            self._arm(row, now)
+        return self._mark_in_doubt("gateway-restarted", now)
+
+    def on_store_recovered(self, now: Now) -> list[Action]:
+        """Mark the messages whose publish result was rolled back. Their session has ended, so no other will come."""
+        return self._mark_in_doubt(NO_CONFIRM, now)
+
+    def _mark_in_doubt(self, reason: str, now: Now) -> list[Action]:
         actions: list[Action] = []
         for row in list(self.rows.values()):
-            self._arm(row, now)
             if _is_being_sent(row) and not row.is_deferred:
-                actions += self._change(
-                    row, now, state=SentState.OUTCOME_UNKNOWN, reason="gateway-restarted", detail=""
-                )
+                actions += self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=reason, detail="")
         return actions
 
     # --- publish results
