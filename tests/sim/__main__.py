@@ -7,6 +7,7 @@ import sys
 import time
 from collections.abc import Callable
 
+from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
 from tests.sim.pools import run_pool_seed
@@ -20,6 +21,7 @@ SCENARIOS = {
     "five regions": run_regions,
     "membership": run_membership,
     "pools and queued sends": run_pool_seed,
+    "attachments": run_files,
     "missing key": run_missing_key,
 }
 

@@ -8,6 +8,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted, WaitResult
 from fleettrio.ids import MsgId, TraceId, TurnId
 from fleettrio.wire.gids import new_msg_id
+from tests.sim.disk import is_store_failure
 from tests.sim.history import Party, Question
 from tests.support.core.builders import TRACE
 
@@ -70,6 +71,8 @@ class Asker:
         call = process.calls.new()
 
         async def callback(result: object) -> None:
+            if is_store_failure(result):
+                return
             assert isinstance(result, WaitResult)
             stored = await process.store.messages(result.answers)
             process.step()

@@ -12,6 +12,7 @@ from fleettrio.testing.broker_model.broker import ModelBroker, ModelConnection
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.sim.network import SlowConnection
+from tests.sim.wiretap import TRANSFER_KINDS
 
 if TYPE_CHECKING:
     from tests.sim.forger import Forger
@@ -52,7 +53,8 @@ class Broker(ModelBroker):
 
     def route(self, message: Message) -> tuple[bool, bool]:
         faults = self._world.faults
-        self._world.wiretap.observe(message)
+        if self._world.wiretap.observe(message) in TRANSFER_KINDS and self._disturb_transfer(message):
+            return True, True
         if message.exchange == ROSTER and message.routing_key.endswith("._gateway"):
             self.heartbeats.append((self._world.now, message))
         if message.exchange in (MSG, OPS) and self.forger is not None:
@@ -64,6 +66,14 @@ class Broker(ModelBroker):
         if routed and is_accepted and faults.fires("duplicate"):
             self._world.after(self._world.rng.choice(DUPLICATE_DELAYS_S), lambda: self._duplicate(message))
         return routed, is_accepted
+
+    def _disturb_transfer(self, message: Message) -> bool:
+        """Possibly repeat, delay or lose a part of a file transfer. Return whether it must not be routed now."""
+        world = self._world
+        is_late = world.faults.fires("late-transfer")
+        if is_late or world.faults.fires("repeated-transfer"):
+            world.after(world.files_rng.choice(DUPLICATE_DELAYS_S), lambda: self._duplicate(message))
+        return is_late or world.faults.fires("lost-transfer")
 
     def fill_random_queue(self, seconds: float) -> None:
         """Make a random queue reject publishes for `seconds`, as if it were full."""

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from tests.sim.history import History, Injection, Message, PulledMessage, Question, Status
+from tests.sim.history import TRANSFER_S, History, Injection, Message, PulledMessage, Question, Status
 
-__all__ = ("UNDECRYPTABLE", "find_violations")
+__all__ = ("ACCEPTED", "DEFERRED", "TERMINAL", "UNDECRYPTABLE", "find_violations")
 
 TERMINAL = frozenset({"injected", "drained", "unconfirmed", "failed", "expired", "recalled", "superseded"})
 NOT_DELIVERED = frozenset({"failed", "expired", "recalled", "superseded"})
 ACCEPTED = frozenset({"confirmed", "held", "injected", "unconfirmed", "drained"})
 """States returned by a send call when the broker, or a recipient on the same host, has the message."""
+DEFERRED = frozenset({"queued", "scheduled"})
 UNDECRYPTABLE = "refused: undecryptable"
 DELIVERY_S = 60.0
 """Long enough to deliver every queued message once faults have stopped."""
@@ -110,7 +111,8 @@ def _check_not_lost(message: Message, statuses: list[Status], was_delivered: boo
     """Check that a message accepted by the broker was delivered, if it outlived the faults by long enough."""
     if history.has_clone:
         return []
-    is_due = message.expires_at > history.healed_at + DELIVERY_S and message.send_state in ACCEPTED | {"queued"}
+    due_at = history.healed_at + (TRANSFER_S if history.has_files else DELIVERY_S)
+    is_due = message.expires_at > due_at and message.send_state in ACCEPTED | DEFERRED
     is_unwanted = message.was_cancelled or message.was_superseded
     is_exempt = is_unwanted or message.number in history.dropped or history.has_large_skew
     if not is_due or is_exempt or was_delivered or (statuses and statuses[-1].state in ("unconfirmed", "failed")):
@@ -187,7 +189,8 @@ def _check_order(history: History) -> list[str]:
 
     Deliveries marked `repeat` are ignored, because the earlier offer determined their position. So are refused
     messages: a duplicate from the broker may be accepted later, and the sender knows that the original failed. A
-    queued message that the broker refused is sent again later, and pool tasks have no order.
+    queued message that the broker refused is sent again later, and pool tasks, scheduled sends and awaited replies have
+    no order.
     """
     refused = {(s.msg_id, s.gid) for s in history.statuses if s.state == "failed" and s.reason.startswith("refused")}
     refused |= {(s.msg_id, s.gid) for s in history.statuses if s.reason in ("nacked", "unroutable", "other-copy")}
@@ -202,7 +205,7 @@ def _check_order(history: History) -> list[str]:
         is_queued = message.route == "queue" and message.send_state == "queued"
         if not (is_queued or message.send_state in ACCEPTED) or message.retries or history.has_clone:
             continue
-        if (message.msg_id, message.row_gid) in refused or message.route == "any":
+        if (message.msg_id, message.row_gid) in refused or message.route in ("any", "after", "wait"):
             continue
         stream = (message.sender.address, message.to.address, message.kind + message.route, message.when)
         if last.get(stream, 0) > message.number:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
+from tests.sim.disk import is_store_failure
 from tests.sim.history import Party, message_number
 
 if TYPE_CHECKING:
@@ -66,6 +67,8 @@ class Client:
         async def callback(result: object) -> None:
             if result is None:  # the long poll timed out, and another will follow
                 await process.executor.handle(ask.CallAgain(session, self.party.gid))
+                return
+            if is_store_failure(result):
                 return
             assert isinstance(result, Offered)
             rows = await process.store.lookup_inbox(result.keys)

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 import trio
 
-from fleettrio.core.model.actions import RecordSent, StoreAction
+from fleettrio.core.model.actions import Fail, RecordSent, StoreAction
 from fleettrio.core.model.rows import SentRow
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.daemon.store.health import IncidentKind, StoreHealth
@@ -25,7 +25,7 @@ from fleettrio.daemon.store.writer import Job, Ticket, Writer
 from fleettrio.ids import WallMs
 from tests.support.write_order import check_write_order
 
-__all__ = ("SyncStore", "new_disk")
+__all__ = ("SyncStore", "is_store_failure", "new_disk")
 
 T = TypeVar("T")
 DUMMY_PATH = Path("in-memory")
@@ -38,6 +38,11 @@ def new_disk(created_at: WallMs) -> sqlite3.Connection:
     disk.execute("PRAGMA journal_mode = MEMORY")
     migrate(disk, DUMMY_PATH, MIGRATIONS, created_at)
     return disk
+
+
+def is_store_failure(result: object) -> bool:
+    """Return whether a call failed because the store was not writable."""
+    return isinstance(result, Fail) and result.reason == "store"
 
 
 class _SyncTicket(Ticket):
@@ -110,6 +115,6 @@ class SyncStore(Store):
         check_write_order(actions)
         ticket = super().submit(actions, at, may_wait=may_wait)
         for action in actions:
-            if isinstance(action, RecordSent):
+            if isinstance(action, RecordSent) and ticket._error is None:
                 self._on_status(action.row)
         return ticket

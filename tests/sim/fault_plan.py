@@ -6,6 +6,7 @@ import functools
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
+from tests.sim.files.workload import schedule_file_faults
 from tests.sim.process import BROKER_TIMEOUT_S
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ def schedule_host_faults(world: World, hosts: list[Host], from_s: float, to_s: f
         for _ in range(world.rng.randint(1, 2)):
             host = world.rng.choice(hosts)
             world.after(world.rng.uniform(from_s, to_s), functools.partial(_inject, kind, fault, host))
+    schedule_file_faults(world, hosts, from_s, to_s)
 
 
 async def _inject(kind: str, fault: Callable[[Host], Awaitable[None]], host: Host) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
-__all__ = ("KINDS", "Faults")
+__all__ = ("FILE_FAULTS", "KINDS", "Faults")
 
 CHANCES = {
     "crash": 1 / 120,
@@ -36,10 +36,22 @@ FEATURE_CASES = ("hook-delivery", "lead-to-lead", "failed-retry")
 TAMPERING = ("damaged-ciphertext", "signed-again", "false-sealed", "false-inner-sender", "pre-upgrade-replay")
 """The attacks on the encryption (`tests.sim.tampering`)."""
 KINDS = (*SELECTABLE, *FEATURE_CASES, *TAMPERING)
+FILE_CHANCES = {
+    "lost-transfer": 1 / 6,
+    "repeated-transfer": 1 / 6,
+    "late-transfer": 1 / 6,
+    "slow-disk": 1 / 8,
+    "lost-copy": 1 / 8,
+    "damaged-copy": 1 / 8,
+}
+"""The same for attachments. A *transfer* is a CHUNK, a WANT or a NO_FILES."""
+FILE_FAULTS = frozenset((*FILE_CHANCES, "full-disk"))
+"""The faults of runs with attachments. `tests.sim.files.workload` schedules the full disks."""
 SHARE = 0.33
 """The fraction of runs that enable each kind."""
 RARE = {"cloned-state": 0.12}
 """Lower fractions for faults that disable most of the checks."""
+_CHANCES = CHANCES | FILE_CHANCES
 
 
 class Faults:
@@ -47,13 +59,13 @@ class Faults:
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
-        self.enabled = {kind for kind in SELECTABLE if rng.random() < RARE.get(kind, SHARE)}
+        self.enabled = {kind for kind in (*SELECTABLE, *sorted(FILE_FAULTS)) if rng.random() < RARE.get(kind, SHARE)}
         self.fault_counts: Counter[str] = Counter()
         self.is_healed = False
 
     def fires(self, kind: str) -> bool:
         """Decide whether to inject a fault at this opportunity, and count it if so."""
-        if self.is_healed or kind not in self.enabled or self._rng.random() >= CHANCES[kind]:
+        if self.is_healed or kind not in self.enabled or self._rng.random() >= _CHANCES[kind]:
             return False
         self.fault_counts[kind] += 1
         return True

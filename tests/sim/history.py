@@ -13,13 +13,15 @@ from typing import TYPE_CHECKING
 from fleettrio.core.model.rows import SentRow
 from fleettrio.ids import Gid, MsgId
 from fleettrio.wire.envelope import decode_envelope
-from fleettrio.wire.kinds import MESSAGE_KINDS
+from fleettrio.wire.files import Content
+from fleettrio.wire.kinds import FILE_KINDS, MESSAGE_KINDS
 
 if TYPE_CHECKING:
     from tests.sim.world import World
 
 __all__ = (
     "FORGED",
+    "TRANSFER_S",
     "History",
     "Injection",
     "Message",
@@ -32,6 +34,8 @@ __all__ = (
 
 
 FORGED = b"#0 nobody sent this"
+TRANSFER_S = 180.0
+"""Long enough to repair and finish every file transfer once faults have stopped."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -61,7 +65,7 @@ class Message:
     sent_at: float
     expires_at: float
     send_state: str = ""
-    """The state that the send call returned, or empty if it never returned."""
+    """The state that the send call returned, or empty if it never returned. A scheduled send gets it when it is due."""
     mailbox: Gid | None = None
     """The gid that the sender's host uses for the recipient, if the recipient is another lead."""
     was_cancelled: bool = False
@@ -69,7 +73,9 @@ class Message:
     """The time of each retry, and how many statuses had been recorded before it."""
     was_superseded: bool = False
     route: str = ""
-    """`queue` or `any` if the send had that option."""
+    """`queue`, `any` or `after` if the send had that option, or `wait` for a reply that a waiting call received."""
+    files: dict[Content, bytes] = dataclasses.field(default_factory=dict)
+    """The attached files."""
 
     @property
     def row_gid(self) -> Gid:
@@ -173,10 +179,21 @@ class History:
         """Whether a host retired or lacked a key for which messages may have been sealed."""
         self.has_large_skew = False
         """Whether clock skew may have made hosts reject each other's messages, including receipts."""
+        self.spoiled: set[tuple[str, Content, str]] = set()
+        """The files that their senders lost or damaged: the host, the file, and the failure that this may cause."""
+        self.lacked_space: set[str] = set()
+        """The hosts that had a full disk or a small quota."""
+        self.cut_off: set[str] = set()
+        """The hosts that were ever revoked."""
+        self.file_violations: list[str] = []
         self.healed_at = 0.0
         self.settled_at = 0.0
         """The time by which senders should know every outcome. The run then skips past all deadlines."""
         self._hash = hashlib.sha256()
+
+    @property
+    def has_files(self) -> bool:
+        return self._world.has_files
 
     def note(self, *fields: object) -> None:
         """Add an entry to the digest. Identical runs have identical digests."""
@@ -191,7 +208,7 @@ class History:
         envelope = decode_envelope(header) if header else None
         if envelope and envelope.kind in MESSAGE_KINDS:
             self.dropped |= {one.number for one in self.messages.values() if one.msg_id == envelope.msg_id}
-        else:
+        elif not (envelope and envelope.kind in FILE_KINDS):
             self.has_lost_control = True
 
     def record_send(self, message: Message) -> None:
@@ -209,17 +226,34 @@ class History:
         fields = str(row.state), row.reason, row.said_by, is_answered, changed_at, len(self.statuses)
         status = Status(self._world.now, row.msg_id, row.gid, *fields)
         self.statuses.append(status)
+        for message in self.messages.values() if status.state not in ("accepted", "written") else ():
+            if message.send_state == "scheduled" and message.msg_id == row.msg_id:
+                message.send_state = status.state
         self.note("told", status.state, status.reason, status.source)
 
     def record_injection(self, text: str, agent: Party, store: int, is_polled: bool = False) -> None:
         self.injections.append(Injection(self._world.now, message_number(text), agent, store, is_polled))
         self.note("typed", text, agent.address)
+        self._check_files(message_number(text), agent, store)
 
     def record_pull(self, text: str, client: Party, store: int, is_repeat: bool, session: str, cursor: int) -> None:
         self.pulls.append(
             PulledMessage(self._world.now, message_number(text), client, store, is_repeat, session, cursor)
         )
         self.note("handed", text, client.address, is_repeat, cursor)
+        self._check_files(message_number(text), client, store)
+
+    def _check_files(self, number: int, party: Party, store: int) -> None:
+        """Download the files of a message that `party` has just seen. Local agents share the sender's copy."""
+        for message in (one for one in self.messages.values() if one.files and one.number == number):
+            source = message.sender.host
+            (folder,) = (f for f in self._world.folders if (f.host.name, f.host.store_number) == (party.host, store))
+            spoiled = {content for host, content, _ in self.spoiled if host == source == party.host}
+            self._world.faults.fault_counts["files-delivered"] += 1
+            if any(
+                folder.download(source, file) != data for file, data in message.files.items() if file not in spoiled
+            ):
+                self.file_violations.append(f"F1 {party.address} saw {message.name} without its files")
 
     def record_answer(self, number: int, text: str) -> None:
         """Record an answer returned by the asker's long poll."""

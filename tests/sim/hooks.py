@@ -16,6 +16,7 @@ from fleettrio.core.model.requests import HookDeliveryRequested
 from fleettrio.ids import MsgId
 from fleettrio.transports.base import AgentState
 from tests.sim.agent import Agent
+from tests.sim.disk import is_store_failure
 
 if TYPE_CHECKING:
     from tests.sim.host import Host
@@ -68,9 +69,11 @@ class Hooks:
         session = f"{self._agent.party.address}-{self._calls}"
 
         async def callback(result: object) -> None:
-            assert isinstance(result, Offered)
             if self._waiting == (process, call):
                 self._waiting = None
+            if is_store_failure(result):
+                return
+            assert isinstance(result, Offered)
             await self._show(process, result, session, via)
 
         process.calls.callbacks[call] = callback

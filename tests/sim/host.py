@@ -17,6 +17,7 @@ from fleettrio.wire.gids import GATEWAY_SALT, derive_gid
 from tests.sim.agent import Agent
 from tests.sim.client import Client
 from tests.sim.disk import new_disk
+from tests.sim.files.folder import Folder
 from tests.sim.history import Party
 from tests.sim.hooks import Hooks
 from tests.sim.process import Process
@@ -46,6 +47,7 @@ class Host:
         self.store_number = 1
         """Identifies the store, because the at-most-once guarantees hold per store."""
         self.disk = new_disk(WallMs(START - 86_400_000))
+        self.folder = Folder(world, self)
         self.is_partitioned = False
         """Whether the broker is unreachable."""
         self.is_off = False
@@ -79,6 +81,7 @@ class Host:
         """Create a machine with a copy of this disk and the same key, but its own agents and clients."""
         clone = Host(self.world, self.name, self.fleet, self.coordinator)
         self.disk.backup(clone.disk)
+        self.folder.copy_to(clone.folder)
         clone.store_number = CLONE_STORE
         for worker_agent in clone.agents.values():
             worker_agent.reply = self.agents[worker_agent.party.gid].reply

@@ -6,6 +6,7 @@ E5. If nothing is lost on the way, each sender learns of the refusal, which quot
 import functools
 
 from tests.sim.checker import UNDECRYPTABLE
+from tests.sim.files.checker import settle
 from tests.sim.host import Host
 from tests.sim.run import DISCOVERY_S, HEALING_S, NAMES, heal, run_world, skip_past_expiry, start_workload
 from tests.sim.world import World
@@ -46,7 +47,7 @@ async def _simulate(world):
     for message in messages:
         sender.retry_soon(message)
     await world.pass_time(HEALING_S)
-    history.settled_at = world.now
+    await settle(world)
     await skip_past_expiry(world, hosts)
     arrived = {status.msg_id for status in history.statuses if status.state in ("injected", "drained", "unconfirmed")}
     return violations + [f"E5 the retry of {one.name} was lost" for one in messages if one.msg_id not in arrived]

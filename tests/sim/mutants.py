@@ -19,6 +19,8 @@ import msgspec
 from fleettrio.core import coordinator
 from fleettrio.core.control.cancels import Cancels
 from fleettrio.core.coordinator import CoordinatorReceiptQueue
+from fleettrio.core.files.receiving import FileReceiver
+from fleettrio.core.files.sending import FileSender
 from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.peers import PeerTracker
@@ -40,8 +42,10 @@ from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.daemon.runtime import distribution
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer
+from fleettrio.daemon.store.files import blobs
 from fleettrio.wire import fleetfile, sealing
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
+from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
 from tests.sim.pools import run_pool_seed
@@ -258,10 +262,6 @@ def _restore_nothing(_: Callable[..., None]) -> Callable[..., None]:
     return lambda *_: None
 
 
-def _no_readers(_: Any) -> Any:
-    return lambda *_: None
-
-
 def _believe_latest_message(_: Any) -> Any:
     return lambda self, envelope, _: self._opens.update({envelope.host: envelope.opens or 0}) or []
 
@@ -310,6 +310,41 @@ def _trust_every_key(select_keys: Any) -> Any:
     return broken
 
 
+def _returning(result: object) -> Callable[[Any], Any]:
+    return lambda _: lambda *_: result
+
+
+def _allow_overtaking(check: Any) -> Any:
+    return lambda *arguments: (hold := check(*arguments)) and msgspec.structs.replace(hold, allows_overtaking=True)
+
+
+def _forget_requests(request: Any) -> Any:
+    def broken(self: FileReceiver, host: Any, now: Any) -> Any:
+        if source := self._sources.get(host):
+            source.requested.clear()
+        return request(self, host, now)
+
+    return broken
+
+
+def _ignore_recent_chunks(take: Any) -> Any:
+    return lambda self, *arguments: self._sent_at.clear() or take(self, *arguments)
+
+
+def _plaintext_chunks(readers: Any) -> Any:
+    return lambda self, publish: None if publish.envelope.kind == "CHUNK" else readers(self, publish)
+
+
+def _blame_the_sender(write: Any) -> Any:
+    def broken(*arguments: Any) -> bool:
+        try:
+            return bool(write(*arguments))
+        except OSError:
+            return False
+
+    return broken
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),), seed=100),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=1),
@@ -354,7 +389,7 @@ MUTANTS = (
     Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership, seed=2),
     Mutant("task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed),
     Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed, seed=1),
-    Mutant("published as plaintext", ((Encryption, "readers", _no_readers),)),
+    Mutant("published as plaintext", ((Encryption, "readers", _returning(None)),)),
     Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=3),
     Mutant("inner header not compared", ((sealing.Opener, "open", _compare_no_fields),), seed=5),
     Mutant("inner leaf not checked", ((sealing, "leaf_of", _match_any_leaf),), seed=3),
@@ -366,6 +401,19 @@ MUTANTS = (
     Mutant(
         "content key kept after a revocation", ((sealing.sodium, "randombytes", _constant_secrets(32)),), run_membership
     ),
+    Mutant("files: delivered before they are complete", ((FileReceiver, "has_files", _returning(True)),), run_files),
+    Mutant("files: hash not checked", ((blobs, "matches_hash", _returning(True)),), run_files),
+    Mutant("files: lost request not repeated", ((FileReceiver, "_on_stalled", _returning([])),), run_files),
+    Mutant("files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files),
+    Mutant("files: write error reported as corruption", ((blobs.Blobs, "write", _blame_the_sender),), run_files),
+    Mutant(
+        "files: every missing chunk requested each time",
+        ((FileReceiver, "_request", _forget_requests), (FileSender, "_take", _ignore_recent_chunks)),
+        run_files,
+    ),
+    Mutant("files: partial file not deleted", ((blobs.Blobs, "discard", _returning(None)),), run_files),
+    Mutant("files: transfer not ended with its message", ((FileSender, "_end", _returning(None)),), run_files),
+    Mutant("files: chunks published as plaintext", ((Encryption, "readers", _plaintext_chunks),), run_files),
 )
 
 

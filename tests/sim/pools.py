@@ -10,6 +10,7 @@ import dataclasses
 import functools
 
 from tests.sim.fault_plan import schedule_host_faults
+from tests.sim.files.checker import settle
 from tests.sim.host import Host
 from tests.sim.run import BUSY_S, DISCOVERY_S, HEALING_S, NAMES, Run, heal, run_world, skip_past_expiry, start_workload
 from tests.sim.sender import LIFETIMES_S, POOL
@@ -48,7 +49,7 @@ async def _simulate(world: World) -> list[str]:
     await world.run_until(DISCOVERY_S + BUSY_S)
     await heal(world, hosts)
     await world.pass_time(2 * HEALING_S)
-    world.history.settled_at = world.now
+    await settle(world)
     await skip_past_expiry(world, hosts)
     _assign_tasks(world, hosts)
     return [problem for host in hosts for problem in _left_behind(host)]

@@ -23,6 +23,7 @@ from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Signer, Verifier
 from tests.sim.delivery import DeliveryWorker
 from tests.sim.disk import SyncStore
+from tests.sim.files.folder import FileWorker
 from tests.sim.sessions import Port, Sessions
 from tests.sim.world import Crash, World
 from tests.support.core.builders import FLEET, seed_of
@@ -75,6 +76,7 @@ class Process:
         gateway.world = host.world
         self._stall_detector = StallDetector(BROKER_TIMEOUT_S, lambda: (host.clock.now().mono, Seconds(0.0)))
         self.calls = _Calls(self)
+        self.files = FileWorker(self)
         self.executor = Executor(
             gateway,
             self.store,
@@ -83,6 +85,7 @@ class Process:
             Port[StoreRequest](self, self._read),
             stall_detector=self._stall_detector,
             calls=self.calls,
+            files=self.files,
         )
         self.opener = Opener([seed_of(host.name)])
         signer = Signer(FLEET, host.name, 1, seed_of(host.name))
@@ -167,6 +170,7 @@ class Process:
 
     async def start(self) -> None:
         await self.executor.start()
+        await self.files.start()
         self.schedule(StallDetector.EVERY_S, self._tick)
         for link in self.links:
             link.schedule(self.world.short_delay(0.01, 0.3), link.connect)

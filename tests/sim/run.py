@@ -5,7 +5,10 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import logging
+import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from pathlib import Path
+from unittest import mock
 
 import structlog
 import trio
@@ -20,6 +23,8 @@ from tests.sim.asker import Asker
 from tests.sim.checker import find_violations
 from tests.sim.claimant import Claimant
 from tests.sim.fault_plan import schedule_host_faults
+from tests.sim.files.checker import find_file_violations, settle
+from tests.sim.files.folder import scaled_down
 from tests.sim.forger import ROGUE_HOST, Forger, Inbox
 from tests.sim.host import Host
 from tests.sim.sender import REPLY_LIFETIME_S, Sender
@@ -58,9 +63,16 @@ def run_seed(seed: int) -> Run:
 
 def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | None]]) -> Run:
     """Run a simulation, which may return violations of its own, and check its history."""
-    with _suppress_logs():
+    with (
+        _suppress_logs(),
+        scaled_down(),
+        mock.patch("os.fsync"),
+        tempfile.TemporaryDirectory() as folder,
+    ):
+        world.folder = Path(folder)
         own = trio.run(simulate, world, clock=VirtualClock(world))
-    violations = [*find_violations(world.history), *world.wiretap.violations, *(own or ())]
+        of_files = find_file_violations(world)
+    violations = [*world.wiretap.violations, *of_files, *find_violations(world.history), *(own or ())]
     return Run(world.seed, violations, dict(world.faults.fault_counts), world.events, world.history.digest)
 
 
@@ -99,7 +111,7 @@ async def _simulate(world: World) -> list[str]:
         for host in stopped:
             await _clear_clone_error(host)
         await world.pass_time(HEALING_S)
-    world.history.settled_at = world.now
+    await settle(world)
     violations = claimant.violations()
     await skip_past_expiry(world, hosts)
     return violations
@@ -140,6 +152,8 @@ async def heal(world: World, hosts: list[Host]) -> None:
     for host in [*hosts, *world.clones]:
         host.is_partitioned = host.is_off = False
         host.clock.set_skew(0)
+        host.folder.fails_writes, host.folder.has_space = False, True
+        host.disk.execute("PRAGMA query_only = OFF")
         if host.process:
             host.process.freeze(0.0)
         for agent in host.agents.values():

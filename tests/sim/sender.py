@@ -7,12 +7,13 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Accepted
-from fleettrio.core.model.rows import SentRow
+from fleettrio.core.model.calls import Accepted, WaitResult
+from fleettrio.core.model.rows import ScheduledJob, SentRow
 from fleettrio.core.model.topology import inbox_name
 from fleettrio.ids import Gid, MsgId, TraceId
 from fleettrio.wire.gids import new_msg_id
-from tests.sim.history import Message, Party
+from tests.sim.files.workload import Attachments
+from tests.sim.history import Message, Party, message_number
 from tests.support.core.builders import TRACE
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ class Sender:
         self._counter = 0
         self._retry_rng = random.Random(f"retries {world.seed}")
         self.cancel_chance = 0.12
+        self.attachments = Attachments(world)
 
     async def send_random(self) -> None:
         """Send or broadcast a message from a random entity."""
@@ -72,6 +74,10 @@ class Sender:
         """Send a message that waits for the link if necessary."""
         await self._send_with(sender, to, lifetime_s, "queue", to=(to.gid,), queue=True)
 
+    async def send_scheduled(self, sender: Party, to: Party, lifetime_s: int) -> None:
+        """Send a message after a delay."""
+        await self._send_with(sender, to, lifetime_s, "after", to=(to.gid,))
+
     async def send_task(self, sender: Party, members: list[Party], lifetime_s: int) -> None:
         """Send a task to a pool. `tests.sim.pools` fills in its recipient afterwards."""
         await self._send_with(sender, POOL, lifetime_s, "any", to=tuple(party.gid for party in members), any=True)
@@ -83,21 +89,29 @@ class Sender:
 
         async def callback(result: object) -> None:
             message.send_state = str(result.rows[0].state) if isinstance(result, Accepted) else "refused"
+            if isinstance(result, ScheduledJob):
+                message.send_state = "scheduled"
             if self._world.rng.random() < self.cancel_chance:
                 self._later(message, self._cancel)
 
         message, call = self._record(sender, recipient, "SEND", "idle", lifetime_s), process.calls.new()
         message.route, process.calls.callbacks[call] = route, callback
-        request = ask.SendRequested(
-            call=call,
-            sender=sender.gid,
-            body=message.body,
-            msg_ids=(message.msg_id,),
-            trace_id=TraceId(TRACE),
-            expires_in_ms=lifetime_s * 1000,
-            **fields,
-        )
-        await process.enter(lambda: process.executor.handle(request))
+
+        async def step() -> None:
+            request = ask.SendRequested(
+                call=call,
+                sender=sender.gid,
+                body=message.body,
+                files=self.attachments.attach(process, message),
+                msg_ids=(message.msg_id,),
+                trace_id=TraceId(TRACE),
+                expires_in_ms=lifetime_s * 1000,
+                **fields,
+            )
+            after_ms = self._world.rng.randint(500, 15_000) if route == "after" else 0
+            await process.executor.handle(ask.ScheduleRequested(call, request, after_ms) if after_ms else request)
+
+        await process.enter(step)
 
     async def _request(self, process: Process, message: Message, lifetime_s: int, older: Message | None) -> None:
         call = self._new_call(process, [message])
@@ -107,6 +121,7 @@ class Sender:
                 sender=message.sender.gid,
                 to=(message.to.gid,),
                 body=message.body,
+                files=self.attachments.attach(process, message),
                 msg_ids=(message.msg_id,),
                 trace_id=TraceId(TRACE),
                 when=message.when,
@@ -180,11 +195,38 @@ class Sender:
                 return
             message = self._record(agent, original.sender, "REPLY", "idle", REPLY_LIFETIME_S)
             call, msg_id = self._new_call(process, [message]), message.msg_id
+            files = self.attachments.attach(process, message)
             await process.executor.handle(
-                ask.ReplyRequested(call=call, sender=agent.gid, original=row, body=message.body, msg_id=msg_id)
+                ask.ReplyRequested(
+                    call=call, sender=agent.gid, original=row, body=message.body, msg_id=msg_id, files=files
+                )
             )
 
         await process.enter(step)
+
+    async def _wait_for_reply(self, process: Process, message: Message, row: SentRow) -> None:
+        """Wait as `send --wait` does, which is another way for a reply to reach a client."""
+        history, party, session = self._world.history, message.sender, f"waits-{message.number}"
+
+        async def callback(result: object) -> None:
+            if not (isinstance(result, WaitResult) and result.answers):
+                return
+            rows, stored = (
+                await process.store.lookup_inbox(result.answers),
+                await process.store.messages(result.answers),
+            )
+            process.step()
+            for inbox_row, reply in zip(rows, stored, strict=True):
+                text, store = reply.body.decode(), process.host.store_number
+                history.messages[message_number(text), party.gid].route = "wait"
+                history.record_pull(text, party, store, inbox_row.repeat, session, result.cursor)
+                self._world.faults.fault_counts["awaited-reply"] += 1
+            history.record_confirm(session, result.cursor)
+            await process.executor.handle(ask.Confirmed(process.calls.new(), session, result.cursor))
+
+        call = process.calls.new()
+        process.calls.callbacks[call] = callback
+        await process.executor.handle(ask.WaitRequested(call, session, party.gid, (row,), "answer", False))
 
     # --- retries and cancellations
 
@@ -277,6 +319,9 @@ class Sender:
                 message.send_state = states.get(message.row_gid, "refused")
                 if message.kind in ("SEND", "COORD"):
                     self._maybe_follow_up(message)
+                is_waiting = self._world.has_files and message.kind == "SEND" and not message.sender.is_push
+                if is_waiting and message.send_state == "confirmed":
+                    await self._wait_for_reply(process, message, result.rows[0])
                 if message.kind == "COORD" and message.send_state != "refused":
                     self._world.faults.fault_counts["lead-to-lead"] += 1
             in_doubt = [m for m in messages if m.send_state in ("outcome-unknown", "failed") and m.kind != "COORD"]

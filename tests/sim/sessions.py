@@ -146,7 +146,8 @@ class Sessions:
             owners[roster.name] = RosterQueue(self.host.name)
         exchanges = COORDINATOR_EXCHANGES if self.is_coordinator else EXCHANGES
         await link.declare(exchanges, (*shared, *own), tuple(bindings))
-        session = self.current = _Session(path, owners, Inboxes(self.host.name), [*map(_Lane, path.lanes)])
+        inboxes = Inboxes(self.host.name, self.realm.gateway.settings.me.gid)
+        session = self.current = _Session(path, owners, inboxes, [*map(_Lane, path.lanes)])
         self.realm.set_session(
             SessionPorts(
                 *(self._ports(session, lane) for lane in session.lanes),
@@ -301,7 +302,7 @@ class Sessions:
             await session.path.data.declare((), (queue,), bindings)
             if not session.inboxes.is_consumed(queue.name):
                 await session.path.data.consume(
-                    queue.name, prefetch=session.inboxes.prefetch(), deliveries=session.intake[0]
+                    queue.name, prefetch=session.inboxes.prefetch(queue.name), deliveries=session.intake[0]
                 )
                 session.inboxes.consumer_started(queue.name)
         except ConsumerLocked as error:

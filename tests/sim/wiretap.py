@@ -5,10 +5,12 @@ E1. No message text is visible, and the kinds that carry text or claim keys are 
 E2. A leaf cannot be reproduced from a guess of the text and the header fields, even with other messages' blinds.
 E3. A revoked key opens no broadcast that was written after its sender had applied the revocation.
 E4. A retry, which is sealed afresh, is never refused as a conflict, even if its sender ignores that refusal.
+E6. The names, contents and hashes of attached files are not visible.
 """
 
 import functools
 import re
+from collections import defaultdict
 
 import cbor2
 from nacl.bindings import crypto_sign_seed_keypair
@@ -17,14 +19,22 @@ from tests.support.vectors import sealed
 
 TEXT = re.compile(rb"[#?!][\d.]+ (?:[A-Z]+ )?(?:of|by) \w+@[a-z]+")
 """Matches the texts of the workload."""
-ALWAYS_SEALED = (*sealed.MESSAGE_KINDS, "INJECTED", "RPC", "TRACED")
+FILE_TEXT = b"attached-"
+"""Occurs in the name and in every full chunk of each attached file."""
+TRANSFER_KINDS = ("CHUNK", "WANT", "NO_FILES")
+ALWAYS_SEALED = (*sealed.MESSAGE_KINDS, *TRANSFER_KINDS, "INJECTED", "RPC", "TRACED")
 
 
 class Wiretap:
     """Checks each message that a host publishes."""
 
-    def __init__(self):
+    def __init__(self, world):
+        self._world = world
         self.violations = []
+        self.digests = set()
+        """The hashes of the attached files."""
+        self.chunks = defaultdict(dict)
+        """For each sending host, hash and index, when each copy of that chunk was first seen, by its id."""
         self.revoked_keys = lambda *_: ()
         """Given a host and a time, returns the public keys whose revocation it had applied by then."""
         self._seeds = {}
@@ -39,10 +49,14 @@ class Wiretap:
         self._seeds[_public_key(seed)[:8]] = seed
 
     def observe(self, message):
+        """Check a message, and return its kind."""
         header = message.headers.get("fleet", b"\xa0")
         outer = cbor2.loads(header)
         name = f"a {outer.get('kind')} from {outer.get('host')}"
-        if found := TEXT.search(b"\0".join((message.body, repr(message.headers).encode()))):
+        visible = b"\0".join((header, message.body, repr(message.headers).encode()))
+        if FILE_TEXT in visible or any(digest in visible for digest in self.digests):
+            self.violations.append(f"E6 {name} shows an attached file")
+        elif found := TEXT.search(visible):
             self.violations.append(f"E1 {name} shows {found[0].decode()}")
         elif "sealed" in outer:
             self._check_sealed(name, outer, header, message.body)
@@ -50,6 +64,7 @@ class Wiretap:
             self.violations.append(f"E1 {name} is not sealed")
         elif b"refused: conflict" in message.body and any(leaf in message.body for leaf in self._wire_leaves):
             self.violations.append(f"E4 {name} refuses a genuine message as a conflict")
+        return outer.get("kind")
 
     def _check_sealed(self, name, outer, header, body):
         self._wire_leaves.add(sealed.leaf(header, body))
@@ -57,6 +72,9 @@ class Wiretap:
         if not keys:  # its recipient has just been removed from the fleet
             return
         inner, text = sealed.decrypt(header, body, keys[0])
+        if outer["kind"] == "CHUNK":
+            copies = self.chunks[outer["host"], text[:32], int.from_bytes(text[40:44], "big")]
+            copies.setdefault(outer["msgId"], self._world.now)
         guess = cbor2.loads(inner)
         blind = guess.pop("blind", None)
         if sealed.leaf(cbor2.dumps(guess, canonical=True), text) == outer["sealed"]:

@@ -13,6 +13,7 @@ import heapq
 import itertools
 import random
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import trio
@@ -24,14 +25,15 @@ from tests.sim.history import History
 from tests.sim.wiretap import Wiretap
 
 if TYPE_CHECKING:
+    from tests.sim.files.folder import Folder
     from tests.sim.host import Host
 
 __all__ = ("START", "Clock", "Crash", "VirtualClock", "World")
 
 START = 1_800_000_000_000
 QUIET_S = 15.0
-HOOKS_SHARE, LEADS_SHARE, TAMPERING_SHARE = 0.4, 0.25, 0.25
-"""The fractions of runs that have hooks, leads and attacks on the encryption."""
+HOOKS_SHARE, LEADS_SHARE, TAMPERING_SHARE, FILES_SHARE = 0.4, 0.25, 0.25, 0.4
+"""The fractions of runs that have hooks, leads, attacks on the encryption and attachments."""
 LARGE_SKEW_MS = 12_000
 """Two clocks that are each within this skew stay inside the 30 s tolerance between hosts."""
 Step = Callable[[], Awaitable[None]]
@@ -44,7 +46,7 @@ class Crash(BaseException):
 class World:
     """The state of one run: virtual time, scheduled steps, brokers, hosts, faults and history."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, has_files: bool | None = None) -> None:
         self.seed = seed
         self.rng = random.Random(seed)
         self.hooks_rng = random.Random(f"hooks {seed}")
@@ -56,11 +58,17 @@ class World:
         self.tampering_rng = random.Random(f"tampering {seed}")
         self.has_tampering = self.tampering_rng.random() < TAMPERING_SHARE
         """Whether the forger attacks the encryption."""
+        self.files_rng = random.Random(f"files {seed}")
+        self.has_files = self.files_rng.random() < FILES_SHARE if has_files is None else has_files
+        """Whether messages have attachments."""
+        self.folder: Path
+        """A temporary folder that lasts as long as the run."""
+        self.folders: list[Folder] = []
         self.now = 0.0
         """Seconds since the start of the run."""
         self.faults = Faults(self.rng)
         self.history = History(self)
-        self.wiretap = Wiretap()
+        self.wiretap = Wiretap(self)
         self.broker = Broker(self)
         self.leads = Broker(self, "leads")
         """The coordinator's broker."""

@@ -13,8 +13,6 @@ import contextlib
 import functools
 import math
 import random
-import tempfile
-from pathlib import Path
 from unittest import mock
 
 from fleettrio.errors import ConfigError
@@ -24,6 +22,8 @@ from fleettrio.identity.keys import public_key, read_host_key
 from fleettrio.schema.rotation import Rotate
 from fleettrio.wire.fleet import DEFAULT_GRANTS
 from tests.sim.fault_plan import schedule_host_faults
+from tests.sim.faults import FILE_FAULTS
+from tests.sim.files.checker import settle
 from tests.sim.membership.member import OWNER, Member, config_of, forward_rotation_requests
 from tests.sim.run import DISCOVERY_S, HEALING_S, heal, run_world, skip_past_expiry, start_workload
 from tests.sim.world import START, World
@@ -48,19 +48,15 @@ def run_membership(seed):
             world.wiretap.learn(token)
         return token
 
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        mock.patch("secrets.token_bytes", token_bytes),
-        mock.patch("os.fsync"),
-    ):
-        return run_world(world, functools.partial(_simulate, Path(folder)))
+    with mock.patch("secrets.token_bytes", token_bytes):
+        return run_world(world, _simulate)
 
 
-async def _simulate(folder, world):
-    rng, fleet = world.rng, _Fleet(folder, world)
+async def _simulate(world):
+    rng, fleet = world.rng, _Fleet(world.folder, world)
     hosts = list(fleet.hosts.values())
     sender = start_workload(world, hosts)
-    world.faults.enabled &= FAULTS
+    world.faults.enabled &= FAULTS | FILE_FAULTS
     world.faults.is_healed = True
     for host in hosts:
         await host.start()
@@ -74,7 +70,7 @@ async def _simulate(folder, world):
     await world.pass_time(BUSY_S + 10)
     await heal(world, hosts)
     await world.pass_time(HEALING_S)
-    world.history.settled_at = world.now
+    await settle(world)
     fleet.check_agreement()
     await skip_past_expiry(world, hosts)
     fleet.check_deliveries()
@@ -152,6 +148,7 @@ class _Fleet:
         with contextlib.suppress(ConfigError):
             function(self.paths, *arguments, desk.clock.now().wall)
             self.revoked |= {revokes} - {None}
+            self.world.history.cut_off |= self.revoked
             if desk.process:
                 await desk.process.enter(desk.process.trust.reload)
 

@@ -4,6 +4,8 @@ import functools
 import itertools
 
 from tests.sim.fault_plan import schedule_host_faults
+from tests.sim.faults import FILE_FAULTS
+from tests.sim.files.checker import settle
 from tests.sim.regions.network import Network
 from tests.sim.run import HEALING_S, heal, run_world, skip_past_expiry, start_workload
 from tests.sim.world import World
@@ -34,7 +36,7 @@ async def _simulate(world):
     rng, network = world.rng, _random_network(world)
     hosts = list(network.values())
     sender = start_workload(world, hosts)
-    world.faults.enabled &= HOST_FAULTS
+    world.faults.enabled &= HOST_FAULTS | FILE_FAULTS
     world.faults.is_healed = True
     await network.start()
     world.faults.is_healed = False
@@ -59,7 +61,7 @@ async def _simulate(world):
         await host.start_relay()
     await heal(world, hosts)
     await world.pass_time(HEALING_S)
-    world.history.settled_at = world.now
+    await settle(world)
     violations = [*_check_routes(network), *_check_drained(network)]
     await skip_past_expiry(world, hosts)
     failures = [f"a message failed with {s.reason}" for s in world.history.statuses if s.reason in ("loop", "ttl")]

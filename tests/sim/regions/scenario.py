@@ -82,7 +82,7 @@ def scenario(topology, **settings):
                 await test(net, **arguments)
                 return net.loops
 
-            violations = run_world(World(0), simulate).violations
+            violations = run_world(World(0, has_files=False), simulate).violations
             assert violations == [], violations
 
         run.__signature__ = inspect.signature(functools.partial(test, None))
