@@ -8,7 +8,7 @@ from tests.sim.membership.run import CASES, run_membership
 
 
 def test_a_revocation_holds_across_a_restore():
-    run = run_membership(0)
+    run = run_membership(2)
     assert not run.violations
     assert all(run.fault_counts[case] for case in ("revocation", "rotation", "restore", "conflict"))
 
