@@ -416,6 +416,8 @@ class Gateway:
     def _reply(self, event: requests.ReplyRequested, now: Now) -> list[Action]:
         if event.original.kind == Kind.COORD:
             return [self.coordination.reject_reply(event)]
+        if event.original.files and (error := self.files.receiver.check_reply(event.call, event.original)):
+            return [error]
         return self.components.outbound.reply(event, now)
 
     def _cancel(self, event: requests.CancelRequested, now: Now) -> list[Action]:

@@ -273,7 +273,7 @@ class Components:
     def _build_files(self, settings: Settings) -> None:
         self.files = Transfers(
             FileSender(settings.me, self.links, self.outbox, self.timers),
-            FileReceiver(settings.me, self.roster, self.links, self.inbox, self.trust, self.timers),
+            FileReceiver(settings.me, self.roster, self.links, self.inbox, self.timers),
         )
 
     def _build_outbound(self, settings: Settings, restored: RestoredState) -> None:

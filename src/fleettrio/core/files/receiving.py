@@ -10,12 +10,13 @@ Invariants:
    its way, so that a slow link does not cause repeats.
 3. The chunks of a small message count as requested, because its sender pushes them.
 4. Nothing is stored but the chunks. After a restart, each open message reserves its files again.
+5. A local message reserves its files too, which finds those that were lost while it was scheduled or queued.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 import msgspec
 
@@ -24,14 +25,14 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.trust import Trust
-from fleettrio.core.model.actions import Ack, Action, DiscardFiles, ReserveFiles, StoreChunk
+from fleettrio.core.model.actions import Ack, Action, DiscardFiles, Fail, ReserveFiles, StoreChunk
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.events import FilesReserved, FilesStored
-from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
-from fleettrio.ids import HostId, Now, Seconds, Tag
+from fleettrio.errors import FAILED
+from fleettrio.ids import HostId, Now, Seconds, Tag, short_id
 from fleettrio.wire.files import (
     FILE_CORRUPT,
     FILE_MISSING,
@@ -76,15 +77,12 @@ class _Source(msgspec.Struct):
 class FileReceiver:
     """Requests missing chunks, and decides when a message's files are complete."""
 
-    def __init__(
-        self, me: GatewayIdentity, roster: Roster, links: Links, inbox: Inbox, trust: Trust, timers: Timers
-    ) -> None:
+    def __init__(self, me: GatewayIdentity, roster: Roster, links: Links, inbox: Inbox, timers: Timers) -> None:
         self._me = me
         self._roster = roster
         self._links = links
         self._inbox = inbox
         self._ledger = inbox.ledger
-        self._trust = trust
         self._timers = timers
         self._sources: dict[HostId, _Source] = {}
         self._incomplete: dict[Key, InboxRow] = {}
@@ -111,7 +109,18 @@ class FileReceiver:
 
     def has_files(self, row: InboxRow) -> bool:
         """Return whether the files of an open message are complete."""
-        return row.key in self._complete or row.from_host == self._me.host
+        return row.key in self._complete
+
+    def is_checking(self, msg_ids: Container[str]) -> bool:
+        """Return whether any of these local messages is held only until its files have been found."""
+        return self._me.host in self._sources and any(msg_id in msg_ids for msg_id, _ in self._incomplete)
+
+    def check_reply(self, call: int, original: InboxRow) -> Fail | None:
+        """Return an error for a reply to a message without its files. Its sender would stop sending them."""
+        if original.key not in self._incomplete:
+            return None
+        text = f"cannot reply to {short_id(original.msg_id)} while its files are still arriving"
+        return Fail(call, FAILED, "files-pending", text, "wait until it is delivered, or send a new message")
 
     def received_bytes(self, row: InboxRow) -> int:
         """Return how much of an open message's files is stored."""
@@ -160,10 +169,11 @@ class FileReceiver:
 
     def _on_reserved(self, event: FilesReserved, now: Now) -> list[Action]:
         row = self._incomplete.get(event.key)
-        if row is None or row.key not in self._ledger.rows:
-            return []
+        if row is None or row.key not in self._ledger.rows:  # its own `DiscardFiles` may have come first
+            return [DiscardFiles(event.files.host, [*event.files.missing])]
         if event.refusal:
-            return self._fail(row.key, FILES_QUOTA, event.refusal, now)
+            reason = FILE_MISSING if row.from_host == self._me.host else FILES_QUOTA
+            return self._fail(row.key, reason, event.refusal, now)
         host, source = row.from_host, self._sources[row.from_host]
         source.waiting[row.key] = contents_of(row.files)
         source.missing.update(event.files.missing)
@@ -186,16 +196,13 @@ class FileReceiver:
         if row is None:
             return []
         failed = self._ledger.finish_undelivered(row, now, InboxState.FAILED, reason, detail)
-        return [*failed, *self._ledger.check_full(row.gid, now)]
+        return [*failed, *self._inbox.intake.reply_failed(row, reason, now), *self._ledger.check_full(row.gid, now)]
 
     # --- chunks
 
     def on_chunk(self, tag: Tag, message: VerifiedEnvelope, _: Now) -> list[Action]:
         """Store a chunk. It is acknowledged once it is on the disk."""
-        host = message.envelope.host
-        if self._trust.grants(host).isdisjoint(("send", "reply")):
-            raise Refused("not-authorised", f"{host} was not granted send or reply")
-        return [StoreChunk(tag, host, Chunk.from_bytes(message.body))]
+        return [StoreChunk(tag, message.envelope.host, Chunk.from_bytes(message.body))]
 
     def _on_stored(self, event: FilesStored, now: Now) -> list[Action]:
         acks = [Ack(tag) for tag in event.tags]
@@ -281,7 +288,7 @@ class FileReceiver:
         return actions
 
     def _want(self, row: InboxRow, ranges: tuple[ChunkRange, ...], now: Now) -> list[Action]:
-        if not self._links.link_for(row.from_host, Kind.WANT).is_open:
+        if row.from_host == self._me.host or not self._links.link_for(row.from_host, Kind.WANT).is_open:
             return []
         body = Want(msg_id=row.msg_id, gid=row.gid, received=self.received_bytes(row), ranges=ranges)
         envelope = control(self._me, Kind.WANT, row.from_host, trace_id=row.trace_id, now=now)

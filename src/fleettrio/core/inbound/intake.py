@@ -8,7 +8,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
@@ -33,9 +33,11 @@ from fleettrio.wire.causal import read_causal
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("DEFAULT_PRIORITY", "Intake")
+__all__ = ("DEFAULT_PRIORITY", "REPLY_FAILED", "Intake")
 
 DEFAULT_PRIORITY = 4
+REPLY_FAILED = "reply-failed"
+"""The reason on a sent message whose reply failed at this host, for the reason in its detail."""
 
 
 class Intake:
@@ -150,7 +152,9 @@ class Intake:
         """Restart delivery to `gids` after a hold was lifted. Pending calls are served first."""
         actions: list[Action] = []
         for gid in gids:
-            released = [row for row in self._ledger.queue(gid) if not self._is_held(row, now)]
+            released = [
+                row for row in self._ledger.queue(gid) if row.kind == Kind.REPLY and not self._is_held(row, now)
+            ]
             for wait in self._calls.answer_waits_of(gid):
                 actions += self._pull_delivery.offer_queued_replies(wait, now)
             for pull in self._calls.pulls_of(gid):
@@ -161,15 +165,30 @@ class Intake:
 
     def _mark_answered(self, reply: InboxRow, now: Now) -> list[Action]:
         """Mark the sent message that `reply` refers to as answered. An explicit reply overrides an automatic one."""
+
+        def mark(row: SentRow, now: Now) -> list[Action]:
+            if row.answered_by and (row.answer != AUTO or reply.auto):
+                return []
+            return self._outbox.answered(row, reply.msg_id, now, auto=reply.auto)
+
+        return self._with_original(reply, mark, now)
+
+    def reply_failed(self, reply: InboxRow, reason: str, now: Now) -> list[Action]:
+        """End the waits for a reply that has arrived but cannot be delivered."""
+
+        def give_up(row: SentRow, now: Now) -> list[Action]:
+            return [] if row.answered_by else self._outbox.give_up_reply(row, now, reason=REPLY_FAILED, detail=reason)
+
+        return self._with_original(reply, give_up, now)
+
+    def _with_original(self, reply: InboxRow, apply: Callable[[SentRow, Now], list[Action]], now: Now) -> list[Action]:
+        """Call `apply` with the sent message that `reply` answers, if it is a reply and there is one."""
         re = reply.re
         if reply.kind != Kind.REPLY or re is None:
             return []
 
         def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
-            row = sent[0]
-            if row is None or row.sender != reply.gid or (row.answered_by and (row.answer != AUTO or reply.auto)):
-                return []
-            return self._outbox.answered(row, reply.msg_id, now, auto=reply.auto)
+            return apply(sent[0], now) if sent[0] is not None and sent[0].sender == reply.gid else []
 
         return self._loader.look_up((), ((re, reply.sender),), then, now)
 

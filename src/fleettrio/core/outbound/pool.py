@@ -65,6 +65,7 @@ class _Task(msgspec.Struct, frozen=True):
     pool: _Pool
     rank: _Rank
     tried: frozenset[Gid]
+    has_files: bool
 
 
 class Pools:
@@ -247,10 +248,14 @@ class Pools:
                 actions += [action for row in rows for action in self._outbox.end_queued(row, SentState.RECALLED, now)]
             for member in self.members.free(*pool, now) if queue else ():
                 tasks = (self._tasks[msg_id] for _, msg_id in queue)
-                if task := next((task for task in tasks if member.gid not in task.tried), None):
+                if task := next((task for task in tasks if self._may_take(member, task)), None):
                     actions += self._send(task, member, now)
         self._seen = changes
         return actions
+
+    def _may_take(self, member: Target, task: _Task) -> bool:
+        is_unsupported = task.has_files and self._outbound.recipients.check_files(NO_CALL, member.host)
+        return member.gid not in task.tried and not is_unsupported
 
     def _send(self, task: _Task, member: Target, now: Now) -> list[Action]:
         queued = self._outbox.tasks[task.job.id]
@@ -293,7 +298,7 @@ class Pools:
     def _has_taker(self, task: _Task, reserved: set[Gid], now: Now) -> bool:
         """Reserve a running member that has nothing to do and may take the task, if there is one."""
         for member in () if task.pool in self.queues else self.members.free(*task.pool, now):
-            if member.gid not in reserved and member.gid not in task.tried and self.members.is_running(member, now):
+            if member.gid not in reserved and self._may_take(member, task) and self.members.is_running(member, now):
                 reserved.add(member.gid)
                 return True
         return False
@@ -319,7 +324,8 @@ class Pools:
             return  # its row expires
         self._forget(job.id)
         rank = -request.get("priority", DEFAULT_PRIORITY), job.id
-        self._tasks[job.id] = _Task(job, (tuple(request["to"]), job.sender), rank, frozenset(request.get("tried", ())))
+        pool, tried = (tuple(request["to"]), job.sender), frozenset(request.get("tried", ()))
+        self._tasks[job.id] = _Task(job, pool, rank, tried, "files" in request)
         self._bytes += len(job.request)
 
     def _forget(self, msg_id: MsgId) -> _Task | None:

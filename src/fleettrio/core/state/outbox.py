@@ -366,9 +366,9 @@ class Outbox:
                     actions += self._change(row, now, answer=ENDED, reason=row.reason or HOST_REVOKED, at=row.at)
         return actions
 
-    def give_up_reply(self, row: SentRow, now: Now) -> list[Action]:
+    def give_up_reply(self, row: SentRow, now: Now, **why: str) -> list[Action]:
         """End the waits for a reply, without changing the message's state. A later reply still counts."""
-        return self._change(row, now, answer=ENDED, at=row.at)
+        return self._change(row, now, answer=ENDED, at=row.at, **why)
 
     def finish_ask(
         self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: str = ""

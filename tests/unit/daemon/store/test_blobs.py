@@ -103,6 +103,14 @@ def test_room_is_made_from_the_oldest_files_that_have_been_unused_for_a_day(load
     assert [blobs.has(each) for each in (used, older, newer, foreign)] == [True, False, True, True]
 
 
+def test_nothing_is_deleted_for_a_file_that_would_not_fit_anyway(load):
+    blobs = load(store_bytes=80 * KIB)
+    idle, used = receive(blobs, some_bytes(10 * KIB)), ("alpha", upload(blobs, some_bytes(60 * KIB), START))
+    with pytest.raises(StoreError):
+        receive(blobs, some_bytes(30 * KIB), now=START + 2 * DAY_MS, in_use={used})
+    assert blobs.has(idle)
+
+
 def test_retention_counts_from_the_last_use_and_survives_a_restart(load):
     blobs = load()
     used, unused = receive(blobs, b"used"), receive(blobs, b"unused")

@@ -61,10 +61,12 @@ class Attachments:
         return field
 
     async def pushed(self, msg_ids: Iterable[str]) -> list[str]:
-        """Wait for the files of these messages to leave this host, and return `warnings`."""
-        wanted = set(msg_ids)
+        """Wait for the files of these messages to leave this host or be ready on it, and return `warnings`."""
+        wanted, files = set(msg_ids), self._gateway.files
         with trio.move_on_after(PUSH_WAIT_S):
-            await self._executor.wait_until(lambda: not self._gateway.files.sender.is_pushing(wanted))
+            await self._executor.wait_until(
+                lambda: not (files.sender.is_pushing(wanted) or files.receiver.is_checking(wanted))
+            )
         return self.warnings(wanted)
 
     def warnings(self, msg_ids: Iterable[str]) -> list[str]:

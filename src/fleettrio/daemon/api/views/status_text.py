@@ -13,6 +13,7 @@ from fleettrio.core.control.pause import ALL
 from fleettrio.core.files.receiving import WAITING_FOR_FILES
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.inbound.intake import REPLY_FAILED
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
@@ -171,6 +172,8 @@ _BY_KIND: Mapping[str, Callable[[SentRow, str], str]] = {
 
 def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     """Describe a pending recall or a kind-specific state. Return an empty string if the general text applies."""
+    if row.reason == REPLY_FAILED:
+        return f"{recipient} replied, but this host could not get the reply's files ({row.detail}); it has been told"
     if row.reason == HOST_REVOKED and row.state is not SentState.FAILED:
         return f"delivered to {recipient}, but no reply can arrive: {_revocation(row.to_host, gateway)}"
     if row.state in WAITING_STATES and gateway.outbox.progress_note(row.key) == RECALL_LIMIT:

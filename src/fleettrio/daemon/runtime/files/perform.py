@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import functools
 import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TypeVar
@@ -19,7 +20,7 @@ from fleettrio.wire.files import CHUNK_BYTES, FILE_MISSING, FILES_QUOTA, Chunk, 
 __all__ = ("InUse", "perform", "with_room")
 
 InUse = Callable[[], Collection[BlobId]]
-"""Returns the files that must not be deleted. It is slow, so it is called only when space is short."""
+"""Returns the files that must not be deleted. It is slow, so it is called only before one may be."""
 
 T = TypeVar("T")
 
@@ -29,6 +30,7 @@ _TRANSIENT = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 def perform(blobs: Blobs, me: HostId, actions: Sequence[FileAction], in_use: InUse, now: WallMs) -> list[Event]:
     """Execute a batch in order. Consecutive chunks of one file share a flush."""
     events: list[Event] = [_read(blobs, me, action.id) for action in actions if isinstance(action, ReadChunk)]
+    in_use = functools.cache(in_use)
     writes = (action for action in actions if not isinstance(action, ReadChunk))
     for (_, host), run in itertools.groupby(writes, lambda action: (type(action), action.host)):
         stores: list[StoreChunk] = []
@@ -36,7 +38,11 @@ def perform(blobs: Blobs, me: HostId, actions: Sequence[FileAction], in_use: InU
             if isinstance(action, StoreChunk):
                 stores.append(action)
             elif isinstance(action, DiscardFiles):
-                blobs.discard(host, action.contents)
+                blobs.discard(host, action.contents, in_use)
+            elif host == me:
+                is_kept = blobs.use_uploads(action.contents, now)
+                stored = FilesStored(host, dict.fromkeys(action.contents, 0))
+                events.append(FilesReserved(action.key, stored, "" if is_kept else "a file has been deleted"))
             else:
                 events.append(_reserve(blobs, action, in_use, now))
         events += [_store(blobs, host, stores, now)] if stores else []

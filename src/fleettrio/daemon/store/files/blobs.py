@@ -23,7 +23,7 @@ import re
 import secrets
 import shutil
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 import msgspec
@@ -195,10 +195,11 @@ class Blobs:
             return (1 << blob_id[1].chunk_count) - 1
         return 0 if blob.is_complete else blob.missing or 1  # another chunk makes `write` try to complete it again
 
-    def discard(self, host: HostId, contents: Sequence[Content]) -> None:
-        """Delete those of the files that are incomplete."""
-        for blob_id in [(host, content) for content in contents if (host, content) in self._partial]:
-            self._delete(blob_id)
+    def discard(self, host: HostId, contents: Sequence[Content], in_use: Callable[[], Collection[BlobId]]) -> None:
+        """Delete those of the files that are incomplete, unless a later message lists them."""
+        for blob_id in [(host, content) for content in contents]:
+            if blob_id in self._partial and blob_id not in in_use():
+                self._delete(blob_id)
 
     def _add_unlisted(self, blob_id: BlobId, now: WallMs) -> _Blob | None:
         """Admit a file that precedes its message, in place of the oldest such files if necessary."""
@@ -231,13 +232,22 @@ class Blobs:
         return len(old)
 
     def make_room(self, host: HostId, contents: Collection[Content], in_use: Collection[BlobId], now: WallMs) -> None:
-        """Delete files that have been unused for a day, oldest first, until `host` has room for `contents`."""
+        """Delete files that have been unused for a day, oldest first, until `host` has room for `contents`.
+
+        If that cannot make enough room, nothing is deleted.
+        """
         size = sum(_footprint(content) for content in contents if (host, content) not in self._blobs)
-        if size > self._quota(host):
+        idle = [
+            blob_id
+            for blob_id, blob in sorted(self._blobs.items(), key=lambda item: item[1].used_at)
+            if now - blob.used_at > (DAY_MS if blob.is_listed else UNLISTED_MS) and blob_id not in in_use
+        ]
+        own = sum(_footprint(content) for source, content in idle if source == host)
+        needed = size - sum(_footprint(content) for _, content in idle)
+        if self.usage[host] - own + size > self._quota(host) or self._store_shortage(needed, needed):
             return
-        for blob_id, blob in sorted(self._blobs.items(), key=lambda item: item[1].used_at):
-            is_idle = now - blob.used_at > (DAY_MS if blob.is_listed else UNLISTED_MS) and blob_id not in in_use
-            if is_idle and (blob_id[0] == host or self.usage[host] + size <= self._quota(host)):
+        for blob_id in idle:
+            if blob_id[0] == host or self.usage[host] + size <= self._quota(host):
                 if not self._shortage(host, size, size):
                     break
                 self._delete(blob_id)
@@ -251,12 +261,15 @@ class Blobs:
 
     def _shortage(self, host: HostId, footprint: int, size: int) -> str:
         """Return what prevents `host` from adding a file, or an empty string."""
+        if host != self._me and self.usage[host] + footprint > self._quota(host):
+            share = f"one host may use half of `[files] store_bytes` ({format_size(self.limits.store_bytes)})"
+            return f"{host} uses {format_size(self.usage[host])}, and {share}"
+        return self._store_shortage(footprint, size)
+
+    def _store_shortage(self, footprint: int, size: int) -> str:
         used, limit = self.usage.total() + sum(upload.size for upload in self._uploads), self.limits.store_bytes
         if used + footprint > limit:
             return f"{format_size(used)} are in use, and `[files] store_bytes` is {format_size(limit)}"
-        if self.usage[host] + footprint > self._quota(host):
-            share = f"one host may use half of `[files] store_bytes` ({format_size(limit)})"
-            return f"{host} uses {format_size(self.usage[host])}, and {share}"
         promised = sum(content.size_of(blob.missing) for (_, content), blob in self._partial.items())
         promised += sum(upload.size - upload.written for upload in self._uploads)
         free = shutil.disk_usage(self._root if self._root.exists() else self._root.parent).free
