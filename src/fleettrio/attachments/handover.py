@@ -64,13 +64,15 @@ class Instructions(NamedTuple):
     """Checks the commits out in a new clone beside the bundle. It does not write to the repository."""
     apply: str
     """Changes the worktree's files without writing to `.git`. Empty if the diff is empty or missing."""
+    folder: str
+    """The clone that `checkout` creates."""
 
     def lines(self) -> list[str]:
         """Return the instructions as text."""
         return [
             f"Git work based on commit {self.base}." if self.base else "Git work with its whole history.",
             f"Fetch its commits: {self.fetch}",
-            f"Or, if .git is read-only, check them out separately: {self.checkout}",
+            f"Or, if .git is read-only, check them out into {shlex.quote(self.folder)}: {self.checkout}",
             *([f"Or apply the changes to your files: {self.apply}"] if self.apply else []),
         ]
 
@@ -131,10 +133,12 @@ def handover_instructions(paths: Iterable[Path], short: str) -> Instructions | N
     if header is None:
         return None
     ref = f"refs/fleettrio/{short}"
-    bundle, clone = shlex.quote(str(saved[BUNDLE])), shlex.quote(str(saved[BUNDLE].with_name(f"work-{short}")))
+    folder = str(saved[BUNDLE].with_name(f"work-{short}"))
+    bundle, clone = shlex.quote(str(saved[BUNDLE])), shlex.quote(folder)
     return Instructions(
         base=(header[1] or b"").decode(),
         ref=ref,
+        folder=folder,
         fetch=f"git fetch {bundle} {shlex.quote(f'work:{ref}')}",
         checkout=f"git clone -q --shared --no-checkout {_TOP} {clone} && git -C {clone} fetch -q {bundle} work"
         f" && git -C {clone} checkout -q FETCH_HEAD",

@@ -8,11 +8,13 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from fleettrio import schema
+from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import Call, Progress, no_progress
 from fleettrio.attachments.handover import announced_commits, build_handover
 from fleettrio.attachments.reading import Source, check_count, open_files, upload
 from fleettrio.config.paths import Paths
 from fleettrio.schema.files import Attachment
+from fleettrio.wire.files import safe_names
 
 __all__ = ("GitWork", "upload_all")
 
@@ -40,9 +42,9 @@ class GitWork:
 def upload_all(
     call: Call, sources: Sequence[Source], git: GitWork | None, progress: Progress = no_progress
 ) -> tuple[list[Attachment], list[str]]:
-    """Return the `files` of a `send` or `reply`, and notes for the sender on what the git work includes."""
+    """Return the `files` of a `send` or `reply`, and notes for the sender on the git work and rewritten names."""
     if git is None:
-        return upload(call, sources, progress), []
+        return upload(call, sources, progress), _renamed(sources)
     check_count(len(sources) + _HANDOVER_FILES)
     announced = [] if git.base else _announced(call, git)
     private = (git.paths.config_dir, git.paths.keys_dir, git.paths.state_dir)
@@ -51,7 +53,14 @@ def upload_all(
             git.directory, Path(folder), base=git.base, announced=announced, private=private, confined=git.confined
         )
         with open_files(handover.paths) as work:
-            return upload(call, [*work, *sources], progress), handover.notes  # the first files keep their names
+            sources = [*work, *sources]  # the first files keep their names
+            return upload(call, sources, progress), [*handover.notes, *_renamed(sources)]
+
+
+def _renamed(sources: Sequence[Source]) -> list[str]:
+    """Return a note for each file whose name the daemon will rewrite."""
+    names = zip(sources, safe_names(source.name for source in sources), strict=True)
+    return [f"{escaped(source.path)} is attached as {name}" for source, name in names if name != source.name]
 
 
 def _announced(call: Call, git: GitWork) -> list[str]:

@@ -176,6 +176,8 @@ def _usage_hint(problem: click.UsageError, program: str) -> str:
     if problem.ctx is None:
         return f"{program} --help"
     hint, command = f"{problem.ctx.command_path} --help", problem.ctx.command
+    if isinstance(problem, click.NoSuchOption) and problem.option_name.startswith("--attach") and takes_body(command):
+        return "to attach files, use `fleettrio send NAME... --attach FILE` or `fleettrio reply ID --attach FILE`"
     if isinstance(problem, click.NoSuchOption | click.BadOptionUsage):
         if takes_body(command):
             return f"{hint}; to send text that starts with a dash, put -- before it"

@@ -39,7 +39,10 @@ def split_options(options: Mapping[str, Any]) -> tuple[_Wanted | None, dict[str,
     attach, git, base = others.pop("attach", None), others.pop("attach_git", None), others.pop("base", "")
     if base and not git:
         raise ValueError("base requires attach_git")
-    paths = [attach] if isinstance(attach, str | os.PathLike) else list(attach or ())
+    is_single = isinstance(attach, str | os.PathLike) or hasattr(attach, "read")  # a file would yield its lines
+    paths: list[Any] = [attach] if is_single else list(attach or ())
+    if isinstance(attach, bytes) or not all(isinstance(path, str | bytes | os.PathLike) for path in paths):
+        raise TypeError("attach takes a path or a list of paths, not open files or their contents")
     worktree = os.curdir if git is True else os.fspath(git or "")
     return _Wanted(paths, worktree, base) if paths or worktree else None, others
 

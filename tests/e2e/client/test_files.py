@@ -73,6 +73,10 @@ def test_errors_send_nothing_and_leave_the_client_usable(host, background, conne
         assert caught.value.reason == reason
     with pytest.raises(ValueError, match="attach_git"):
         caller.send(worker.address, "x", base="HEAD")
+    with open(log, "rb") as file:
+        for contents in (file, [file], b"data"):
+            with pytest.raises(TypeError, match="attach takes"):
+                caller.send(worker.address, "x", attach=contents)
     assert worker.receive(0) is None
     sent = caller.send(worker.address, attach=log)
     with pytest.raises(fleettrio.CallFailed) as caught:

@@ -67,7 +67,9 @@ def test_files_are_sent_saved_and_returned_with_the_reply(agent, tmp_path):
     (sender.cwd / "logs").mkdir()
     (sender.cwd / "logs" / "my build.log").write_bytes(content)
     (sender.cwd / "empty").touch()
-    (sent,) = sender.call("fleet_send", to=recipient.name, attach=["logs/my build.log", f"{sender.cwd}/empty"])["sent"]
+    result = sender.call("fleet_send", to=recipient.name, attach=["logs/my build.log", f"{sender.cwd}/empty"])
+    (sent,), (renamed,) = result["sent"], result["warnings"]
+    assert "my_build.log" in renamed
 
     (message,) = recipient.call("fleet_poll")["messages"]
     assert f'fleet_read(id="{sent["id"]}")' in recipient.call("fleet_read")["messages"][0]["text"]

@@ -82,6 +82,7 @@ def shell(command, cwd):
 
 def fetch(handover, recipient):
     instructions = handover_instructions(handover.paths, SHORT)
+    assert f"work-{SHORT}" in instructions.lines()[2].replace(instructions.checkout, "")
     assert instructions.base == handover.base
     shell(instructions.fetch, recipient.folder)
     recipient.git("fsck", "--strict")

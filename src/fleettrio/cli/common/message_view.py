@@ -107,8 +107,12 @@ def _fields(message: MessageView, latest: MessageView) -> list[tuple[str, str]]:
 
 
 def _can_save(message: MessageView) -> bool:
-    """Return whether `files` can save anything. A scheduled message, which has no expiry yet, is unknown to it."""
-    return bool(message.files and message.expires_at)
+    """Return whether to suggest `files`.
+
+    A scheduled message, which has no expiry yet, is unknown to it. An undelivered one may lack its files.
+    """
+    is_undelivered = message.direction == "in" and message.state in ("recalled", "superseded", "expired", "failed")
+    return bool(message.files and message.expires_at) and not is_undelivered
 
 
 def _format_body(message: MessageView) -> str:

@@ -15,7 +15,7 @@ from fleettrio.cli.common.output import note
 from fleettrio.client.errors import CallFailed, ConnectionLost
 from fleettrio.client.link import Link
 from fleettrio.errors import is_failure
-from fleettrio.schema import MessageView
+from fleettrio.schema import MessageView, Show, Shown
 from fleettrio.schema.files import FileList, FilesOf
 
 if TYPE_CHECKING:
@@ -65,41 +65,40 @@ def _new_bar() -> rich.progress.Progress:
     )
 
 
-def follow_transfers(client: Link, sent: Sequence[MessageView], limit_s: float) -> float:
+def follow_transfers(client: Link, sent: Sequence[MessageView], limit_s: float) -> tuple[float, list[MessageView]]:
     """On a terminal, watch the files of sent messages while they make progress.
 
-    Return the rest of `limit_s`, or 0 after Ctrl-C. Nothing that happens here affects the messages.
+    Return the rest of `limit_s`, or 0 after Ctrl-C, and the messages that failed meanwhile. Nothing that happens here
+    affects the messages.
     """
     sys.stdout.flush()
     deadline = time.monotonic() + limit_s
     leaving = [view for view in sent if view.state not in ("scheduled", "queued") and not is_failure(view.exit_code)]
+    failed: list[MessageView] = []
     try:
         for view in leaving if sys.stderr.isatty() else ():
-            if status := _follow(client, view, deadline):
+            status = _follow(client, view, deadline)
+            shown: Shown = client.call("show", Show(view.msg_id))
+            if ended := [each for each in shown.messages if is_failure(each.exit_code)]:
+                failed += ended
+            elif status:
                 note(f"{view.short}: {status}")
     except KeyboardInterrupt:
         note("stopped watching; the transfer continues")
-        return 0.0
+        return 0.0, failed
     except (CallFailed, ConnectionLost) as problem:
         note(f"stopped watching the transfer: {problem}")
-    return deadline - time.monotonic()
+    return deadline - time.monotonic(), failed
 
 
 def _follow(client: Link, view: MessageView, deadline: float) -> str:
-    """Show one transfer until it ends or stalls, and return its status. That is empty if it had already ended."""
+    """Show one transfer until it ends or stalls, and return its status. That is empty if there is nothing to say."""
     transferred, stalled_at = -1, math.inf
     with progress_bar(f"sending to {one_line(view.recipient, 24)}") as progress:
         while time.monotonic() < min(deadline, stalled_at):
             listed: FileList = client.call("files", FilesOf(view.msg_id))
             if not listed.is_transferring:
-                if transferred < 0:
-                    return ""
-                is_complete = listed.transferred == listed.total
-                return (
-                    "its files have been sent"
-                    if is_complete
-                    else f"the transfer ended; see `fleettrio show {view.short}`"
-                )
+                return "its files have been sent" if transferred >= 0 and listed.transferred == listed.total else ""
             if listed.transferred > transferred:
                 transferred, stalled_at = listed.transferred, time.monotonic() + _STALL_S
             progress(listed.transferred, listed.total)

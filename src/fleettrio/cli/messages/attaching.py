@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
@@ -44,12 +45,21 @@ def attach_options(command: _F) -> _F:
     return command
 
 
-def check_attach_options(attach: Sequence[str], attach_git: bool, base: str) -> bool:
-    """Reject invalid combinations, and return whether the message has attachments."""
+def check_attach_options(attach: Sequence[str], attach_git: bool, base: str, arguments: Sequence[str]) -> bool:
+    """Reject invalid combinations, and return whether the message has attachments.
+
+    `arguments` are the positional arguments after the first. `--attach *.pdf` leaves all matches but one among them.
+    """
     if base and not attach_git:
         raise click.UsageError("--base requires --attach-git")
     if "-" in attach:
         raise click.UsageError("--attach cannot read standard input; write it to a file and attach that")
+    if attach and (stray := [each for each in arguments if each != "-" and os.path.isfile(each)]):
+        form = " ".join(f"--attach {shlex.quote(path)}" for path in (attach[-1], stray[0]))
+        raise click.UsageError(
+            f"{stray[0]!r} is a file, but would be read as the body or a recipient; repeat the option for each file:"
+            f" {form}. To send that name as text, pipe it to standard input; if it is a recipient, add @HOST"
+        )
     return bool(attach) or attach_git
 
 
@@ -75,7 +85,11 @@ def read_and_upload(
         if attach_git:
             directory, paths = reportable_directory(required=True), resolve_paths(os.environ)
             git = GitWork(directory=directory, base=base, paths=paths, caller=client.welcome.gid, to=to, re=re)
-        files, notes = upload_all(client.call, sources, git, progress)
+        try:
+            files, notes = upload_all(client.call, sources, git, progress)
+        except KeyboardInterrupt:
+            note("the upload was interrupted; nothing was sent")
+            raise
     for text in notes:
         note(text)
     return body, files

@@ -155,7 +155,7 @@ def send(
 
     A DURATION is a number of seconds (50) or has units: 30s, 30m, 2h, 1d, 1h30m, '90 minutes'.
     """
-    has_files = check_attach_options(attach, attach_git, base)
+    has_files = check_attach_options(attach, attach_git, base, arguments[1:])
     if has_files and (lines or coord or retry):
         mode = "--lines" if lines else "--coord" if coord else "--retry, which resends the original files,"
         raise click.UsageError(f"{mode} cannot be combined with --attach or --attach-git")
@@ -268,12 +268,12 @@ def reply(
 
     ID is the id shown with the message, a unique suffix of it, or @last. Attachments work as for `send`.
     """
-    if not check_attach_options(attach, attach_git, base):
+    if not check_attach_options(attach, attach_git, base, [body] if body else []):
         return report(send_reply(connect, message_id, read_body(body, file, True), key), as_json=as_json)
     text, files = read_and_upload(body, file, attach, attach_git, base, re=message_id)
     result = send_reply(connect, message_id, text, key, files=files)
     code = report(result, as_json=as_json)
     if sys.stderr.isatty() and (client := try_connect(warns=False)):
         with client:
-            follow_files(client, result)
+            return follow_files(client, result) or code
     return code

@@ -7,7 +7,7 @@ import os
 from fleettrio.cli.common.connect import is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
-from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_exit
+from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_code, worst_exit
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
 from fleettrio.errors import UNKNOWN
 
@@ -110,20 +110,24 @@ def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: flo
     """Report a sent message, or wait for it, and return the exit code."""
     if wait is None:
         code = report(result, as_json=as_json)
-        follow_files(client, result)
-        return code
+        return worst_code({code, follow_files(client, result)})
     _print_warnings(result)
     for message in result.messages:
         if not message.to or message.is_head:
             note(f"{message.short} to {message.recipient}")
-    timeout = follow_files(client, result, timeout)
+    timeout, _ = _follow(client, result, timeout)  # the wait reports any failure
     return wait_for(client, result.messages, wait, timeout, as_json=as_json)
 
 
-def follow_files(client: Link, result: SendResult, limit_s: float = float("inf")) -> float:
-    """Show the transfer of any attachments, and return the time that is left for waiting."""
+def follow_files(client: Link, result: SendResult) -> int:
+    """Show the transfer of any attachments. Report the messages that fail meanwhile, and return their exit code."""
+    _, failed = _follow(client, result, float("inf"))
+    return _print_failures(failed)
+
+
+def _follow(client: Link, result: SendResult, limit_s: float) -> tuple[float, list[MessageView]]:
     if not any(message.files for message in result.messages):
-        return limit_s
+        return limit_s, []
     from fleettrio.cli.common.transfer import follow_transfers
 
     return follow_transfers(client, result.messages, limit_s)

@@ -9,16 +9,18 @@ import pty
 import signal
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from fleettrio import schema
+from fleettrio.attachments import reading
 from fleettrio.cli.common import transfer
 from fleettrio.cli.common.body import BODY_LIMIT
 from fleettrio.cli.common.connect import connect
 from fleettrio.daemon.api.server.listener import CallError
-from fleettrio.errors import FAILED, USAGE, WAITING
+from fleettrio.errors import EXPIRED, FAILED, STOPPED, USAGE, WAITING
 from fleettrio.schema.files import Attachment, Uploaded
 from tests.support.cli.canned import MSG, NOW, TRACE, answered, downloads, file_list, message, sent, view
 
@@ -35,7 +37,7 @@ def _files(daemon, tmp_path, monkeypatch):
     (tmp_path / "build.log").write_bytes(FILES["build.log"])
     result = sent(view(files=VIEWS))
     daemon.answers |= {"send": result, "reply": result, "upload": Uploaded("handle"), "confirm": schema.Done()}
-    daemon.answers |= {"files": file_list(FILES), "download": downloads(FILES)}
+    daemon.answers |= {"files": file_list(FILES), "download": downloads(FILES), "show": schema.Shown([view()], [])}
 
 
 def methods(daemon):
@@ -58,6 +60,9 @@ def test_files_are_sent_only_if_there_are_some(cli, daemon, command):
         "send w x --attach build.log --attach missing",
         "send w x --attach build.log --attach .",
         "send w x --attach=",
+        "send w --attach build.log build.log",
+        "send w --attach build.log build.log text",
+        "reply abcd --attach build.log build.log",
         "send w x --attach -",
         "send w x" + " --attach build.log" * 17,
         "send w x --attach-git" + " --attach build.log" * 15,
@@ -171,9 +176,9 @@ def test_a_stalled_transfer_is_no_longer_watched(daemon, monkeypatch):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     daemon.answers["files"] = ARRIVING
     with connect() as client:
-        assert transfer.follow_transfers(client, [view(state="scheduled"), view(state="queued")], 600) > 0
+        assert transfer.follow_transfers(client, [view(state="scheduled"), view(state="queued")], 600)[0] > 0
         assert not daemon.params_of("files")
-        assert transfer.follow_transfers(client, [view()], 600) > 0
+        assert transfer.follow_transfers(client, [view()], 600)[0] > 0
     assert daemon.params_of("files")
 
 
@@ -198,3 +203,49 @@ def test_a_terminal_shows_the_transfer_until_ctrl_c(cli, daemon, monkeypatch, ar
     os.close(controller)
     assert screen.rindex(b"\x1b[?25h") > screen.rindex(b"\x1b[?25l"), "the cursor is visible again"
     assert methods(daemon) == {"upload", arguments.split()[0], "files"}
+
+
+@pytest.mark.parametrize("arguments", ["build.log text --attach build.log", "w build.log", "w . --attach build.log"])
+def test_a_file_name_is_allowed_as_the_first_recipient_or_without_attach(cli, arguments):
+    assert cli("send", *arguments.split()).code == 0
+
+
+@pytest.mark.parametrize("command", ["send", "reply"])
+@pytest.mark.parametrize(
+    ("state", "code", "polls"), [("failed", FAILED, 0), ("expired", EXPIRED, 1), ("drained", 0, 1)]
+)
+def test_a_watched_message_sets_the_exit_code(cli, daemon, monkeypatch, command, state, code, polls):
+    monkeypatch.setattr(transfer, "POLL_S", 0)
+    terminal = SimpleNamespace(stdout=sys.stdout, stderr=SimpleNamespace(isatty=lambda: True))
+    for module in ("common.transfer", "messages.send"):
+        monkeypatch.setattr(f"fleettrio.cli.{module}.sys", terminal)
+    daemon.answers["files"] = [*[ARRIVING] * polls, file_list(FILES, transferred=0)]
+    daemon.answers["show"] = schema.Shown([view(state=state, exit_code=code, sentence="the outcome")], [])
+    result = cli(command, "abcd", "text", "--attach", "build.log")
+    assert (result.code, result.err.count("the outcome")) == (code, bool(code))
+
+
+@pytest.mark.parametrize("command", ["send", "reply"])
+def test_a_rewritten_name_is_reported(cli, tmp_path, command):
+    (tmp_path / "отчёт.pdf").touch()
+    result = cli(command, "abcd", "text", "--attach", "отчёт.pdf", "--attach", "build.log")
+    assert [name in result.err for name in ("отчёт.pdf", " _.pdf", "build.log")] == [True, True, False]
+
+
+@pytest.mark.parametrize("state", ["recalled", "failed", "drained"])
+@pytest.mark.parametrize("direction", ["in", "out"])
+def test_saving_is_not_suggested_for_a_received_message_that_was_not_delivered(cli, daemon, state, direction):
+    daemon.answers["show"] = schema.Shown([view(files=VIEWS, direction=direction, state=state)], [])
+    assert ("fleettrio files" in cli("show", "abcd").text) == (direction == "out" or state == "drained")
+
+
+def test_ctrl_c_during_the_upload_sends_nothing(cli, daemon, monkeypatch):
+    monkeypatch.setattr(reading.Source, "read", lambda *_: signal.default_int_handler(signal.SIGINT, None))
+    result = cli("send", "w", "text", "--attach", "build.log")
+    assert (result.code, methods(daemon), "nothing was sent" in result.err) == (STOPPED, set(), True)
+
+
+@pytest.mark.parametrize("arguments", ["broadcast x --attach build.log", "ask w x --attach-git"])
+def test_commands_without_attachments_point_to_send(cli, arguments):
+    result = cli(*arguments.split())
+    assert (result.code, "fleettrio send" in result.err) == (USAGE, True)
