@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import multiprocessing
 import sys
 from collections.abc import Callable, Iterator
@@ -88,6 +89,11 @@ def first_failing_run(mutant: Mutant) -> Run | None:
             if run.violations:
                 return run
     return None
+
+
+def _with_faults(*faults: str) -> Callable[[int], Run]:
+    """Return a simulation with only these faults, for a bug that few random selections expose."""
+    return functools.partial(run_seed, faults=faults)
 
 
 # --- patches
@@ -346,21 +352,21 @@ def _blame_the_sender(write: Any) -> Any:
 
 
 MUTANTS = (
-    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), seed=100),
-    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=1),
-    Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),), seed=3),
+    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit")),
+    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=13),
+    Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),), seed=18),
     Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows)), seed=1),
-    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),), seed=3),
-    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),), seed=5),
+    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),), seed=5),
+    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),), seed=11),
     Mutant("recipient taken from the routing key", ((InboxQueue, "takes", _accept_any_recipient),)),
     Mutant("receipt accepted from any host", ((incoming, "receipt_source", _accept_any_source),), seed=5),
     Mutant(
         "receipt not resent",
         ((ReceiptQueue, "session_opened", _send_nothing), (ReceiptQueue, "retry", _send_nothing)),
-        seed=5,
+        seed=76,
     ),
     Mutant(
-        "coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),), seed=7
+        "coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),), seed=2
     ),
     Mutant(
         "receipt to a lead not resent",
@@ -368,50 +374,60 @@ MUTANTS = (
             (CoordinatorReceiptQueue, "session_opened", _send_nothing),
             (CoordinatorReceiptQueue, "retry", _send_nothing),
         ),
-        seed=84,
+        seed=439,
     ),
     Mutant(
         "lower epoch accepted",
         ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
-        seed=8,
+        seed=10,
     ),
-    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=7),
-    Mutant("failed retry fails the message", ((outbox, "may_have_copy", _ignore_earlier_copies),), seed=215),
-    Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),)),
+    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=19),
+    Mutant(
+        "failed retry fails the message",
+        ((outbox, "may_have_copy", _ignore_earlier_copies),),
+        _with_faults("link-loss", "partition"),
+    ),
+    Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),), seed=2),
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=26),
     Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),), seed=3),
-    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), seed=1),
+    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), seed=2),
     Mutant(
         "higher revision replaces the fleet file",
         ((fleetfile, "supersedes", _highest_revision_wins), (distribution, "supersedes", _ignore_equal_revision)),
         run_membership,
+        seed=2,
     ),
     Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership, seed=2),
-    Mutant("task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed),
-    Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed, seed=1),
+    Mutant(
+        "task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed, seed=2
+    ),
+    Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed, seed=4),
     Mutant("published as plaintext", ((Encryption, "readers", _returning(None)),)),
-    Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=3),
+    Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=13),
     Mutant("inner header not compared", ((sealing.Opener, "open", _compare_no_fields),), seed=5),
-    Mutant("inner leaf not checked", ((sealing, "leaf_of", _match_any_leaf),), seed=3),
-    Mutant("deduplicated by the wire leaf", ((Verifier, "judge", _compare_wire_leaves),), seed=3),
+    Mutant("inner leaf not checked", ((sealing, "leaf_of", _match_any_leaf),), seed=5),
+    Mutant("deduplicated by the wire leaf", ((Verifier, "judge", _compare_wire_leaves),), seed=6),
     Mutant("receipt with the wire leaf ignored", ((SentRow, "has_leaf", _only_inner_leaf),), run_missing_key),
     Mutant("no blind", ((Sender, "envelope", _without_blind),)),
     Mutant("constant blind", ((sealing.sodium, "randombytes", _constant_secrets(16)),)),
-    Mutant("wrapped for a revoked host", ((Encryption, "_select_keys", _trust_every_key),), run_membership),
+    Mutant("wrapped for a revoked host", ((Encryption, "_select_keys", _trust_every_key),), run_membership, seed=1),
     Mutant(
         "content key kept after a revocation", ((sealing.sodium, "randombytes", _constant_secrets(32)),), run_membership
     ),
     Mutant("files: delivered before they are complete", ((FileReceiver, "has_files", _returning(True)),), run_files),
-    Mutant("files: hash not checked", ((blobs, "matches_hash", _returning(True)),), run_files),
+    Mutant("files: hash not checked", ((blobs, "matches_hash", _returning(True)),), run_files, seed=8),
     Mutant("files: lost request not repeated", ((FileReceiver, "_on_stalled", _returning([])),), run_files),
-    Mutant("files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files),
-    Mutant("files: write error reported as corruption", ((blobs.Blobs, "write", _blame_the_sender),), run_files),
+    Mutant("files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files, seed=24),
+    Mutant(
+        "files: write error reported as corruption", ((blobs.Blobs, "write", _blame_the_sender),), run_files, seed=5
+    ),
     Mutant(
         "files: every missing chunk requested each time",
         ((FileReceiver, "_request", _forget_requests), (FileSender, "_take", _ignore_recent_chunks)),
         run_files,
+        seed=2,
     ),
-    Mutant("files: partial file not deleted", ((blobs.Blobs, "discard", _returning(None)),), run_files),
+    Mutant("files: partial file not deleted", ((blobs.Blobs, "discard", _returning(None)),), run_files, seed=6),
     Mutant("files: transfer not ended with its message", ((FileSender, "_end", _returning(None)),), run_files),
     Mutant("files: chunks published as plaintext", ((Encryption, "readers", _plaintext_chunks),), run_files),
 )

@@ -56,9 +56,11 @@ class Run:
     digest: str
 
 
-def run_seed(seed: int) -> Run:
-    """Simulate `seed` to the end and check the guarantees."""
-    return run_world(World(seed), _simulate)
+def run_seed(seed: int, faults: Sequence[str] = ()) -> Run:
+    """Simulate `seed` to the end and check the guarantees. `faults` replaces the kinds that the seed would choose."""
+    world = World(seed)
+    world.faults.enabled = set(faults) or world.faults.enabled
+    return run_world(world, _simulate)
 
 
 def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | None]]) -> Run:

@@ -76,8 +76,11 @@ def find_file_violations(world):
 def _check_failures(world):
     history = world.history
     messages = {message.msg_id: message for message in history.messages.values()}
+    refused = set()  # the refusal of a misrouted copy ends the transfer, even if the original has arrived
     for status in history.statuses:
         message, reason = messages.get(status.msg_id), status.reason
+        if reason.startswith("refused"):
+            refused.add((status.msg_id, "file-missing"))
         if message is None or status.state != "failed" or "file" not in reason or history.has_clone:
             continue
         world.faults.fault_counts[reason] += 1
@@ -85,7 +88,7 @@ def _check_failures(world):
             is_true = message.to.host in history.lacked_space or (message.route == "any" and history.lacked_space)
         else:
             is_true = any((message.sender.host, content, reason) in history.spoiled for content in message.files)
-        if not is_true:
+        if not is_true and (status.msg_id, reason) not in refused:
             yield f"{message.name} failed with {reason} without a cause"
 
 
