@@ -65,7 +65,8 @@ def history(agent: str, search: str, since: int | None, trace: str, limit: int |
     messages from or to that agent. An agent sees its own messages, and you see all of this host's. Nothing is fetched
     or acknowledged.
 
-    Search words are plain text, and are also found inside longer words. Text is kept for `[store] retention_days`.
+    Search words are plain text, and are also found inside longer words and in the names of attachments. Text is kept
+    for `[store] retention_days`.
     """
     if limit is None:
         limit = 0 if trace or since is not None else _DEFAULT_LIMIT

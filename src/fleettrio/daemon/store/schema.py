@@ -218,6 +218,7 @@ _V8: Migration = (
     "ALTER TABLE outbox ADD COLUMN files BLOB NOT NULL DEFAULT x''",
     "ALTER TABLE outbox ADD COLUMN files_sent INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE ledger ADD COLUMN files BLOB NOT NULL DEFAULT x''",
+    *(f"CREATE INDEX {table}_files ON {table}(msg_id) WHERE files <> x''" for table in ("ledger", "outbox")),
     "CREATE TABLE search(block INTEGER PRIMARY KEY, newest INTEGER NOT NULL, tags BLOB NOT NULL, words BLOB NOT NULL)",
     # SQLite reuses the rowids above the highest one, so the block that has become the newest goes too.
     f"""CREATE TRIGGER bus_deleted AFTER DELETE ON bus BEGIN

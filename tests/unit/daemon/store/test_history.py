@@ -28,6 +28,7 @@ from fleettrio.daemon.store.rekey import HostIds, Rekeying
 from fleettrio.daemon.store.repair import repair
 from fleettrio.daemon.store.schema import BLOCK
 from fleettrio.errors import StoreError
+from fleettrio.wire.files import AttachedFile, Content, encode_files
 from fleettrio.wire.gids import new_msg_id
 from tests.support.runtime_host import until
 from tests.support.store_damage import alter
@@ -92,6 +93,17 @@ async def test_words_are_plain_text_in_any_case_and_script(store, is_indexed):
             assert await texts(store, words=words) == [text], words
     for words in ("early OR 会議", "earl*", "a%b", "京東", "early finale"):
         assert await texts(store, words=words) == [], words
+
+
+@pytest.mark.parametrize("is_indexed", [False, True])
+async def test_attachment_names_are_searched(store, is_indexed):
+    files = encode_files([AttachedFile(name, Content(b"d" * 32, 1)) for name in ("Screen.png", "a.log")])
+    await write(store, received(1, "ours", files=files), received(2, "neither"), sent(3, "theirs", files=files))
+    if is_indexed:
+        await index_all(store)
+    assert await texts(store, words="screen.PNG") == ["ours", "theirs"]
+    assert await texts(store, words="a.log theirs") == ["theirs"]
+    assert await texts(store, words="ddd") == await texts(store, words="oursscreen") == []
 
 
 async def test_index_and_paging_agree_with_a_plain_scan(store):

@@ -21,7 +21,7 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from fleettrio.daemon.store.history.texts import fold, read_texts
+from fleettrio.daemon.store.history.texts import read_texts
 from fleettrio.daemon.store.schema import BLOCK
 
 __all__ = (
@@ -111,7 +111,7 @@ def build_block(connection: sqlite3.Connection, number: int) -> Block:
         identifiers = map(tag, (text.sender, text.trace_id, *text.recipients.split()))
         for each in {*identifiers, *[MOVING] * text.may_move, *[LONG] * is_long}:
             tags[each].append(byte)
-        for word in () if is_long else set(fold(text.body).split()):
+        for word in () if is_long else set(text.folded().split()):
             words[word].append(byte)
     return Block(number, max((text.ts for text in texts), default=0), _encode(tags), _encode(words), contents)
 

@@ -26,7 +26,11 @@ MAX_PAGE_BYTES = 2 * 1024 * 1024
 """A page ends once its bodies have reached this size."""
 
 _BLOCKS = index.BLOCKS_BEFORE.format("tags, iif(?3, words, x'')") + " AND coalesce(newest >= ?2, true)"
-_BODIES = "SELECT rowid, body FROM bus WHERE rowid >= ? AND rowid < ? AND typeof(body) = 'blob'"
+_HAS_FILES = "EXISTS (SELECT 1 FROM {0} INDEXED BY {0}_files WHERE {0}.msg_id = bus.msg_id AND files <> x'')"
+_BODIES = (
+    f"SELECT rowid, body, {_HAS_FILES.format('ledger')} OR {_HAS_FILES.format('outbox')} FROM bus"
+    " WHERE rowid >= ? AND rowid < ? AND typeof(body) = 'blob'"
+)
 # A broadcast is represented by its parent row, which has no host.
 _SENT = f"SELECT {OUTBOX.columns} FROM outbox WHERE msg_id = ? AND sender = ? ORDER BY to_host <> '' LIMIT 1"
 _REPLIES = (
@@ -124,11 +128,11 @@ def _candidates(connection: sqlite3.Connection, wanted: Filter, words: Sequence[
 
 
 def _scan(connection: sqlite3.Connection, positions: range, words: Sequence[bytes]) -> Sequence[int]:
-    """Return the positions whose bodies contain the first word. Bodies are much quicker to read than whole texts."""
+    """Return the positions that have files, or the first word in their body. Bodies are quicker to read than texts."""
     if not words:
         return positions
     bodies = connection.execute(_BODIES, (positions.start, positions.stop)).fetchall()
-    return [position for position, body in bodies if words[0] in fold(body)]
+    return [position for position, body, has_files in bodies if has_files or words[0] in fold(body)]
 
 
 def _is_match(text: Text, wanted: Filter, words: Collection[bytes]) -> bool:
@@ -137,7 +141,7 @@ def _is_match(text: Text, wanted: Filter, words: Collection[bytes]) -> bool:
         and text.ts >= wanted.since
         and wanted.trace_id in ("", text.trace_id)
         and not (wanted.agents and wanted.agents.isdisjoint((text.sender, *text.recipients.split())))
-        and (not words or all(map(fold(text.body).__contains__, words)))
+        and (not words or all(map(text.folded().__contains__, words)))
     )
 
 

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from fleettrio.daemon.store.schema import DELIVERED, SENT_TEXT
 from fleettrio.ids import Gid, MsgId
+from fleettrio.wire.files import decode_files
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
 __all__ = ("Text", "fold", "read_texts")
@@ -35,10 +36,17 @@ class Text(NamedTuple):
     """Gids, separated by spaces."""
     may_move: int
     """Whether more recipients may follow, as for a broadcast or an undelivered task for a pool."""
+    files: bytes
+
+    def folded(self) -> bytes:
+        """Return the text that a search looks at: the body and the names of the attachments."""
+        if not self.files:
+            return fold(self.body)
+        return b" ".join([fold(self.body), *(fold(file.name.encode()) for file in decode_files(self.files))])
 
 
 _KINDS = ", ".join(f"'{kind}'" for kind in sorted(MESSAGE_KINDS))
-_ROWS = "SELECT bus.rowid, bus.msg_id, bus.gid, body, sender, trace_id, ts, {} FROM json_each(?1) AS asked"
+_ROWS = "SELECT bus.rowid, bus.msg_id, bus.gid, body, sender, trace_id, ts, {}, files FROM json_each(?1) AS asked"
 _ROWS += " CROSS JOIN bus ON bus.rowid = asked.value"
 _RECEIVED = (
     _ROWS.format("bus.gid, 0") + " CROSS JOIN ledger ON ledger.msg_id = bus.msg_id AND ledger.gid = bus.gid"
