@@ -23,7 +23,7 @@ RESULTS = {
     "send": "trace_id messages",
     "reply": "trace_id messages",
     "wait": "done messages answers cursor questions",
-    "pull": "messages cursor failed",
+    "pull": "messages cursor failed notes",
     "confirm": "detail",
 }
 """The fields of each method's result, in order. A test compares them with `schema`."""

@@ -229,6 +229,8 @@ class Pulled(msgspec.Struct):
     """Pass this to `confirm` to acknowledge the messages."""
     failed: list[str] = []
     """One line for each of the caller's sent messages that failed and has not been reported before."""
+    notes: list[str] = []
+    """One line for each sender whose messages were left queued because the files of one are incomplete."""
 
 
 class Confirm(msgspec.Struct, forbid_unknown_fields=True):

@@ -164,7 +164,7 @@ def print_messages(records: Sequence[MessageView], *, owner: str = "") -> None:
                 message.short,
                 format_time(message.ts),
                 *(cells[index] for cells in shown.values()),
-                state_label(message.state, message.reason),
+                state_label(message.state, "" if _lacks_files(message) else message.reason),
                 _summary(message, previews.get(message.msg_id, message.kind.lower())),
             )
             for index, message in enumerate(messages)
@@ -177,7 +177,13 @@ def print_messages(records: Sequence[MessageView], *, owner: str = "") -> None:
         note(f"to save attachments: fleettrio files {with_files.pop() if len(with_files) == 1 else 'ID'}")
 
 
+def _lacks_files(message: MessageView) -> bool:
+    return bool(message.files) and (message.direction, message.reason) == ("in", "not-ready")
+
+
 def _summary(message: MessageView, preview: str) -> str:
+    if _lacks_files(message):
+        return f"({message.detail}) {preview}"
     if count := len(message.files):
         return f"({count} file{'s' * (count > 1)}) {preview}"
     return message.sentence if message.is_head else preview

@@ -50,11 +50,19 @@ def take_messages(
     for message in pulled.messages if not as_json else ():
         _print_message(message)
     flush()
+    for text in pulled.notes:
+        note(one_line(text, 400))
     if pulled.messages:
         client.call("confirm", {"cursor": pulled.cursor})
         return 0
     if not as_json:
-        note("no other messages" if pulled.failed else "no message arrived in time" if wait else "no messages")
+        note(
+            "no other messages"
+            if pulled.failed or pulled.notes
+            else "no message arrived in time"
+            if wait
+            else "no messages"
+        )
     return WAITING if wait else 0
 
 

@@ -249,3 +249,12 @@ def test_ctrl_c_during_the_upload_sends_nothing(cli, daemon, monkeypatch):
 def test_commands_without_attachments_point_to_send(cli, arguments):
     result = cli(*arguments.split())
     assert (result.code, "fleettrio send" in result.err) == (USAGE, True)
+
+
+@pytest.mark.parametrize("arguments", ["inbox", "inbox --take", "inbox --take --json"])
+def test_inbox_explains_a_message_that_waits_for_files(cli, daemon, arguments):
+    waiting = view(files=VIEWS, direction="in", reason="not-ready", detail="3 of 10 B")
+    daemon.answers["inbox"] = schema.InboxRows(messages=[waiting], owner="worker@beta")
+    daemon.answers["pull"] = schema.Pulled([], 0, notes=["3 of 10 B"])
+    result = cli(*arguments.split())
+    assert (result.code, "3 of 10 B" in (result.err if "--take" in arguments else result.text)) == (0, True)

@@ -23,6 +23,7 @@ from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.views.files import stalled_transfers
 from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.times import clock
 from fleettrio.daemon.launch.launcher import attach_command
@@ -325,7 +326,8 @@ class StatusMethods:
 
     async def doctor(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.DoctorReport:
         agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._executor.clock.now().wall)
-        return schema.DoctorReport([*self._diagnostics.passing(), *agents, *self._diagnostics.failing()])
+        stalled = stalled_transfers(self._gateway, self._executor.clock.now().wall)  # reads all queued messages
+        return schema.DoctorReport([*self._diagnostics.passing(), *agents, *self._diagnostics.failing(), *stalled])
 
     async def reload(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Reloaded:
         if not caller.is_operator:

@@ -24,7 +24,7 @@ from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of, result_within
 from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.api.views.digest import Digests
-from fleettrio.daemon.api.views.files import file_views
+from fleettrio.daemon.api.views.files import file_views, hold_notes
 from fleettrio.daemon.api.views.holds import hold_of, with_hold
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
@@ -136,11 +136,14 @@ class WaitMethods:
                 if msg_id is not None:
                     return schema.Pulled(messages, result.cursor)
                 if messages or not result.keys:
-                    return schema.Pulled(messages, result.cursor, await self._digests.take_failures(gid, interface))
+                    notes = hold_notes(self._gateway, gid, sender) if len(result.keys) < limit else []
+                    failed = await self._digests.take_failures(gid, interface)
+                    return schema.Pulled(messages, result.cursor, failed, notes)
             return None
         if wait and not params.listen:
             await self._executor.handle(ask.CallAgain(connection.session, gid))
-        return schema.Pulled([], 0, await self._digests.take_failures(gid, interface))
+        failed = await self._digests.take_failures(gid, interface)
+        return schema.Pulled([], 0, failed, hold_notes(self._gateway, gid, sender))
 
     async def confirm(self, params: schema.Confirm, caller: Caller, connection: Connection) -> schema.Done:
         identity_of(caller)

@@ -9,10 +9,11 @@ from collections.abc import Sequence
 
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
+from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.outbox import HOST_REMOVED
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
 from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
-from fleettrio.daemon.api.views.files import file_views
+from fleettrio.daemon.api.views.files import file_views, hold_text
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.reasons import HELD
@@ -135,6 +136,8 @@ def _progress(row: SentRow, gateway: Gateway) -> tuple[str, str] | None:
 def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", *, tools: bool = False) -> MessageView:
     """Build the view of a received message."""
     name = gateway.roster.address(row.gid, gateway.settings.me.host)
+    reason = row.reason or (gateway.pauses.hold_reason(row) if row.state is InboxState.WAITING else "")
+    lacks_files = "" if reason else hold_text(row, gateway)
     return MessageView(
         msg_id=row.msg_id,
         short=short_id(row.msg_id),
@@ -144,8 +147,8 @@ def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", 
         recipient=name,
         gid=row.gid,
         state=str(row.state),
-        reason=row.reason or (gateway.pauses.hold_reason(row) if row.state is InboxState.WAITING else ""),
-        detail=row.detail,
+        reason=NOT_READY if lacks_files else reason,
+        detail=lacks_files or row.detail,
         sentence=inbox_status_text(row, name, gateway, now, tools=tools),
         trace_id=row.trace_id,
         ts=row.ts,

@@ -8,6 +8,7 @@ from fleettrio._util.sizes import format_progress, format_size
 from fleettrio.config.settings import NotifySection
 from fleettrio.daemon.api.views import reasons
 from fleettrio.daemon.api.views.digest import waiting_by_sender
+from fleettrio.daemon.api.views.files import hold_notes, stalled_transfers
 from fleettrio.daemon.api.views.holds import with_hold
 from fleettrio.daemon.api.views.messages import inbox_view
 from fleettrio.wire import files as wire
@@ -95,3 +96,16 @@ def test_sizes_are_shown_in_the_largest_unit():
     sizes = (0, 1023, 1024, 1536, 40 * 2**20, 2**41)
     assert list(map(format_size, sizes)) == ["0 B", "1023 B", "1 KiB", "1.5 KiB", "40 MiB", "2048 GiB"]
     assert format_progress(2**19, 40 * 2**20) == "0.5 of 40 MiB"
+
+
+def test_a_message_that_waits_for_files_is_explained_until_they_are_complete(world):
+    beta, msg_id = world.hosts[1], send(world, "lead@beta")
+    gateway, lead, an_hour_later = beta.gateway, beta.gid("lead"), beta.clock.wall + 3_600_000
+    shown = inbox_view(beta.row(msg_id, "lead"), gateway, beta.clock.wall)
+    (note,), (check,) = hold_notes(gateway, lead, None), stalled_transfers(gateway, an_hour_later)
+    assert (shown.reason, "384 of 512 KiB" in shown.detail, shown.detail in note) == ("not-ready", True, True)
+    assert (check.name, check.ok, shown.short in check.detail) == ("files alpha", False, True)
+    assert hold_notes(gateway, lead, beta.gid("other")) == stalled_transfers(gateway, beta.clock.wall) == []
+    finish(world)
+    assert hold_notes(gateway, lead, None) == stalled_transfers(gateway, an_hour_later) == []
+    assert not inbox_view(beta.row(msg_id, "lead"), gateway, beta.clock.wall).reason

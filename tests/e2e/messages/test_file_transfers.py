@@ -1,0 +1,65 @@
+"""What the commands report about a transfer between two hosts that fails or stalls."""
+
+import json
+import os
+import pty
+import subprocess
+import sys
+
+import pytest
+
+from fleettrio.errors import FAILED
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.waiting import BOUND_S, wait_until
+from fleettrio.wire.files import PUSH_BYTES
+from tests.support.e2e.calls import attach, call, inbox
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def hosts(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        yield fleet["alpha"], fleet["beta"]
+
+
+@pytest.fixture
+def large(tmp_path):
+    (path := tmp_path / "screen.png").write_bytes(bytes(PUSH_BYTES + 1))
+    return str(path)
+
+
+def test_send_on_a_terminal_fails_if_the_recipient_has_a_lower_limit(hosts, large):
+    alpha, beta = hosts
+    beta.stop()
+    with beta.paths.config_file.open("a") as config:
+        config.write("\n[files]\nmessage_bytes = 1048576\n")
+    beta.up()
+    attach(beta, "reader", seen_from=alpha)
+    controller, terminal = pty.openpty()
+    command = [sys.executable, "-m", "fleettrio", "send", "reader@beta", "text", "--attach", large]
+    env = {**alpha.env, "FLEETTRIO_TOKEN": alpha.operator_token}
+    assert subprocess.run(command, env=env, stderr=terminal, timeout=BOUND_S, check=False).returncode == FAILED
+    screen = os.read(controller, 10_000)
+    assert b"message_bytes" in screen
+    os.close(controller)
+    os.close(terminal)
+
+
+def test_recipient_explains_a_message_whose_sender_is_offline(hosts, large):
+    alpha, beta = hosts
+    token = attach(beta, "reader", seen_from=alpha)
+    beta.stop()
+    short = alpha.ok("send", "reader@beta", "text", "--attach", large).text.split()[0]
+    alpha.ok("send", "reader@beta", "later")
+    alpha.stop()
+    beta.up()
+    wait_until("both messages are queued", lambda: len(inbox(beta, token)) == 2)
+    assert "0 of 16 MiB" in beta.ok("inbox", token=token).text
+    taken = beta.ok("inbox", "--take", token=token)
+    assert (taken.text, short in taken.err) == ("", True)
+    wait_until("doctor fails", lambda: any(check.name == "files alpha" for check in call(beta, "doctor").checks))
+    alpha.up()
+    for host in hosts:
+        found = json.loads(host.ok("history", "--search", "screen.png", "--json").out)["messages"]
+        assert [message["short"] for message in found] == [short]
