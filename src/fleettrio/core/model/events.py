@@ -229,6 +229,9 @@ class Backlog(msgspec.Struct, frozen=True):
 
     count: int = 0
     bytes: int = 0
+    chunk_count: int = 0
+    chunk_bytes: int = 0
+    """The shares of `count` and `bytes` that are chunks of attachments."""
 
 
 class BridgeStatus(Event, frozen=True, kw_only=True):

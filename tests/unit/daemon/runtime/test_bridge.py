@@ -130,6 +130,13 @@ async def test_full_spool_fails_messages_but_not_recalls(tmp_path, monkeypatch, 
         assert (await send(alpha)).state == "confirmed"
 
 
+def test_chunks_and_other_parcels_have_separate_limits():
+    chunks = ev.Backlog(1, 3 * spool.MAX_BYTES, 1, 3 * spool.MAX_BYTES)
+    messages = ev.Backlog(2 * spool.MAX_PARCELS, 1000)
+    assert [spool.is_full(chunks, kind) for kind in ("SEND", "INJECTED", "CHUNK")] == [False, False, True]
+    assert [spool.is_full(messages, kind) for kind in ("SEND", "INJECTED", "CHUNK")] == [True, True, False]
+
+
 async def test_full_disk_fails_the_send_and_a_retry_delivers_it_once(tmp_path, monkeypatch):
     def no_space(_):
         raise OSError(errno.ENOSPC, "No space left on device")

@@ -4,10 +4,12 @@ Invariants:
 1. A parcel is confirmed only after it and its folder have been flushed to the disk.
 2. Sequence numbers only increase: they start above the clock and above every parcel on the disk.
 3. Receipts and control messages may use twice the limits, so that a spool full of messages does not block them.
+   Chunks of attachments are counted separately.
 4. A message with an outbox row is sent even after it has expired. The recipient refuses it, which gives the sender a
    definite outcome. Other parcels are deleted when they expire, and a directory when a newer one is spooled.
 5. A cancelled message is deleted if it is still here, or it would be delivered just ahead of its recall. The recall is
-   still sent, because the courier may have pushed the message already.
+   still sent, because the courier may have pushed the message already. A chunk names only its trace, so the chunks
+   of that trace are deleted too, unless it has another message here. The recipient requests any that it still needs.
 
 Every method blocks.
 """
@@ -22,6 +24,7 @@ import msgspec
 
 from fleettrio._util.files import list_messages, read_regular, sync_folder
 from fleettrio.bridge.amq.message import Header, parse_message
+from fleettrio.bridge.amq.names import CHUNK_SUFFIX
 from fleettrio.bridge.amq.parcel import MAX_PARCEL_BYTES, Parcel, format_parcel, is_expired
 from fleettrio.bridge.amq.root import FLEET_HANDLE, TRANSPORT_ACCEPTED, Root
 from fleettrio.bridge.amq.spool import WIRES, enqueue, read_destination, transfer_id
@@ -38,15 +41,18 @@ __all__ = ("RETENTION_MS", "Spool", "Stages", "is_full")
 MAX_PARCELS, MAX_BYTES = 10_000, 64 * 1024 * 1024
 """The limits on the unsent parcels for one host."""
 RETENTION_MS = 14 * 24 * 60 * 60 * 1000
-_FILE_NAME = re.compile(r"([0-9]{20})-(.{36})\.md")
+_FILE_NAME = re.compile(rf"([0-9]{{20}})-(.{{36}})(?:{CHUNK_SUFFIX})?\.md")
 
 Stages = list[tuple[Key, BridgeStage | None]]
 
 
 def is_full(backlog: Backlog, kind: str) -> bool:
     """Return whether a host with this backlog has no room for a parcel of `kind` (invariant 3)."""
+    if kind == Kind.CHUNK:
+        return backlog.chunk_count >= MAX_PARCELS or backlog.chunk_bytes >= MAX_BYTES
+    count, size = backlog.count - backlog.chunk_count, backlog.bytes - backlog.chunk_bytes
     factor = 1 if kind in MESSAGE_KINDS else 2
-    return backlog.count >= factor * MAX_PARCELS or backlog.bytes >= factor * MAX_BYTES
+    return count >= factor * MAX_PARCELS or size >= factor * MAX_BYTES
 
 
 class _Unsent(msgspec.Struct, frozen=True):
@@ -54,6 +60,14 @@ class _Unsent(msgspec.Struct, frozen=True):
     host: HostId
     size: int
     keys: Sequence[Key]
+
+    @property
+    def is_chunk(self) -> bool:
+        return self.header.subject == Kind.CHUNK
+
+    @property
+    def trace(self) -> tuple[HostId, str]:
+        return self.host, self.header.thread
 
 
 class Spool:
@@ -106,10 +120,18 @@ class Spool:
 
     def _delete_cancelled(self, recall: Question, now: WallMs) -> None:
         cancelled = {(item.msg_id, item.gid) for item in recall.items if item.expires_at > now}
+        obsolete, ended, continued = [], set(), set()
         for name, parcel in self._unsent.items():
             if parcel.header.subject != Kind.BROADCAST and not cancelled.isdisjoint(parcel.keys):
-                with contextlib.suppress(OSError):
-                    self._delete(name)
+                obsolete.append(name)
+                ended.add(parcel.trace)
+            elif parcel.keys:
+                continued.add(parcel.trace)
+        ended -= continued
+        obsolete += [name for name, parcel in self._unsent.items() if parcel.is_chunk and parcel.trace in ended]
+        for name in obsolete:
+            with contextlib.suppress(OSError):
+                self._delete(name)
 
     def _delete(self, name: str) -> None:
         (self._new / name).unlink(missing_ok=True)
@@ -123,7 +145,7 @@ class Spool:
         self._sequence = max(self._sequence + 1, now * 1_000_000)
         header, data = format_parcel(
             Parcel(signed.header, signed.sig, signed.proof, signed.body),
-            f"{self._sequence:020}-{envelope.msg_id}",
+            f"{self._sequence:020}-{envelope.msg_id}{CHUNK_SUFFIX if envelope.kind == Kind.CHUNK else ''}",
             envelope,
             envelope.ts + RETENTION_MS if publish.sent else envelope.expires_at,
         )
@@ -165,4 +187,10 @@ class Spool:
 
     def _count(self, parcel: _Unsent, change: int) -> None:
         backlog = self.backlog.get(parcel.host, Backlog())
-        self.backlog[parcel.host] = Backlog(backlog.count + change, backlog.bytes + change * parcel.size)
+        chunks = change if parcel.is_chunk else 0
+        self.backlog[parcel.host] = Backlog(
+            backlog.count + change,
+            backlog.bytes + change * parcel.size,
+            backlog.chunk_count + chunks,
+            backlog.chunk_bytes + chunks * parcel.size,
+        )
