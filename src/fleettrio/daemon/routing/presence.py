@@ -80,6 +80,7 @@ class PresenceFlood:
         if batch.epoch != self._link_state.epoch_of(batch.region) or (batch.epoch == epoch and batch.seq <= seq):
             return []
         self._latest[batch.region] = batch.version
+        self._bindings.set_carries_chunks(batch.region, signed.envelope.opens is not None)  # release 0.2.0 has neither
         self._links.flood(signed, self._link_state.graph, hop.path)
         header = Hop(path=(*hop.path, self._context.region)).to_bytes()
         items = self._accept(verify_inner(self._context, batch.messages), batch.region)
