@@ -13,7 +13,7 @@ from tests.sim.sender import LIFETIMES_S
 from tests.sim.world import World
 from tests.support.core.builders import fleet_of
 
-FAULTLESS_SHARE, QUOTA_SHARE, TRICKLE_SHARE, STORE_FAILURE_SHARE = 0.12, 0.15, 0.3, 0.3
+FAULTLESS_SHARE, QUOTA_SHARE, TRICKLE_SHARE, STORE_FAILURE_SHARE = 0.12, 0.25, 0.3, 0.3
 TRICKLE_S = 15.0
 
 

@@ -32,7 +32,7 @@ from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.errors import FAILED
-from fleettrio.ids import HostId, Now, Seconds, Tag, short_id
+from fleettrio.ids import HostId, Now, Seconds, Tag, TraceId, short_id
 from fleettrio.wire.files import (
     FILE_CORRUPT,
     FILE_MISSING,
@@ -57,6 +57,7 @@ WAITING_FOR_FILES = "waiting for its files"
 GRACE_S, STALL_S, MAX_STALL_S = 2.0, 30.0, 3_600.0
 ABSENT_S = 86_400.0
 """How long to wait for a host that cannot answer now. Its return shortens the wait."""
+_MAX_ABANDONED, _ABANDONED_S = 1_024, 3_600.0
 
 
 class _Source(msgspec.Struct):
@@ -87,8 +88,13 @@ class FileReceiver:
         self._sources: dict[HostId, _Source] = {}
         self._incomplete: dict[Key, InboxRow] = {}
         self._complete: set[Key] = set()
+        self._abandoned: dict[tuple[HostId, TraceId, Content], None] = {}
+        """The latest files whose messages ended without them. Chunks that were on their way must not recreate them."""
         self.handlers: Handlers = {FilesReserved: self._on_reserved, FilesStored: self._on_stored}
-        self.timer_handlers: TimerHandlers = {"files": lambda name, now: self._on_stalled(HostId(name[0]), now)}
+        self.timer_handlers: TimerHandlers = {
+            "files": lambda name, now: self._on_stalled(HostId(name[0]), now),
+            "abandoned-files": self._clear_abandoned,
+        }
 
     def start(self, now: Now) -> list[Action]:
         """Reserve the files of all open messages, at start-up and after a store failure."""
@@ -141,7 +147,7 @@ class FileReceiver:
             if key not in self._incomplete:
                 return []
             self._timers.set(("offer", row.gid), now.mono)  # deliver the messages that were behind it
-            return [DiscardFiles(row.from_host, self._forget(key)), *self._request(row.from_host, now)]
+            return [self._abandon(row, now), *self._request(row.from_host, now)]
         if self._ledger.rows[key].state is not InboxState.WAITING:  # it has passed the gate
             self._complete.add(key)
         if key in self._incomplete or self.has_files(row):
@@ -150,6 +156,18 @@ class FileReceiver:
         self._incomplete[key] = row
         self._sources.setdefault(row.from_host, _Source()).listed.update(contents)
         return [ReserveFiles(key, row.from_host, contents)]
+
+    def _abandon(self, row: InboxRow, now: Now) -> DiscardFiles:
+        contents = self._forget(row.key)
+        self._abandoned |= {(row.from_host, row.trace_id, content): None for content in contents}
+        while len(self._abandoned) > _MAX_ABANDONED:
+            del self._abandoned[next(iter(self._abandoned))]
+        self._timers.set(("abandoned-files",), Seconds(now.mono + _ABANDONED_S))
+        return DiscardFiles(row.from_host, contents)
+
+    def _clear_abandoned(self, _name: tuple[str, ...], _: Now) -> list[Action]:
+        self._abandoned.clear()
+        return []
 
     def _forget(self, key: Key) -> list[Content]:
         """Stop fetching for a message, and return the files that no other incomplete one lists."""
@@ -202,7 +220,11 @@ class FileReceiver:
 
     def on_chunk(self, tag: Tag, message: VerifiedEnvelope, _: Now) -> list[Action]:
         """Store a chunk. It is acknowledged once it is on the disk."""
-        return [StoreChunk(tag, message.envelope.host, Chunk.from_bytes(message.body))]
+        host, chunk = message.envelope.host, Chunk.from_bytes(message.body)
+        is_listed = host in self._sources and chunk.content in self._sources[host].listed
+        if not is_listed and (host, message.envelope.trace_id, chunk.content) in self._abandoned:
+            return [Ack(tag)]
+        return [StoreChunk(tag, host, chunk)]
 
     def _on_stored(self, event: FilesStored, now: Now) -> list[Action]:
         acks = [Ack(tag) for tag in event.tags]
