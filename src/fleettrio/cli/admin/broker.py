@@ -53,7 +53,7 @@ from fleettrio.errors import (
     first_of,
 )
 from fleettrio.identity.keys import read_host_key
-from fleettrio.ids import Gid, HostId
+from fleettrio.ids import FleetId, Gid, HostId
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 __all__ = ("broker",)
@@ -357,7 +357,8 @@ def _policy_commands(vhost: str) -> list[str]:
 
 
 def _local_inboxes(host: HostId) -> list[Queue] | None:
-    """Ask the daemon for the inbox queues of this host's agents. Return None if it is not running."""
+    """Ask the daemon for the inbox queues of this host's agents and attachments. Return None if it is not running."""
+    from fleettrio.core.model.envelopes import gateway_of
     from fleettrio.schema import Empty, Fleet
 
     client = try_connect()
@@ -365,7 +366,11 @@ def _local_inboxes(host: HostId) -> list[Queue] | None:
         return None
     with client:
         fleet: Fleet = client.call("list", Empty())
-    return [inbox_queue(host, InboxQueue(Gid(agent.gid)))[0] for agent in fleet.agents if agent.host == host]
+    gids = [
+        *(Gid(agent.gid) for agent in fleet.agents if agent.host == host),
+        gateway_of(FleetId(fleet.fleet_id), host),
+    ]
+    return [inbox_queue(host, InboxQueue(gid))[0] for gid in gids]
 
 
 def _declare_shared(settings: BrokerSettings, shared: _Shared) -> None:

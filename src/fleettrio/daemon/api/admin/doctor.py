@@ -316,9 +316,10 @@ class Diagnostics:
         problems = []
         for gid, state in self._gateway.inbox_state.items():
             entity = self._gateway.roster.entities.get(gid)
-            if entity is not None and state != "open":
-                detail = f"the broker queue of {entity.name} is {state}"
-                problems.append(Check(f"inbox {entity.name}", False, detail, QUEUE_FIXES.get(state, ""), state))
+            name = entity.name if entity else "attachments" if gid == self._gateway.settings.me.gid else ""
+            if name and state != "open":
+                detail = f"the broker queue of {name} is {state}"
+                problems.append(Check(f"inbox {name}", False, detail, QUEUE_FIXES.get(state, ""), state))
         now = self._executor.clock.now().wall
         for entity in self._gateway.roster.entities.values():
             if problem := self._executor.agent_states.screen_problems.get(entity.gid):
