@@ -16,10 +16,11 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import encode_envelope
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid
 from fleettrio.wire.sealing import Opener, Sealer
-from tests.support.e2e.broker_admin import replace_queue
+from tests.support.e2e.broker_admin import message_count, replace_queue
 from tests.support.e2e.calls import attach, call, outcome, send, take, take_ids, take_texts, wait_ping, wait_state
+from tests.support.e2e.files import chunk_gid, take_digests
 from tests.support.e2e.forger import FLEET, ForgedMessage, raw_client, signer_of, valid_message
-from tests.support.e2e.markers import marker
+from tests.support.e2e.markers import MarkedFile, marker
 from tests.support.e2e.rotation import progress, wait_progress
 from tests.support.e2e.wiretap import TappedBroker, withheld
 
@@ -181,6 +182,26 @@ def test_a_dead_letter_stays_encrypted_and_can_be_retried(fleet, tap, reader):
     sent, dead, retried = tap.published(msg_id=msg_id)
     assert sent.body == dead.body == retried.body
     assert text.encode() not in tap.readable()
+
+
+def test_dead_letters_reveal_no_file_and_only_the_message_is_kept(fleet, tap, reader):
+    alpha, beta, file = reader.alpha, reader.beta, MarkedFile(reader.alpha)
+    queues = {gid: inbox_queue("beta", InboxQueue(gid))[0] for gid in (reader.gid, chunk_gid(beta))}
+    before = {one.msg_id for one in call(alpha, "dlq_list", limit=1000).letters}
+    beta.stop()
+    for gid, queue in queues.items():
+        replace_queue(fleet, queue.name, {"x-dead-letter-exchange": DLX, "x-message-ttl": 200}, (MSG, gid))
+    msg_id = call(alpha, "send", to=[reader.address], body=b"", files=file.files).messages[0].msg_id
+    wait_state(alpha, msg_id, "expired")
+    wait_until("the chunks are dead letters", lambda: not message_count(fleet, queues[chunk_gid(beta)].name))
+    wait_until("it is listed", lambda: msg_id in [one.msg_id for one in call(alpha, "dlq_list", limit=1000).letters])
+    for gid, queue in queues.items():
+        replace_queue(fleet, queue.name, queue.arguments, (MSG, gid))
+    beta.up()
+    assert {one.msg_id for one in call(alpha, "dlq_list", limit=1000).letters} - before == {msg_id}
+    alpha.ok("dlq", "retry", msg_id)
+    assert take_digests(beta, reader.token) == [(msg_id, file.digest)]
+    assert not file.is_revealed_by(tap.readable())
 
 
 def test_a_revoked_key_opens_no_later_broadcast(fleet, tap):

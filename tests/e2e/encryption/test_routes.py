@@ -13,7 +13,16 @@ from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.rendezvous import RendezvousProcess
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, send, take, view, wait_state
-from tests.support.e2e.markers import PRIVATE_KINDS, PROFILE, allow_spawn, exchange_markers, found_in, marker
+from tests.support.e2e.files import take_digests
+from tests.support.e2e.markers import (
+    PRIVATE_KINDS,
+    PROFILE,
+    MarkedFile,
+    allow_spawn,
+    exchange_markers,
+    found_in,
+    marker,
+)
 from tests.support.e2e.wiretap import TappedBroker, decoded
 
 DEFAULT_LIMIT, HIGHEST_LIMIT = 256 * 1024, 1024 * 1024
@@ -101,6 +110,33 @@ def test_the_rendezvous_stores_only_the_public_marker(fleet, rendezvous, tmp_pat
     wait_until("it has the directory", lambda: found_in(decoded(stored_items(rendezvous, tmp_path)), markers))
     stored = decoded(stored_items(rendezvous, tmp_path))
     assert (msg_id.encode() in stored, found_in(stored, markers)) == (True, {"name"})
+
+
+@pytest.mark.parametrize("name", ["beta", "gamma"], ids=["broker", "relays"])
+def test_brokers_and_links_cannot_read_a_file(fleet, tap, name):
+    alpha, file = fleet["alpha"], MarkedFile(fleet["alpha"])
+    token = attach(fleet[name], "file-reader", seen_from=alpha)
+    sent = send(alpha, f"file-reader@{name}", "", files=file.files)
+    assert take_digests(fleet[name], token) == [(sent.msg_id, file.digest)]
+    wait_state(alpha, sent.msg_id, "drained")
+    assert all(tap.wait_published(kind=kind, trace_id=sent.trace_id).envelope.sealed for kind in ("CHUNK", "WANT"))
+    assert not file.is_revealed_by(tap.readable())
+
+
+def test_neither_parcels_nor_the_rendezvous_reveal_a_file(fleet, rendezvous, tmp_path):
+    alpha, far = fleet["alpha"], fleet["far"]
+    carry_files(far, alpha)
+    wait_until("alpha knows far", lambda: alpha.agent("human@far"))
+    pushed, spooled = MarkedFile(alpha), MarkedFile(far)
+    send(alpha, "human@far", "", files=pushed.files)
+    wait_until("it has the chunks", lambda: decoded(stored_items(rendezvous, tmp_path)).count(b'"CHUNK"') >= 3)
+    assert not pushed.is_revealed_by(decoded(stored_items(rendezvous, tmp_path)))
+
+    with couriers(rendezvous, far):
+        wait_until("far knows alpha", lambda: far.agent("human@alpha"))
+    send(far, "human@alpha", "", files=spooled.files)
+    parcels = b"\0".join(file.read_bytes() for file in root_of(far).outbox("fleettrio").glob("new/*.md"))
+    assert (parcels.count(b'"CHUNK"'), spooled.is_revealed_by(decoded(parcels))) == (3, False)
 
 
 def test_a_body_of_exactly_the_limit_takes_every_route(fleet, far_courier):

@@ -1,5 +1,6 @@
 """Send a unique marker in every place that encryption must hide, and look for the markers afterwards."""
 
+import hashlib
 import secrets
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,6 +11,7 @@ from fleettrio.identity.owner import add_host
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.fleet import DEFAULT_GRANTS
 from tests.support.e2e.calls import call, take, wait_injected, wait_state
+from tests.support.e2e.files import upload
 from tests.support.repositories import Repo
 
 PROFILE = '[[profile]]\nname = "sink"\ncommand = ["sh", "-c", "cat > /dev/null"]\ncwd = "/"\nruntime = "process"\n'
@@ -26,6 +28,20 @@ def marker():
 def found_in(data, markers):
     """Return the places whose markers are in `data`."""
     return {place for place, text in markers.items() if text.encode() in data}
+
+
+class MarkedFile:
+    """An uploaded file with a marker in its name and throughout its contents."""
+
+    def __init__(self, host, repeats=20_000):
+        self.markers = {"file name": marker(), "file": marker()}
+        data = self.markers["file"].encode() * repeats
+        self.digest = hashlib.sha256(data).hexdigest()
+        self.files = upload(host, data, self.markers["file name"])
+
+    def is_revealed_by(self, data):
+        """Return whether `data` has a marker or the file's hash, which would confirm a guess of its contents."""
+        return bool(found_in(data, {**self.markers, "hash": self.digest})) or bytes.fromhex(self.digest) in data
 
 
 def allow_spawn(fleet, owner, sender):
