@@ -1,4 +1,4 @@
-"""What the commands report about a transfer between two hosts that fails or stalls."""
+"""Command output for a transfer between two hosts that fails or stalls."""
 
 import json
 import os
