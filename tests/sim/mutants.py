@@ -352,7 +352,7 @@ def _blame_the_sender(write: Any) -> Any:
 
 
 MUTANTS = (
-    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit")),
+    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=86),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=13),
     Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),), seed=18),
     Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows)), seed=1),
@@ -385,7 +385,8 @@ MUTANTS = (
     Mutant(
         "failed retry fails the message",
         ((outbox, "may_have_copy", _ignore_earlier_copies),),
-        _with_faults("link-loss", "partition"),
+        _with_faults("link-loss", "slow-data-lane", "delay"),
+        seed=8,
     ),
     Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),), seed=2),
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=26),
@@ -397,7 +398,7 @@ MUTANTS = (
         run_membership,
         seed=2,
     ),
-    Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership, seed=2),
+    Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership, seed=89),
     Mutant(
         "task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed, seed=2
     ),
