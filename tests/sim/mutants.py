@@ -398,7 +398,7 @@ MUTANTS = (
         run_membership,
         seed=2,
     ),
-    Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership, seed=89),
+    Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership),
     Mutant(
         "task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed, seed=2
     ),
