@@ -132,7 +132,9 @@ def _check_reported_in_time(
         return []
     is_confirmed = (message.number, message.to.gid) in history.confirmed
     delivery_times = [text.at + (POLL_S if text.is_polled else 0.0) for text in injections] + [
-        pull.at for pull in pulls if is_confirmed
+        pull.at
+        for pull in pulls[-1:]
+        if is_confirmed  # the confirmation of an earlier pull may have been lost
     ]
     reported = [status for status in statuses if status.at <= history.settled_at]
     if (

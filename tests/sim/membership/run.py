@@ -165,7 +165,7 @@ class _Fleet:
     def check_deliveries(self):
         """Check R3, and exempt from the other checks what a revocation or a rotation is allowed to fail."""
         history = self.world.history
-        reasons = {(status.msg_id, status.gid): status.reason for status in history.statuses}
+        refused = {(status.msg_id, status.gid) for status in history.statuses if status.reason.startswith(KEY_REFUSALS)}
         delivered = {(one.number, one.agent.gid) for one in history.injections}
         delivered |= {(one.number, one.client.gid) for one in history.pulls}
         for key, message in list(history.messages.items()):
@@ -175,7 +175,7 @@ class _Fleet:
             times = [self.known[host].get(party, message.sent_at) for host in deciders for party in parties]
             if key in delivered and len(parties) == 2 and min(times) < message.sent_at:
                 self.violations.append(f"R3 {message.name} was delivered despite a revocation")
-            is_refused = reasons.get((message.msg_id, message.to.gid), "").startswith(KEY_REFUSALS)
+            is_refused = (message.msg_id, message.to.gid) in refused
             has_rotated = read_host_key(self.hosts[message.sender.host].paths).gen > 1
             if parties & (self.revoked | self.erased) or (is_refused and has_rotated and key not in delivered):
                 del history.messages[key]
