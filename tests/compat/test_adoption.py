@@ -71,10 +71,11 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     host.env["PYTHONPATH"] = str(current)
     host.up()
     host.stop()
-    *received, sent = remote
+    received, bodies, sent = remote
     assert [host.rows(query) for query in REMOTE_ROWS] == [
-        *received,
-        [{**row, "pool": "", "wire_leaf": b""} for row in sent],
+        [{**row, "files": b""} for row in received],
+        bodies,
+        [{**row, "pool": "", "wire_leaf": b"", "files": b"", "files_sent": 0} for row in sent],
     ]
     host.up()
 

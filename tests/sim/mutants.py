@@ -381,7 +381,7 @@ MUTANTS = (
         ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
         seed=10,
     ),
-    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=19),
+    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=34),
     Mutant(
         "failed retry fails the message",
         ((outbox, "may_have_copy", _ignore_earlier_copies),),
@@ -398,7 +398,7 @@ MUTANTS = (
         run_membership,
         seed=2,
     ),
-    Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership),
+    Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership, seed=1),
     Mutant(
         "task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed, seed=2
     ),
@@ -416,9 +416,9 @@ MUTANTS = (
         "content key kept after a revocation", ((sealing.sodium, "randombytes", _constant_secrets(32)),), run_membership
     ),
     Mutant("files: delivered before they are complete", ((FileReceiver, "has_files", _returning(True)),), run_files),
-    Mutant("files: hash not checked", ((blobs, "matches_hash", _returning(True)),), run_files, seed=8),
+    Mutant("files: hash not checked", ((blobs, "matches_hash", _returning(True)),), run_files, seed=14),
     Mutant("files: lost request not repeated", ((FileReceiver, "_on_stalled", _returning([])),), run_files),
-    Mutant("files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files, seed=24),
+    Mutant("files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files, seed=11),
     Mutant(
         "files: write error reported as corruption", ((blobs.Blobs, "write", _blame_the_sender),), run_files, seed=5
     ),

@@ -5,6 +5,7 @@ R1. A host that has applied a revocation never trusts that key again. Only a res
 R2. In the end the trusted hosts have the same fleet file, with every revocation that succeeded. The exception is one
     that a restore erased before any of them had it.
 R3. A message is never delivered if, when it was sent, either party's host had applied the revocation of one of them.
+    If that was the sender's host, the send fails at once.
 
 `tests.sim.wiretap` checks that a revoked key opens no later broadcast.
 """
@@ -21,6 +22,7 @@ from fleettrio.identity.host import import_fleet, load_identity
 from fleettrio.identity.keys import public_key, read_host_key
 from fleettrio.schema.rotation import Rotate
 from fleettrio.wire.fleet import DEFAULT_GRANTS
+from tests.sim.checker import ACCEPTED
 from tests.sim.fault_plan import schedule_host_faults
 from tests.sim.faults import FILE_FAULTS
 from tests.sim.files.checker import settle
@@ -175,6 +177,11 @@ class _Fleet:
             times = [self.known[host].get(party, message.sent_at) for host in deciders for party in parties]
             if key in delivered and len(parties) == 2 and min(times) < message.sent_at:
                 self.violations.append(f"R3 {message.name} was delivered despite a revocation")
+            sender_knew = (
+                min(self.known[message.sender.host].get(party, math.inf) for party in parties) < message.sent_at
+            )
+            if message.kind == "SEND" and len(parties) == 2 and sender_knew and message.send_state in ACCEPTED:
+                self.violations.append(f"R3 {message.name} was accepted despite a revocation")
             is_refused = (message.msg_id, message.to.gid) in refused
             has_rotated = read_host_key(self.hosts[message.sender.host].paths).gen > 1
             if parties & (self.revoked | self.erased) or (is_refused and has_rotated and key not in delivered):
