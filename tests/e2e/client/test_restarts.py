@@ -129,6 +129,7 @@ def test_request_times_out_with_its_id_while_the_daemon_is_down(host, background
     client, worker = connect(host), connect(host)
     request = background(client.request, worker.address, "ping", timeout_s=2)
     message = worker.receive(BOUND_S)
+    worker.agents()  # the daemon may deliver a message just before it gives the sender its id
     host.kill()
     error = request.exception(BOUND_S)
     host.up()
