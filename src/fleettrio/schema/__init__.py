@@ -29,6 +29,7 @@ from fleettrio.schema import (
     rotation,
     sends,
     spawns,
+    steering,
 )
 from fleettrio.schema.agents import AgentView, Attach, Attached, Detach, Token
 from fleettrio.schema.base import Done, Empty, Hello, Welcome
@@ -169,6 +170,7 @@ METHODS: base.Methods = {
     **rotation.METHODS,
     **regions.METHODS,
     **pauses.METHODS,
+    **steering.METHODS,
     **claims.METHODS,
     **asks.METHODS,
     **spawns.METHODS,

@@ -303,6 +303,8 @@ class Shown(msgspec.Struct):
 
     messages: list[MessageView]
     journal: list[JournalLine]
+    interrupted: list[str] = []
+    """For `cancel` with `interrupt`: the addresses of the agents whose turn was ended."""
 
 
 class BodyOf(msgspec.Struct, forbid_unknown_fields=True):
@@ -333,11 +335,13 @@ class Framed(msgspec.Struct):
     """The full sanitised message, between frame markers that carry a fresh nonce."""
 
 
-class Cancel(msgspec.Struct, forbid_unknown_fields=True):
+class Cancel(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Recall a message if it has not been delivered yet, and return its status."""
 
     id: Line
     """A message id, as for `show`."""
+    interrupt: bool = False
+    """If it has been delivered, interrupt the turn that received it. Fails if that turn is over."""
 
 
 class Trace(msgspec.Struct, forbid_unknown_fields=True):

@@ -1,0 +1,43 @@
+"""The optional abilities of a transport: to show an agent's output, and to interrupt its turn."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol, runtime_checkable
+
+__all__ = ("INTERRUPT_S", "Interruptible", "Observable", "SteeringError")
+
+INTERRUPT_S = 10.0
+"""How long `Interruptible.interrupt` may take before it is cancelled and reported as `not-interrupted`."""
+
+
+class SteeringError(Exception):
+    """An interrupt or a decision was not carried out. `reason` is the reason code."""
+
+    def __init__(self, reason: str, message: str) -> None:
+        super().__init__(message)
+        self.reason = reason
+
+
+@runtime_checkable
+class Observable(Protocol):
+    """A transport that can show what its agent has printed."""
+
+    async def output(self, lines: int) -> str:
+        """Return at least the last `lines` lines, if there are that many. The caller sanitises and cuts them.
+
+        This never affects the agent, and may run concurrently with any other method.
+        """
+
+
+@runtime_checkable
+class Interruptible(Protocol):
+    """A transport that can end its agent's turn."""
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """End the running turn, and return once it has ended and the agent can accept the next message.
+
+        `is_running` returns whether the turn in question is still the current one. Check it immediately before acting
+        on the agent. No delivery starts during this call. Raises `SteeringError`: `turn-over` if the turn ended by
+        itself, and `not-interruptible` if this agent cannot be interrupted.
+        """
