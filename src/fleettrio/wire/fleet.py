@@ -17,6 +17,8 @@ from fleettrio.wire.kinds import RECEIPT_KINDS, Kind
 __all__ = (
     "ALL_GRANTS",
     "DEFAULT_GRANTS",
+    "OWN_GRANTS",
+    "STEERING_GRANTS",
     "Fleet",
     "FleetHost",
     "HostKey",
@@ -27,8 +29,12 @@ __all__ = (
 )
 
 DEFAULT_GRANTS = frozenset({"send", "ask", "reply", "broadcast"})
-ALL_GRANTS = DEFAULT_GRANTS | {"stop", "pause", "report"}
+STEERING_GRANTS = frozenset({"peek", "interrupt", "approve", "own"})
+"""The grants of `Fleet.may_steer`. Releases before 0.3.0 reject these names, so files store them separately."""
+ALL_GRANTS = DEFAULT_GRANTS | STEERING_GRANTS | {"stop", "pause", "report"}
 """Every grant but `spawn:<profile>`."""
+OWN_GRANTS = frozenset({"own", "pause", "stop"})
+"""The grants that the fleet's owner gives to each of its own machines."""
 
 _UNRESTRICTED_KINDS = RECEIPT_KINDS | {
     Kind.PRESENCE,
@@ -143,6 +149,16 @@ class Fleet(msgspec.Struct, frozen=True):
         if kind in (Kind.SPAWN, Kind.STOP) and any(grant.startswith("spawn:") for grant in grants):
             return True
         return _GRANT_OF.get(kind) in grants or (kind == Kind.CHUNK and "reply" in grants)
+
+    def may_steer(self, host: str, target_host: str, grant: str) -> bool:
+        """Return whether the operator of `host` may `peek` at, `interrupt` or `approve` for agents on `target_host`.
+
+        The grant itself applies to the whole fleet. `own` gives all three, but only between hosts that both have it.
+        """
+        if host == target_host:
+            return True
+        grants = self.grants(host)
+        return self.trusts(host) and (grant in grants or "own" in grants & self.grants(target_host))
 
     def is_expired(self, now: WallMs | int) -> bool:
         """Return whether this revision has expired.

@@ -6,6 +6,9 @@ The file can be distributed over untrusted channels. Every field is validated be
 A file normally holds one revision. A host that knows of conflicting revisions keeps them all in its file, and applies
 their merge (`wire.fleetmerge`), until the owner signs one that supersedes them. Releases before 0.3.0 read only the
 highest.
+
+Those releases also reject an unknown name in a host's `grants`, so later grants are listed in `extraGrants`. An unknown
+name there is ignored.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from fleettrio._accel import verify_many
 from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fields import fail, load, maps, number, octets, text
 from fleettrio.wire.fingerprint import words
-from fleettrio.wire.fleet import Fleet, FleetHost, HostKey, is_grant
+from fleettrio.wire.fleet import STEERING_GRANTS, Fleet, FleetHost, HostKey, is_grant
 from fleettrio.wire.fleetmerge import merge, newest_first, supersedes
 from fleettrio.wire.gids import is_fleet_id, is_name
 from fleettrio.wire.plain import dump_plain
@@ -134,11 +137,13 @@ def _read_signed(outer: Mapping[str, Any], pinned_owner: bytes | None) -> Fleet:
 
 def _host_map(host: FleetHost) -> dict[str, Any]:
     lead = {"coordId": host.coord_id} if host.coord_id else {}
+    extra = sorted(host.grants & STEERING_GRANTS)
     return {
         **lead,
+        **({"extraGrants": extra} if extra else {}),
         "host": host.host,
         "keys": [{"gen": key.gen, "key": key.key} for key in host.keys],
-        "grants": sorted(host.grants),
+        "grants": sorted(host.grants - STEERING_GRANTS),
         "notAfter": host.not_after,
     }
 
@@ -157,7 +162,11 @@ def _read_host(entry: Mapping[str, Any]) -> FleetHost:
     grants = entry.get("grants")
     if not isinstance(grants, list) or not all(isinstance(grant, str) and is_grant(grant) for grant in grants):
         fail(f"{what}: `grants` must be a list of grants")
+    extra = entry.get("extraGrants", [])
+    if not isinstance(extra, list) or not all(isinstance(grant, str) for grant in extra):
+        fail(f"{what}: `extraGrants` must be a list of names")
     coord_id = text(entry, "coordId", what) if "coordId" in entry else ""
     if coord_id and not is_name(coord_id):
         fail(f"{what}: {coord_id!a} is not a valid coordId")
-    return FleetHost(HostId(name), keys, frozenset(grants), WallMs(number(entry, "notAfter", what)), coord_id)
+    granted = frozenset(grants) | STEERING_GRANTS.intersection(extra)
+    return FleetHost(HostId(name), keys, granted, WallMs(number(entry, "notAfter", what)), coord_id)

@@ -64,6 +64,28 @@ def test_unknown_host_may_not_send_any_kind() -> None:
     assert fleet().grants("delta") == frozenset()
 
 
+@pytest.mark.parametrize(
+    ("of_sender", "of_target", "allowed"),
+    [
+        ("", "", ""),
+        ("peek", "", "peek"),
+        ("interrupt approve", "", "interrupt approve"),
+        ("", "peek interrupt approve own", ""),
+        ("own", "peek interrupt approve", ""),
+        ("own", "own", "peek interrupt approve"),
+    ],
+)
+def test_steering_needs_the_grant_or_own_on_both_hosts(of_sender: str, of_target: str, allowed: str) -> None:
+    granted = {ALPHA: of_sender, BETA: of_target}
+    hosts = {host: FleetHost(host, fleet().hosts[host].keys, frozenset(granted[host].split())) for host in granted}
+    trusted, revoked = fleet(hosts=hosts), fleet(hosts=hosts, revoked=frozenset({(ALPHA, 1), (ALPHA, 2)}))
+    for grant in ("peek", "interrupt", "approve"):
+        assert trusted.may_steer(ALPHA, BETA, grant) == (grant in allowed.split())
+        assert trusted.may_steer(ALPHA, ALPHA, grant)
+        assert not trusted.may_steer("delta", BETA, grant)
+        assert not revoked.may_steer(ALPHA, BETA, grant)
+
+
 def test_default_grants() -> None:
     assert fleet().grants("alpha") == DEFAULT_GRANTS == {"send", "ask", "reply", "broadcast"}
 

@@ -84,12 +84,26 @@ _KEY = {"gen": 1, "key": bytes(32)}
         ({"hosts": [{"host": "a", "keys": [_KEY, _KEY], "grants": [], "notAfter": 0}]}, "`keys`"),
         ({"hosts": [{"host": "a", "keys": [{"gen": 1, "key": b""}], "grants": [], "notAfter": 0}]}, "`key`"),
         ({"hosts": [{"host": "a", "keys": [_KEY], "grants": ["root"], "notAfter": 0}]}, "`grants`"),
+        ({"hosts": [{"host": "a", "keys": [_KEY], "grants": [], "extraGrants": [1], "notAfter": 0}]}, "`extraGrants`"),
         ({"hosts": [{"host": "a", "keys": [_KEY], "grants": [], "notAfter": 0}] * 2}, "`hosts`"),
     ],
 )
 def test_fields_are_validated_even_with_a_valid_signature(changes: dict[str, Any], text: str) -> None:
     with pytest.raises(ConfigError, match=re.escape(text)):
         read_fleet(signed(**changes), pinned_owner=OWNER)
+
+
+def test_steering_grants_are_stored_apart_from_those_that_releases_validate() -> None:
+    granted = frozenset({"send", "own", "peek"})
+    data = sign_fleet(fleet(hosts={ALPHA: FleetHost(ALPHA, fleet().hosts[ALPHA].keys, granted)}), OWNER_SEED)
+    (entry,) = cbor2.loads(cbor2.loads(data)["body"])["hosts"]
+    assert (entry["grants"], entry["extraGrants"]) == (["send"], ["own", "peek"])
+    assert read_fleet(data, pinned_owner=OWNER).grants(ALPHA) == granted
+
+
+def test_unknown_extra_grant_is_ignored() -> None:
+    entry = {"host": "a", "keys": [_KEY], "grants": ["send"], "extraGrants": ["peek", "teleport"], "notAfter": 0}
+    assert read_fleet(signed(hosts=[entry]), pinned_owner=OWNER).grants("a") == {"send", "peek"}
 
 
 def test_invalid_fleet_cannot_be_signed() -> None:
