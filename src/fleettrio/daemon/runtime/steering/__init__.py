@@ -1,0 +1,1 @@
+"""Seeing agents, interrupting their turns and deciding their permission requests."""
