@@ -49,6 +49,14 @@ export function time(at) {
 /** Untrusted text, isolated so that its writing direction cannot reorder its neighbours. */
 export const name = (text) => h("bdi", {}, text);
 
+export const agentUrl = (address) => `#/agent/${encodeURIComponent(address).replace("%40", "@")}`;
+
+/** An address, as a link to the agent's page. Operators, groups and agents that no longer exist have no page. */
+export const agentLink = (address, label = address) =>
+  state.agents.some((agent) => agent.address === address && agent.name !== "human")
+    ? h("a", { class: "agent", href: agentUrl(address) }, name(label))
+    : name(label);
+
 export const route = (message) => h("span", { class: "route" }, name(message.sender), " → ", name(message.recipient));
 
 export const conversationUrl = (id) => `#/conversation/${encodeURIComponent(id)}`;
