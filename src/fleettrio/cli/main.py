@@ -59,6 +59,7 @@ COMMANDS = {
     "cli.messages.trace": ("trace",),
     "cli.messages.history": ("history",),
     "cli.agents.pause": ("pause", "resume"),
+    "cli.agents.steering": ("peek", "interrupt", "approve", "deny"),
     "cli.admin.notify": ("notify",),
     "cli.messages.send": ("send", "reply"),
     "cli.messages.batch": ("wait",),

@@ -72,7 +72,7 @@ def test_every_socket_method_is_documented() -> None:
             assert f"- `{method}`: " in params.__doc__
 
 
-@pytest.mark.parametrize("command", ["send", "status", "list"])
+@pytest.mark.parametrize("command", ["send", "status", "list", "peek"])
 def test_common_commands_load_without_heavy_modules(command: str) -> None:
     program = (
         f"import sys; from fleettrio.cli.main import run; run([{command!r}, '--help']); "

@@ -9,8 +9,6 @@ from __future__ import annotations
 import collections
 import contextlib
 import os
-import select
-import stat
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -23,6 +21,7 @@ from fleettrio._util.processes import has_open
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.log_view import LEVELS, Entry, format_json, format_text, parse_lines
 from fleettrio.cli.common.output import note, warn
+from fleettrio.cli.common.streams import sleep_while_read
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.store.queries import MIN_ID_CHARS
@@ -34,7 +33,7 @@ from fleettrio.wire.gids import is_msg_id, is_trace_id
 __all__ = ("logs",)
 
 _DEFAULT_LINES = 50
-_POLL_MS = 200
+_POLL_S = 0.2
 _DEBUG_HINT = 'delivery steps are logged only with `level = "debug"` in [log]'
 
 
@@ -105,13 +104,8 @@ def _print(entries: Iterable[Entry], render: Callable[[Entry], str]) -> None:
 
 def _follow(reader: LogReader) -> Iterator[bytes]:
     """Yield new lines forever. Raise `BrokenPipeError` once the output pipe is closed, even if the log is idle."""
-    closed = select.poll()
-    if stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode):
-        closed.register(sys.stdout, select.POLLERR | select.POLLHUP)
     while True:
-        sys.stdout.flush()
-        if closed.poll(_POLL_MS):
-            raise BrokenPipeError
+        sleep_while_read(_POLL_S)
         yield from reader.read()
 
 

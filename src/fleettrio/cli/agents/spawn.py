@@ -92,6 +92,8 @@ def stop(target: str, reason: str, wait: bool, timeout: float, as_json: bool) ->
     This is permanent, and messages queued for the agent fail. A git worktree created for it is removed unless
     anything exists only there, even an ignored file. Instead of a name, you can give the id printed by
     `fleettrio spawn`.
+
+    To end only the agent's current turn, use `fleettrio interrupt`.
     """
     with connect() as client:
         result: ControlResult = client.call("stop", Stop(target, reason))

@@ -21,7 +21,15 @@ if TYPE_CHECKING:
 
     _L = TypeVar("_L", bound=Link)
 
-__all__ = ("attach_with_env", "connect", "connect_as", "is_unattended", "reload_daemon", "try_connect")
+__all__ = (
+    "attach_with_env",
+    "connect",
+    "connect_as",
+    "connect_in_background",
+    "is_unattended",
+    "reload_daemon",
+    "try_connect",
+)
 
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 
@@ -54,6 +62,17 @@ def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = Tr
             "run `fleettrio restart`",
             file=sys.stderr,
         )
+    return client
+
+
+def connect_in_background(*, warns: bool = True) -> Client:
+    """Connect so that calls count neither as operator activity nor as the operator having seen their results."""
+    client = connect(warns=warns)
+    try:
+        client.call("hello", {"token": os.environ.get(TOKEN_VARIABLE, ""), "version": __version__, "background": True})
+    except BaseException:
+        client.close()
+        raise
     return client
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import codecs
 import io
 import os
+import stat
 import sys
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import TextIO
 
-__all__ = ("flush_or_drop", "prepare_streams")
+__all__ = ("flush_or_drop", "prepare_streams", "sleep_while_read")
 
 _ERROR_HANDLER = "fleettrio"
 _ASCII = {"│": "|", "─": "-", "·": "-", "…": "~", "→": ">"}
@@ -47,3 +48,15 @@ def flush_or_drop(stream: TextIO) -> bool:
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
         return False
     return True
+
+
+def sleep_while_read(seconds: float) -> None:
+    """Flush standard output and sleep. Raise `BrokenPipeError` as soon as it is a pipe that nobody reads."""
+    import select
+
+    sys.stdout.flush()
+    closed = select.poll()
+    if stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode):
+        closed.register(sys.stdout, select.POLLERR | select.POLLHUP)
+    if closed.poll(seconds * 1000):
+        raise BrokenPipeError

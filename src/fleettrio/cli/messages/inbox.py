@@ -13,7 +13,8 @@ from fleettrio.cli.common.message_view import print_details, print_messages
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.output import echo, note, print_error, print_json
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
-from fleettrio.errors import FAILED, WAITING
+from fleettrio.client.cancelling import cancel_exit_code, why_too_late
+from fleettrio.errors import FAILED
 from fleettrio.schema import (
     Body,
     BodyOf,
@@ -30,9 +31,6 @@ from fleettrio.transports.text.sanitise import one_line
 __all__ = ("cancel", "inbox", "show")
 
 _OPEN_QUESTION = frozenset({"waiting", "offered"})
-_CANCELLED = frozenset({"recalled", "superseded", "expired"})
-_TOO_LATE = frozenset({"injecting", "injected", "drained", "unconfirmed", "failed", "answered", "ended"})
-"""States in which a recall has no effect, because the message was delivered or has failed."""
 
 
 @click.command(
@@ -136,29 +134,29 @@ def _print_framed(message: Framed, *, as_json: bool) -> int:
     return 0
 
 
-@click.command(epilog="\b\nExample:\n  fleettrio cancel 9f31c2d4")
+@click.command(epilog="\b\nExamples:\n  fleettrio cancel 9f31c2d4\n  fleettrio cancel @last --interrupt")
 @click.argument("message_id", metavar="ID")
+@click.option("--interrupt", is_flag=True, help="If it was delivered, interrupt the turn that received it.")
 @json_option
-def cancel(message_id: str, as_json: bool) -> int:
-    """Cancel a message that has not been delivered yet.
+def cancel(message_id: str, interrupt: bool, as_json: bool) -> int:
+    """Cancel a queued message, or interrupt the work on it.
 
-    The recipient's host decides whether the message can still be recalled.
+    The recipient's host decides whether the message can still be recalled. --interrupt needs no grant, and never
+    affects a later turn.
 
-    Exits with 0 if the message will not be delivered, 3 if it was already delivered or had failed, and 6 if the
+    Exits with 0 if the message will not be delivered or its turn was interrupted, 3 if it is too late, and 6 if the
     recipient's host has not responded yet (check later with `fleettrio show ID`).
     """
     with connect() as client:
-        shown: Shown = client.call("cancel", Cancel(message_id))
+        shown: Shown = client.call("cancel", Cancel(message_id, interrupt))
     print_details(shown, as_json=as_json)
-    if (code := _cancel_exit_code(shown.messages)) == FAILED:
-        print_error(f"too late to cancel {shown.messages[0].short}: it was already delivered or had failed")
+    sys.stdout.flush()
+    if shown.interrupted and not as_json:
+        note(f"interrupted {', '.join(shown.interrupted)}")
+    code = cancel_exit_code(shown)
+    if code == FAILED:
+        short = shown.messages[0].short
+        text, can_interrupt = why_too_late(shown)
+        hint = f"to stop the work on it: fleettrio cancel {short} --interrupt" * (can_interrupt and not interrupt)
+        print_error(text, hint)
     return code
-
-
-def _cancel_exit_code(views: Sequence[MessageView]) -> int:
-    """Return the exit code for `cancel`. Of a local message's sent and received records, the more final one counts."""
-    states: dict[str, set[str]] = {}
-    for view in views:
-        states.setdefault(view.gid, set()).add(view.state)
-    codes = {0 if known & _CANCELLED else FAILED if known & _TOO_LATE else WAITING for known in states.values()}
-    return next((code for code in (FAILED, WAITING) if code in codes), 0)

@@ -1,0 +1,85 @@
+"""Format what `peek` reports about an agent. All of it comes from the agent's host, so it is sanitised again here."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from typing import NamedTuple
+
+from fleettrio._util.durations import format_duration
+from fleettrio.cli.common.body import quote_body
+from fleettrio.cli.common.display import one_line
+from fleettrio.cli.common.output import width
+from fleettrio.schema.steering import Peeked, TaskView
+
+__all__ = ("Sections", "command_line", "format_peeked")
+
+_TASK_LINES = 6
+_QUEUE_LINES = 5
+
+
+class Sections(NamedTuple):
+    """The lines of each part of the report, in display order. The dialog is last, so that it never scrolls away."""
+
+    state: list[str]
+    task: list[str]
+    queue: list[str]
+    output: list[str]
+    dialog: list[str]
+
+    def lines(self) -> list[str]:
+        output = ["output:", *self.output] if self.output else []
+        return [*self.state, *self.task, *self.queue, *output, *self.dialog]
+
+
+def format_peeked(peeked: Peeked) -> Sections:
+    """Format the agent's state, task, queue, output and dialog."""
+    paused = f", paused by {peeked.paused}" if peeked.paused else ""
+    state = [one_line(f"{peeked.agent}: {peeked.status} for {_age(peeked.since)}{paused}", 200)]
+    if peeked.turn and "interrupt" in peeked.may:
+        state.append(f"  to interrupt: {command_line('interrupt', peeked.agent, '--turn', peeked.turn)}")
+    return Sections(state, _task(peeked.task), _queue(peeked), _quote(peeked.output), _dialog(peeked))
+
+
+def command_line(*arguments: str) -> str:
+    """Return a `fleettrio` command that is safe to paste into a shell."""
+    return shlex.join(["fleettrio", *(one_line(argument, 256) for argument in arguments)])
+
+
+def _task(task: TaskView | None) -> list[str]:
+    if task is None:
+        return []
+    lines = _quote(task.text)
+    more = [f"  {len(lines) - _TASK_LINES} more lines; use --json to see them"] * (len(lines) > _TASK_LINES + 1)
+    return [f"task {_label(task)}:", *(lines[:_TASK_LINES] if more else lines), *more]
+
+
+def _queue(peeked: Peeked) -> list[str]:
+    shown = [f"  {one_line(f'{_label(task)}: {task.text}', width() - 2)}" for task in peeked.queue[:_QUEUE_LINES]]
+    heading = f"queued: {peeked.queued}" + (f" (the first {len(shown)})" if 0 < len(shown) < peeked.queued else "")
+    return [heading, *shown] if peeked.queued else []
+
+
+def _dialog(peeked: Peeked) -> list[str]:
+    if (dialog := peeked.dialog) is None:
+        return []
+    lines = ["asks for permission:" if dialog.request else "shows a dialog:", *_quote(dialog.text)]
+    if dialog.request and "approve" in peeked.may:
+        commands = (command_line(name, peeked.agent, "--request", dialog.request) for name in ("approve", "deny"))
+        return [*lines, *(f"  {command}" for command in commands)]
+    if dialog.request:
+        lines.append("  this host lacks the `approve` grant to decide it")
+    where = f"answer it in the agent's terminal on {peeked.agent.partition('@')[2]}"
+    return [*lines, f"  {one_line(where + (f': {peeked.attach}' if peeked.attach else ''), 600)}"]
+
+
+def _label(task: TaskView) -> str:
+    return one_line(f"{task.short} from {task.sender}, {_age(task.since)} ago", 200)
+
+
+def _age(since_ms: int) -> str:
+    return format_duration(time.time() - since_ms / 1000)
+
+
+def _quote(text: str) -> list[str]:
+    return quote_body(text.rstrip()).split("\n") if text.strip() else []
