@@ -6,8 +6,10 @@ host is busy, and while so few messages lack an index that reading them is quick
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
+from typing import TypeVar
 
 import trio
 
@@ -26,6 +28,8 @@ CHECK_EVERY = 1024
 """The number of store actions after which those blocks are counted again."""
 BUSY_ACTIONS, BUSY_S = 1000, 1.0
 """The host is busy while it submits more store actions than this within this time."""
+
+T = TypeVar("T")
 
 
 class Archive:
@@ -46,6 +50,10 @@ class Archive:
         if page.damaged:
             self._writer.health.on_error(damaged(f"message {short_id(page.damaged[0])} is damaged in the store"))
         return page
+
+    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+        """Run a query that may scan many rows. Deferred writes may be missing."""
+        return await self._reader.read(query)
 
     async def former_agents(self, name: str, host: str, *, is_local: bool) -> list[Gid]:
         """Return the removed agents that had this name. `is_local` says whether `host` is this one."""
