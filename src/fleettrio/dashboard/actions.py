@@ -9,6 +9,8 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.dashboard.downloads import unavailable_files
+from fleettrio.dashboard.messages import format_bodies, format_body, read_source
 from fleettrio.errors import FAILED
 from fleettrio.schema.dead_letters import RetryLetter, ShowLetter
 from fleettrio.schema.pauses import Pause
@@ -73,6 +75,14 @@ def _retry(client: Client, action: Action) -> object:
     return client.call("dlq_retry", RetryLetter(action.target))
 
 
+def _cancel(client: Client, action: Action) -> object:
+    return client.call("cancel", schema.Cancel(action.target))
+
+
+def _cancel_interrupt(client: Client, action: Action) -> object:
+    return client.call("cancel", schema.Cancel(action.target, interrupt=True))
+
+
 def _body(client: Client, action: Action) -> object:
     return {"text": client.call("body", schema.BodyOf(action.target)).text}
 
@@ -93,7 +103,15 @@ def _dead_letter(client: Client, action: Action) -> object:
 
 
 REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
-    "GET": {"body": _body, "search": _search, "dead-letter": _dead_letter},
+    "GET": {
+        "body": _body,
+        "bodies": lambda client, action: format_bodies(client, action.target.split()),
+        "whole-body": lambda client, action: format_body(client, action.target, fold=False),
+        "source": lambda client, action: read_source(client, action.target),
+        "files": lambda client, action: unavailable_files(client, action.target),
+        "search": _search,
+        "dead-letter": _dead_letter,
+    },
     "POST": {
         "send": _send,
         "reply": _reply,
@@ -103,6 +121,8 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "pause-all": _pause_all,
         "resume-all": _resume_all,
         "retry": _retry,
+        "cancel": _cancel,
+        "cancel-interrupt": _cancel_interrupt,
     },
 }
 """The handler for each HTTP method and name below `/api/`."""

@@ -16,6 +16,7 @@ from fleettrio.client.connection import REQUEST_LIMIT, CallFailed
 from fleettrio.client.link import CALL_TIMEOUT_S
 from fleettrio.dashboard.actions import REQUESTS, Action
 from fleettrio.dashboard.daemon import Daemon, Problem
+from fleettrio.dashboard.downloads import download
 from fleettrio.dashboard.events import EventStream
 from fleettrio.dashboard.guard import Guard, json_response
 from fleettrio.dashboard.topics import topics_of
@@ -42,18 +43,30 @@ def make_app(daemon: Daemon, token: str) -> ASGIApp:
         try:
             return json_response(await daemon.run(lambda client: handler(client, action), CALL_TIMEOUT_S))
         except FleetTrioError as error:
-            return json_response(Problem.of(error), 409 if isinstance(error, CallFailed) else 503)
+            return _failure(error)
         finally:
             if request.method == "POST":
                 daemon.announce_change()
 
+    async def attachment(request: Request) -> Response:
+        query = request.query_params
+        try:
+            return await download(daemon, query.get("target", ""), query.get("name", ""))
+        except FleetTrioError as error:
+            return _failure(error)
+
     routes = [
         Route("/states.js", _state_words),
         Route("/api/events", events),
+        Route("/api/download", attachment),
         Route("/api/{name}", act, methods=[*REQUESTS]),
         Mount("/", StaticFiles(directory=Path(__file__).with_name("static"), html=True)),
     ]
     return Guard(Starlette(routes=routes), token)
+
+
+def _failure(error: FleetTrioError) -> Response:
+    return json_response(Problem.of(error), 409 if isinstance(error, CallFailed) else 503)
 
 
 async def _state_words(_request: Request) -> Response:

@@ -34,6 +34,7 @@ _HEADERS = {
     "cross-origin-resource-policy": "same-origin",
     "referrer-policy": "same-origin",  # with `no-referrer`, browsers may send `Origin: null`
     "x-content-type-options": "nosniff",
+    "x-dns-prefetch-control": "off",  # a link in a message must not cause a look-up before it is clicked
 }
 
 

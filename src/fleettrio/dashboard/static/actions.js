@@ -10,8 +10,11 @@ const SUCCESS_MS = 5000;
 const toast = document.getElementById("toast");
 let timer;
 
+/** The actions that do more than a POST of their target. A handler may reject with `{reason, message, hint}`. */
+export const handlers = new Map();
+
 /** Show a result. A failure stays until it is dismissed. */
-function report(outcome, content) {
+export function report(outcome, content) {
   clearTimeout(timer);
   if (outcome === "done") timer = setTimeout(() => patch(toast), SUCCESS_MS);
   patch(toast, h("div", { class: "card", "data-outcome": outcome }, h("div", {}, content), button("Dismiss", "dismiss")));
@@ -31,7 +34,8 @@ async function request(action, target) {
   if (state.busy.has(key)) return;
   state.busy.add(key);
   try {
-    reportResult(await post(action, { target }));
+    if (handlers.has(action)) await handlers.get(action)(target);
+    else reportResult(await post(action, { target }));
   } catch (problem) {
     report("failed", problemText(problem));
   }

@@ -7,6 +7,11 @@ const UNREACHABLE = {
   message: "the dashboard's server is not responding",
   hint: "check that `fleettrio dashboard` is still running",
 };
+const INCOMPLETE = {
+  reason: "download-incomplete",
+  message: "the download broke off, so nothing was saved",
+  hint: "try again, or save the file with `fleettrio files`",
+};
 
 let token = "";
 
@@ -39,9 +44,14 @@ async function json(path, options) {
   }
 }
 
-/** Both functions reject with `{reason, message, hint}`. */
-export const get = (name, target) => json(`${name}?${new URLSearchParams({ target })}`);
+/** These functions reject with `{reason, message, hint}`. */
+export const get = (name, target, more = {}) => json(`${name}?${new URLSearchParams({ target, ...more })}`);
 export const post = (name, action) => json(name, { method: "POST", body: JSON.stringify(action) });
+
+export async function getBlob(name, query) {
+  const response = await fetchOk(`${name}?${new URLSearchParams(query)}`).catch((error) => Promise.reject(asProblem(error)));
+  return response.blob().catch(() => Promise.reject(INCOMPLETE));
+}
 
 /**
  * Pass each server-sent event to `onUpdate`, and reconnect after a failure. Return a function that stops this.

@@ -1,0 +1,119 @@
+import time
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from fleettrio import demo
+from fleettrio.dashboard import markdown
+from fleettrio.dashboard.markdown import Element, parse
+from fleettrio.transports.text.sanitise import clean
+
+MESSAGES = Path(demo.__file__).with_name("messages")
+DIFF = "--- a/x\n+++ b/x\n@@ -1,3 +1,3 @@\n-old\n+new\n\n same"
+SIZE = 256 * 1024
+PATHOLOGICAL = {
+    "brackets": "[" * SIZE,
+    "open links": "[a](" * (SIZE // 4),
+    "open images": "![" * (SIZE // 2),
+    "emphasis": "*a **a " * (SIZE // 14) + " a** a*" * (SIZE // 14),
+    "quotes": ">" * SIZE,
+    "lists": "- " * (SIZE // 2) + "x",
+    "cells": "|a" * 20_000 + "\n" + "|-" * 20_000 + "\n" + "|\n" * 20_000,
+    "diff lines": "@@ -1 +1 @@\n" + "+\n" * (SIZE // 2),
+}
+SLOW_TO_MATCH = {
+    "spaces": "a" + " " * SIZE + "\nb",
+    "columns": "a   " * (SIZE // 4),
+    "dashes": "a" + "- " * (SIZE // 2),
+    "host": "<http://" + "".join(chr(0x4E00 + number % 20_000) for number in range(SIZE // 3)) + ">",
+    "address": "<" + "a." * (SIZE // 2) + "@>",
+    "backticks": "".join("`" * number + "a" for number in range(1, 700)),
+    "headings": "a\n=\n" * (SIZE // 4),
+}
+
+
+def elements(nodes):
+    for node in nodes:
+        if isinstance(node, Element):
+            yield node
+            yield from elements(node.children)
+
+
+def text_of(nodes):
+    return "".join(node if isinstance(node, str) else text_of(node.children) for node in nodes)
+
+
+def tags(text):
+    return [node.tag for node in parse(text)]
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("02-one-liner.txt", ["p"]),
+        ("03-change.diff", ["p", "diff"]),
+        ("06-status-emoji.md", ["p", "table", "ul", "p"]),
+        ("07-failure.log", ["p", "pre"]),
+        ("08-job.json", ["pre"]),
+        ("09-benchmark.txt", ["p", "pre", "pre"]),
+        ("12-handoff.md", ["p", "ul", "blockquote", "p"]),
+        ("13-shell-words.sh", ["pre"]),
+    ],
+)
+def test_sample_has_its_blocks_and_verbatim_ones_are_unchanged(name, expected):
+    text = clean((MESSAGES / name).read_bytes())
+    assert tags(text) == expected
+    assert all(text_of([node]).removesuffix("\n") in text for node in parse(text) if node.tag in ("pre", "diff"))
+
+
+@pytest.mark.parametrize("template", ["{}", "```diff\n{}\n```", "```\n{}\n```", "Look:\n{}", "{}\n\n- a list"])
+def test_diff_lines_are_classified(template):
+    [diff] = [node for node in parse(template.format(DIFF)) if node.tag == "diff"]
+    assert [line.value for line in diff.children] == ["file", "file", "hunk", "removed", "added", "", ""]
+    assert text_of([diff]) == DIFF + "\n"
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["<b>x</b> <!-- y -->", "[INFO]: https://example.org", "&#x202e; &amp;", "pkg/__init__.py", "a * b * c", "[x](/y)"],
+)
+def test_text_that_only_resembles_markup_is_kept(text):
+    assert text_of(parse(text)) == text
+
+
+@pytest.mark.parametrize(
+    "target", ["javascript:alert(1)", "JaVaScRiPt:x", "data:image/png;base64,AA", "file:///etc", "//x", "#token=x"]
+)
+@pytest.mark.parametrize("template", ["[a]({})", "![a]({})", "<{}>"])
+def test_unsafe_link_stays_text(template, target):
+    assert [node.tag for node in elements(parse(template.format(target)))] == ["p"]
+
+
+def test_link_keeps_only_its_target():
+    [paragraph] = parse('[a](https://example.org/\u00e4 "title")')
+    assert [*elements(paragraph.children)] == [Element("a", ["a"], "https://example.org/%C3%A4")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", PATHOLOGICAL)
+def test_pathological_text_is_shown_unformatted(name, monkeypatch):
+    monkeypatch.setattr(markdown, "MAX_CPU_S", 0.01)
+    assert parse(PATHOLOGICAL[name]) == [Element("pre", [PATHOLOGICAL[name]])]
+
+
+@pytest.mark.timing
+@pytest.mark.parametrize("name", [*PATHOLOGICAL, *SLOW_TO_MATCH])
+def test_no_text_takes_much_longer_than_the_limit(name):
+    began = time.thread_time()
+    parse({**PATHOLOGICAL, **SLOW_TO_MATCH}[name])
+    assert time.thread_time() - began < 3 * markdown.MAX_CPU_S
+
+
+PIECES = ["\n", "\n\n", " ", "    ", "- ", "> ", "1. ", "# ", "```\n", "*", "__", "|", "|-|\n", "@@ -1 +1 @@\n", "word"]
+
+
+@given(st.lists(st.sampled_from(PIECES)).map("".join))
+def test_no_word_is_lost(text):
+    assert text_of(parse(text)).count("word") == text.count("word")
