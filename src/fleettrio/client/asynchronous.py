@@ -200,6 +200,10 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
     save_files = _method(_Operations.save_files)
     release = _method(_Operations.release)
     agents = _method(_Operations.agents)
+    peek = _method(_Operations.peek)
+    interrupt = _method(_Operations.interrupt)
+    approve = _method(_Operations.approve)
+    deny = _method(_Operations.deny)
     history = _method(_Operations.history)
 
     def claim(self, key: str, *, take_lapsed: bool = False) -> _Opening[AsyncClaim]:

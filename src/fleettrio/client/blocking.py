@@ -86,6 +86,10 @@ class Client(BaseClient[Message, Claim]):
     claim = _method(_Operations.claim)
     release = _method(_Operations.release)
     agents = _method(_Operations.agents)
+    peek = _method(_Operations.peek)
+    interrupt = _method(_Operations.interrupt)
+    approve = _method(_Operations.approve)
+    deny = _method(_Operations.deny)
     history = _method(_Operations.history)
 
     @overload

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import dataclasses
 import datetime as dt
 import functools
 import logging
@@ -44,13 +45,14 @@ from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error
 from fleettrio.config.paths import Paths, resolve_paths
-from fleettrio.errors import EXPIRED, NO_BROKER, USAGE
+from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
 from fleettrio.schema import AgentView, HistoryMessage, InboxMessage, MessageView
 from fleettrio.schema.asks import Answer, Ask
 from fleettrio.schema.base import DEPTH_LIMIT
 from fleettrio.schema.claims import Claim, Claimed, Release
 from fleettrio.schema.history import MAX_LIMIT
 from fleettrio.schema.messages import Ack
+from fleettrio.schema.steering import Decide, Interrupt, Interrupted, Peek, Peeked
 
 __all__ = ("RECONNECT_S", "AttachOptions", "BaseClient", "BroadcastOptions", "MapOptions", "Operations", "SendOptions")
 
@@ -185,10 +187,13 @@ class Operations(Generic[M, K]):
         params = Answer(_id_of(question), _encode(body), key or _new_key())
         return (yield from self._respond("answer", params, params.id))
 
-    def cancel(self, msg_id: str) -> Operation[Sent]:
-        """Recall a sent message. The result's `state` is `recalled` if the recipient will never see it."""
-        shown: schema.Shown = yield from self.pool.call("cancel", schema.Cancel(msg_id))
-        return Sent.of(shown.messages)
+    def cancel(self, msg_id: str, *, interrupt: bool = False) -> Operation[Sent]:
+        """Recall a sent message. The result's `state` is `recalled` if the recipient will never see it.
+
+        With `interrupt`, end the turn that received it instead, or raise `CallFailed` if that turn is over.
+        """
+        shown: schema.Shown = yield from self.pool.call("cancel", schema.Cancel(msg_id, interrupt))
+        return dataclasses.replace(Sent.of(shown.messages), interrupted=tuple(shown.interrupted))
 
     def _respond(
         self, method: str, params: schema.Reply | Answer, msg_id: str, warnings: Iterable[str] = ()
@@ -484,6 +489,27 @@ class Operations(Generic[M, K]):
         fleet: schema.Fleet = yield from self.pool.call("list", schema.Empty())
         return fleet.agents
 
+    def peek(self, agent: str, *, lines: int = 40) -> Operation[Peeked]:
+        """Return an agent's state, current task, queue, open dialog and last `lines` of output. Operator only."""
+        peeked: Peeked = yield from self.pool.call_in_background("peek", Peek(agent, lines))
+        return peeked
+
+    def interrupt(self, agent: str, *, turn: str | None = None) -> Operation[Interrupted]:
+        """End an agent's running turn, or only the `turn` that `peek` reported. The agent and its inbox remain."""
+        if turn == "":
+            text, hint = f"no turn of {agent} was named; nothing was sent", "`peek` gives no turn for an idle agent"
+            raise CallFailed(text, hint=hint, reason="no-turn", exit_code=FAILED)
+        result: Interrupted = yield from self.pool.call_once("interrupt", Interrupt(agent, turn or ""))
+        return result
+
+    def approve(self, agent: str, request: str) -> Operation[None]:
+        """Allow the permission request with the id that `peek` reported, once. Operator only."""
+        yield from self.pool.call_once("approve", _decision(agent, request))
+
+    def deny(self, agent: str, request: str) -> Operation[None]:
+        """Refuse the permission request with the id that `peek` reported. Operator only."""
+        yield from self.pool.call_once("deny", _decision(agent, request))
+
     def history(
         self,
         agent: str = "",
@@ -597,6 +623,13 @@ def _timeout(awaited: _Awaited) -> ReplyTimeout:
     text = f"no reply to message {view.short} from {view.recipient} yet: {view.sentence}"
     hint = "pass this error's `id` to wait() or cancel()"
     return ReplyTimeout(text, hint=hint, deliveries=awaited.views, key=awaited.key)
+
+
+def _decision(agent: str, request: str) -> Decide:
+    if not request:  # the daemon would decide whichever request the operator saw last
+        text, hint = f"the dialog of {agent} has no request id", "answer it in the agent's terminal"
+        raise CallFailed(text, hint=hint, reason="not-decidable", exit_code=FAILED)
+    return Decide(agent, request)
 
 
 def _log_failure(line: str) -> None:

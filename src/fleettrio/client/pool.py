@@ -209,6 +209,33 @@ class Pool:
         """Make a short call that is safe to repeat."""
         return (yield from self.run(Use.CALL, lambda channel: channel.call(method, params)))
 
+    def call_once(self, method: str, params: msgspec.Struct) -> Operation[Any]:
+        """Make a short call that must not be repeated once the daemon may have read it."""
+
+        def attempt(channel: Channel) -> Operation[Any]:
+            try:
+                return (yield from channel.call(method, params))
+            except DaemonEnded as problem:
+                raise ConnectionLost(f"{problem}; it may have been carried out", hint=problem.hint) from None
+            except CallFailed as problem:
+                return problem
+
+        if isinstance(result := (yield from self.run(Use.CALL, attempt)), CallFailed):
+            raise result
+        return result
+
+    def call_in_background(self, method: str, params: msgspec.Struct) -> Operation[Any]:
+        """Make a short call that is safe to repeat, and whose result does not count as seen by the operator."""
+
+        def attempt(channel: Channel) -> Operation[Any]:
+            try:
+                yield from channel.call("hello", Hello(self._token, __version__, background=True))
+                return (yield from channel.call(method, params))
+            finally:
+                channel.is_spent = True
+
+        return (yield from self.run(Use.CALL, attempt))
+
     def run(
         self,
         use: Use,

@@ -27,6 +27,8 @@ class Sent:
     """Problems that did not prevent the send, such as a recipient that cannot decrypt."""
     encrypted: bool | None = dataclasses.field(default=None, repr=False)
     """Whether it was encrypted end to end; None if it has not left this host."""
+    interrupted: tuple[str, ...] = dataclasses.field(default=(), repr=False)
+    """After `cancel` with `interrupt`, the addresses of the agents whose turn was ended."""
 
     @classmethod
     def of(cls, views: Sequence[MessageView], warnings: Sequence[str] = ()) -> Sent:

@@ -88,6 +88,7 @@ def check_messages(lead: Inspector, worker: Inspector, beta: Host, token: str) -
     lead.expect_error("fleet_poll", "wait_s", wait_s=-1)
     worker.expect_error("fleet_reply", "no-such-message", id="ffffffff", text="what?")
     assert lead.call("fleet_trace", id=sent["id"])["messages"]
+    lead.expect_error("fleet_cancel", "too-late", id=sent["id"])
     lead.expect_error("fleet_trace", "ffffffff", id="ffffffff")
     worker.expect_error("fleet_broadcast", "worker", text="hear me")
     lead.call("fleet_broadcast", text="main is frozen", group="crew")

@@ -22,6 +22,7 @@ DEFAULT_TOOLS = [
     "fleet_send",
     "fleet_poll",
     "fleet_reply",
+    "fleet_cancel",
     "fleet_files",
     "fleet_read",
     "fleet_ask",

@@ -256,7 +256,8 @@ class Waiter:
     def _show_state(self) -> None:
         view = self._views[min(self._pending)]
         more = f" (and {len(self._pending) - 1} more)" if len(self._pending) > 1 else ""
-        self.line.show(f"{_duration(time.monotonic() - self._started)}  {view.recipient}{more}: {view.sentence}")
+        subject = f"{view.recipient}{more}: " if more or not view.sentence.startswith(view.recipient) else ""
+        self.line.show(f"{_duration(time.monotonic() - self._started)}  {subject}{view.sentence}")
 
     def finish(self) -> int:
         """Print the final status of the messages and return the exit code."""

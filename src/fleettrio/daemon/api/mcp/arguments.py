@@ -12,6 +12,7 @@ __all__ = (
     "AnswerArgs",
     "AskArgs",
     "BroadcastArgs",
+    "CancelArgs",
     "ClaimArgs",
     "FilesArgs",
     "ListArgs",
@@ -85,6 +86,13 @@ class ReplyArgs(_Args):
     attach: Attach = []
     attach_git: AttachGit = False
     base: Base = ""
+
+
+class CancelArgs(_Args):
+    """Arguments of `fleet_cancel`."""
+
+    id: str
+    interrupt: Annotated[bool, Meta(description="if it was delivered, stop the work on it")] = False
 
 
 class FilesArgs(_Args):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from fleettrio.client.cancelling import cancel_exit_code, why_too_late
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp import file_tools, history
@@ -17,6 +18,7 @@ from fleettrio.daemon.api.mcp.formatting import (
     messages_result,
     page,
     report,
+    sent_entries,
     timeout_result,
     wakes,
     with_warnings,
@@ -24,12 +26,13 @@ from fleettrio.daemon.api.mcp.formatting import (
 from fleettrio.daemon.api.mcp.waiting import Progress, wait_for
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, MsgId, short_id
-from fleettrio.schema import Body, Pulled, Sent, Waited
+from fleettrio.schema import Body, Pulled, Sent, Shown, Waited
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.sanitise import escape, one_line
 
-__all__ = ("answer", "ask", "broadcast", "fetch", "parse_recipients", "poll", "read", "reply", "send")
+__all__ = ("answer", "ask", "broadcast", "cancel", "fetch", "parse_recipients", "poll", "read", "reply", "send")
 
 
 async def send(call: Call, params: args.SendArgs) -> ToolResult:
@@ -160,6 +163,20 @@ async def reply(call: Call, params: args.ReplyArgs) -> ToolResult:
     files, notes = await file_tools.upload(call, params, to)
     result = await call.request("reply", re=re, body=params.text.encode(), **files)
     return with_warnings(report(call, result.messages), [*notes, *result.warnings])
+
+
+async def cancel(call: Call, params: args.CancelArgs) -> ToolResult:
+    """Recall a message, or interrupt the turn that received it. It is an error if that comes too late."""
+    shown: Shown = await call.request("cancel", id=params.id, interrupt=params.interrupt)
+    if (code := cancel_exit_code(shown)) == FAILED and not shown.interrupted:
+        text, can_interrupt = why_too_late(shown)
+        hint = "to stop the work on it, call fleet_cancel with interrupt=true" if can_interrupt else ""
+        raise Refusal("too-late", text, "" if params.interrupt else hint)
+    sent = sent_entries(call, shown.messages)
+    lines = [f"{entry['id']} to {entry['to']}: {entry['says']}" for entry in sent]
+    lines += [f"interrupted {address}" for address in shown.interrupted]
+    data: dict[str, Any] = {"sent": sent, "cancelled": not code, "interrupted": shown.interrupted}
+    return ToolResult(data, "\n".join(lines))
 
 
 async def ask(call: Call, params: args.AskArgs) -> ToolResult:

@@ -150,6 +150,7 @@ TOOLS = (
         message_tools.reply,
         ignores=(_UNUSED_BASE,),
     ),
+    Tool("fleet_cancel", "Cancel a message or task that you sent.", args.CancelArgs, message_tools.cancel),
     Tool(
         "fleet_files", "Save the files attached to a message, and return their paths.", args.FilesArgs, file_tools.save
     ),

@@ -26,9 +26,9 @@ def _listing(tool: Tool) -> str:
     return json.dumps({"name": tool.name, "description": tool.description, "inputSchema": tool.schema})
 
 
-def test_all_tools_of_a_lead_together_cost_at_most_2800_tokens() -> None:
+def test_all_tools_of_a_lead_together_cost_at_most_3000_tokens() -> None:
     everything = "".join(map(_listing, tools_for("lead", ""))) + INSTRUCTIONS
-    assert len(everything) / CHARACTERS_PER_TOKEN <= 2_800
+    assert len(everything) / CHARACTERS_PER_TOKEN <= 3_000
 
 
 def test_the_documentation_has_every_tool_with_its_arguments_in_order() -> None:
@@ -64,7 +64,7 @@ def test_descriptions_repeat_the_limits_and_defaults_that_codex_strips():
     ("role", "names", "more"), [("", "", 0), ("worker", "", 0), ("lead", "", 2), ("lead", "seed4", 6)]
 )
 def test_which_tools_are_listed_depends_on_the_role_and_the_set_asked_for(role: str, names: str, more: int) -> None:
-    assert len(tools_for(role, names)) == 11 + more
+    assert len(tools_for(role, names)) == 12 + more
 
 
 def test_unlisted_tool_is_callable_unless_it_belongs_to_another_set() -> None:
