@@ -1,0 +1,1 @@
+"""The `activity` method: the progress of pools and batches, and recent traffic."""
