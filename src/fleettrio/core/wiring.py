@@ -212,6 +212,7 @@ class Components:
             trace_id=settings.trace_id,
             kinds=_ANNOUNCED_KINDS,
             profiles=tuple(profile.name for profile in settings.profiles),
+            pauses=lambda: self.pauses.announced(),  # noqa: PLW0108 (built later)
         )
 
     def _build_control(self, settings: Settings, restored: RestoredState) -> None:
@@ -224,7 +225,14 @@ class Components:
         self.claims = Claims(me, self.roster, self.rpc, restored.claims)
         self.claim_gate = ClaimGate(me, self.roster, self.inbox, self.claims, self.rpc, self.timers)
         self.pauses = Pauses(
-            me, self.roster, self.inbox, self.loop_guard, self.control_server, self.control_client, settings.paused
+            me,
+            self.roster,
+            self.presence,
+            self.inbox,
+            self.loop_guard,
+            self.control_server,
+            self.control_client,
+            settings.paused,
         )
         self.traces = Traces(me, self.roster, self.links, self.timers)
 

@@ -39,7 +39,7 @@ def topics_of(view: str, trace_id: str) -> list[Topic]:
     """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
     topics = [
         Topic("fleet", _read_fleet, 1.0),
-        Topic("dead_letters", _list_dead_letters if view == "dead-letters" else _count_dead_letters, 5.0, 30.0),
+        Topic("dead_letters", _list_dead_letters if view == "dead-letters" else _DeadLetterCount(), 5.0, 30.0),
     ]
     if view == "regions":
         topics.append(Topic("regions", _read_regions, 10.0, 60.0))  # relays store a record of every call
@@ -66,12 +66,34 @@ def _list_dead_letters(client: Client) -> Values:
     return {"dead_letters": client.call("dlq_list", ListLetters(MAX_DEAD_LETTERS))}
 
 
-def _count_dead_letters(client: Client) -> Values:
-    totals: DeadLetters = client.call("dlq_list", ListLetters(0))
-    if not totals.counted:
-        text, hint = "the broker does not let this host count dead letters", "open the list instead"
+class _DeadLetterCount:
+    """Counts the dead letters, unless this host may not read them: its operator could do nothing about the number.
+
+    A broker may allow counting but not reading, so the first dead letter is fetched once to find out.
+    """
+
+    def __init__(self) -> None:
+        self._is_readable: bool | None = None
+
+    def __call__(self, client: Client) -> Values:
+        if self._is_readable is not False:
+            totals: DeadLetters = client.call("dlq_list", ListLetters(0))
+            if totals.reported and self._is_readable is None:
+                self._is_readable = _may_read_dead_letters(client)
+            if totals.counted and self._is_readable is not False:
+                return {"dead_letters": totals}
+        text, hint = "the broker does not let this host count or read dead letters", "open the list instead"
         raise CallFailed(text, hint=hint, reason="not-allowed", exit_code=FAILED)
-    return {"dead_letters": totals}
+
+
+def _may_read_dead_letters(client: Client) -> bool:
+    try:
+        client.call("dlq_list", ListLetters(1))
+    except CallFailed as error:
+        if error.reason != "not-allowed":
+            raise
+        return False
+    return True
 
 
 def _trace_reader(trace_id: str, *, local: bool) -> Callable[[Client], Values]:

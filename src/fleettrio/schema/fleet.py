@@ -65,7 +65,7 @@ class HostView(msgspec.Struct, kw_only=True):
     profiles: list[str] = []
     """Names of the host's spawn profiles."""
     paused: str = ""
-    """Who paused delivery on the host; empty if it is not paused. Set only for the local host."""
+    """Who paused delivery on the host; empty if it is not paused or does not say (bridged, or before 0.3.0)."""
     bridge: BridgeView | None = None
     """Null unless the host is reached through the bridge."""
     fleet_rev: int | None = None

@@ -31,7 +31,7 @@ class QueueView(msgspec.Struct):
 
 
 class PauseView(msgspec.Struct, kw_only=True):
-    """A pause that is in effect on this host."""
+    """A pause that is in effect on one host."""
 
     scope: Literal["all", "host", "agent", "trace"]
     target: str
@@ -39,6 +39,10 @@ class PauseView(msgspec.Struct, kw_only=True):
     by: str
     """Who paused delivery."""
     at: int
+    host: str = ""
+    """The host on which it is in effect."""
+    incoming_only: bool = False
+    """Whether the target is another host or its agent. The target keeps working; only its messages are held."""
 
 
 class Overview(msgspec.Struct, kw_only=True):
@@ -47,6 +51,9 @@ class Overview(msgspec.Struct, kw_only=True):
     queues: list[QueueView]
     """The queues that are not empty."""
     pauses: list[PauseView]
+    """The pauses on this host."""
+    remote_pauses: list[PauseView] = []
+    """The pauses that other hosts have announced for their own agents."""
     loops: list[str]
     """The ids of the traces in which the loop guard holds messages."""
     conversations: list[MessageView]

@@ -50,6 +50,7 @@ __all__ = (
     "Outcome",
     "OutcomeEntry",
     "PauseBody",
+    "PauseEntry",
     "PingBody",
     "PongBody",
     "Question",
@@ -69,6 +70,14 @@ MAX_OUTCOMES = 256
 # --- presence -----------------------------------------------------------------------------------
 
 
+class PauseEntry(Record, frozen=True, kw_only=True):
+    """A pause that stops delivery to the announcing host's agents. `target` is `all`, that host or one of its gids."""
+
+    target: Annotated[str, a_word]
+    by: Annotated[str, a_word]
+    at: Annotated[WallMs, a_number]
+
+
 class GatewayPresence(Body, frozen=True, kw_only=True):
     """The PRESENCE heartbeat of a gateway, which announces that its host is online."""
 
@@ -86,6 +95,8 @@ class GatewayPresence(Body, frozen=True, kw_only=True):
     clock: Annotated[WallMs, a_number]
     leaving: Annotated[bool, a_flag] = False
     """True in the final heartbeat of a daemon that is shutting down."""
+    pauses: Annotated[tuple[PauseEntry, ...], list_of(1024)] = ()
+    """Releases before 0.3.0 do not send them."""
 
 
 class EntityPresence(Body, frozen=True, kw_only=True):

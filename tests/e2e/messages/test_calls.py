@@ -93,7 +93,7 @@ def test_endless_review_is_held_at_each_budget(fleet, reviewers):
     send(alpha, first, "turn 0 of 1000")
     turn, trace_id = held_turn(beta, second_token)
     assert turn == 1 + 50
-    beta.ok("resume", trace_id, "--budget", "5")  # alpha refuses the request, and learns the budget from a message
+    assert beta.cli("resume", trace_id, "--budget", "5").code == 3  # alpha refuses, and learns it from a message
     assert held_turn(alpha, first_token)[0] == turn + 5
 
 

@@ -153,7 +153,7 @@ def test_remote_pause_requires_grant_and_agent_may_not_resume(fleet: Fleet) -> N
         assert (code, results["alpha"]["state"], results["beta"]["state"]) == (3, "failed", "done")
         assert target in results["beta"]["sentence"]
     code, results = _wait_for_refusal(beta, "resume", "--all")
-    assert (code, results["alpha"]["state"]) == (0, "refused")
+    assert (code, results["alpha"]["state"]) == (3, "refused")
     token = attach(alpha, "helper")
     alpha.ok("pause", "helper", token=token)
     with alpha.client(token) as client, pytest.raises(CallFailed) as refused:

@@ -32,8 +32,8 @@ def pause(target: str, all_hosts: bool, as_json: bool) -> int:
     agent can still send: its messages are held on hosts where it is paused and delivered on the others.
 
     To pause other hosts, this host needs the `pause` grant. Add it on the owner's host with `fleettrio host grant HOST
-    pause`. For --all or a conversation, the output lists the hosts that refused because the
-    grant is missing.
+    pause`. The output has a line for each host. If one refuses, the exit code is 3, and the others stay paused. If
+    the target is on a host that refuses, it keeps working, and only its messages to this host are held.
     """
     return _request("pause", Pause(target=target, all=all_hosts), as_json=as_json)
 
@@ -57,7 +57,8 @@ def pause(target: str, all_hosts: bool, as_json: bool) -> int:
 def resume(target: str, all_hosts: bool, budget: int | None, as_json: bool) -> int:
     """Resume delivery after a pause or a detected loop.
 
-    Only the operator can resume delivery; agents cannot.
+    Only the operator can resume delivery; agents cannot. Other hosts require the `pause` grant. If one refuses, the
+    exit code is 3, and the others still resume.
     """
     return _request("resume", Pause(target=target, all=all_hosts, budget=budget or msgspec.UNSET), as_json=as_json)
 
@@ -72,4 +73,4 @@ def _request(method: str, params: Pause, *, as_json: bool) -> int:
         for host in result.hosts:
             echo(f"  {host.host}: {one_line(host.sentence, 300)}", indent="    ")
     states = {host.state for host in result.hosts}
-    return FAILED if "failed" in states else WAITING if "waiting" in states else 0
+    return FAILED if states & {"failed", "refused"} else WAITING if "waiting" in states else 0

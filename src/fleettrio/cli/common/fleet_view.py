@@ -138,7 +138,7 @@ def format_host_status(host: HostView) -> str:
         case "revoked" if host.heard_at and not host.is_self:
             return f"revoked, last seen {format_time(host.heard_at)}"
         case _:
-            return host.status
+            return host.status + (", paused" if host.paused else "")
 
 
 def format_trust(host: HostView) -> str:

@@ -11,6 +11,8 @@ Rules:
    already been checked during verification.
 4. Resuming a target also releases its messages from the loop guard. Resuming `all` removes every pause. Resuming
    a trace can set its budget.
+5. Heartbeats list the pauses of this host's own agents, and one is sent when that list changes. Other hosts show an
+   agent or host as paused only on that evidence.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ import msgspec
 
 from fleettrio.core.control.client import ControlClient, ControlRequest
 from fleettrio.core.control.server import ControlServer
+from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import ALL
 from fleettrio.core.inbound.gate import Hold
@@ -34,7 +37,7 @@ from fleettrio.core.model.handlers import Handlers, Refused
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.model.rows import InboxRow, InboxState
 from fleettrio.ids import Gid, HostId, Now, TraceId, WallMs
-from fleettrio.wire.bodies import PauseBody
+from fleettrio.wire.bodies import PauseBody, PauseEntry
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_gid, is_name, is_trace_id
 from fleettrio.wire.signing import VerifiedEnvelope
@@ -63,6 +66,7 @@ class Pauses:
         self,
         me: GatewayIdentity,
         roster: Roster,
+        presence: HeartbeatSender,
         inbox: Inbox,
         loop_guard: LoopGuard,
         control_server: ControlServer,
@@ -71,6 +75,7 @@ class Pauses:
     ) -> None:
         self._me = me
         self._roster = roster
+        self._presence = presence
         self._inbox = inbox
         self._loop_guard = loop_guard
         self._control_server = control_server
@@ -103,6 +108,19 @@ class Pauses:
         """Return the pause that blocks all delivery on this host, if any."""
         return self._pauses.get(ALL) or self._pauses.get(self._me.host)
 
+    def on_peer(self, host: HostId, gid: str = "") -> PauseEntry | None:
+        """Return the pause that another host has announced for all its agents, or for the agent `gid`, if any."""
+        pauses = self._roster.peer_pauses.get(host, {})
+        return pauses.get(ALL) or pauses.get(host) or pauses.get(gid or host)
+
+    def announced(self) -> tuple[PauseEntry, ...]:
+        """Return the pauses that block all delivery to one or all of this host's agents."""
+        return tuple(
+            PauseEntry(target=pause.target, by=pause.by[:64], at=pause.at)
+            for pause in self
+            if pause.target in (ALL, self._me.host) or pause.target in self._roster.entities
+        )
+
     def check(self, row: InboxRow, now: Now) -> Hold | None:
         """Hold a paused message. This is a delivery policy for `core.inbound.gate`."""
         pause = self.for_message(row)
@@ -131,6 +149,7 @@ class Pauses:
         by = self._roster.address(row.sender, row.from_host)
         if self._loop_guard.is_operator(row.sender, row.from_host):
             by = f"human@{row.from_host}"
+        before = self.announced()
         if body.on:
             actions = self._pause(Pause(body.target, by, now.wall), now)
             detail = ""
@@ -142,6 +161,8 @@ class Pauses:
             if body.budget and is_trace:
                 actions += self._loop_guard.budgets.set(TraceId(body.target), body.budget, row.ts)
                 detail += f"; the budget is {body.budget}"
+        if self.announced() != before:
+            actions += self._presence.send_heartbeat(now)
         step = "pause" if body.on else "resume"
         note = AppendJournal(
             step, row.msg_id, row.gid, row.trace_id, row.from_host, body.target[:64], f"by {by}", alarm=True

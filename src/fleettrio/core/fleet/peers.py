@@ -141,6 +141,7 @@ class PeerTracker:
             return probe
         known, is_first, rev_differs = update
         self._roster.note_digest(host, body.trust_digest)
+        self._roster.note_pauses(host, body.pauses)
         self._timers.set_if_unset(("forget",), Seconds(now.mono + FORGET_AFTER_S))
         actions: list[Action] = [RecordPeer(known), *probe]
         if before is None or before.epoch != body.epoch:

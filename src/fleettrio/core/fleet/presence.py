@@ -7,6 +7,8 @@ roster. At shutdown the final heartbeat sets `leaving`, so that peers need not w
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 
 from fleettrio.core.fleet.epochs import CLONE_GRACE_S, Epochs
@@ -21,7 +23,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.timers import Timers
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Now, Seconds, TraceId, WallMs
-from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
+from fleettrio.wire.bodies import EntityPresence, GatewayPresence, PauseEntry, RosterPart
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -50,6 +52,7 @@ class HeartbeatSender:
         trace_id: TraceId,
         kinds: tuple[str, ...],
         profiles: tuple[str, ...],
+        pauses: Callable[[], tuple[PauseEntry, ...]],
     ) -> None:
         self._me = me
         self._roster = roster
@@ -60,6 +63,7 @@ class HeartbeatSender:
         self._trace_id = trace_id
         self._kinds = kinds
         self._profiles = profiles
+        self._pauses = pauses
         self._last_echo_at = Seconds(0)
         self._reannounced_at = Seconds(-REANNOUNCE_INTERVAL_S)
         self._is_leaving = False
@@ -159,6 +163,7 @@ class HeartbeatSender:
             version=self._version,
             clock=now.wall,
             leaving=self._is_leaving,
+            pauses=self._pauses(),
         )
         envelope = presence(self._me, None, trace_id=self._trace_id, now=now)
         return [*recorded, *self._publish(envelope, body, now)]

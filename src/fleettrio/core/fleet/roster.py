@@ -28,6 +28,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity
 from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
+from fleettrio.wire.bodies import PauseEntry
 from fleettrio.wire.fleet import Fleet
 
 __all__ = (
@@ -184,6 +185,8 @@ class Roster:
         self.trust_digest = b""
         self.peer_digests: dict[HostId, bytes] = {}
         """The fleet file digest of each peer that this process has heard. Empty for a release that sends none."""
+        self.peer_pauses: dict[HostId, dict[str, PauseEntry]] = {}
+        """The pauses in each peer's latest heartbeat, by target."""
         local = {e.gid: e for e in entities}
         self.entities: NameIndex[Entity] = NameIndex(e for e in local.values() if e.status != "starting")
         self.starting: dict[Gid, Entity] = {gid: e for gid, e in local.items() if e.status == "starting"}
@@ -537,6 +540,9 @@ class Roster:
     def note_digest(self, host: HostId, digest: bytes) -> None:
         self.peer_digests[host] = digest
 
+    def note_pauses(self, host: HostId, pauses: Iterable[PauseEntry]) -> None:
+        self.peer_pauses[host] = {pause.target: pause for pause in pauses}
+
     def note_offset(self, host: HostId, offset_ms: int) -> Peer:
         """Record a host's clock offset, which is known even if its heartbeat was refused for clock skew."""
         peer = msgspec.structs.replace(self.peers.get(host, Peer(host=host)), offset_ms=offset_ms)
@@ -547,6 +553,7 @@ class Roster:
         """Remove a host and its entities."""
         self.peers.pop(host, None)
         self.peer_digests.pop(host, None)
+        self.peer_pauses.pop(host, None)
         self._seen_this_session.discard(host)
         for entity in self.of_host(host):
             self.remote_entities.pop(entity.gid)

@@ -1,7 +1,7 @@
 // Everything that needs the operator, most urgent first.
 
 import { h } from "./dom.js";
-import { state } from "./state.js";
+import { allPauses, state } from "./state.js";
 import { age, badge, button, conversationUrl, count, name, shorten, withCode } from "./widgets.js";
 
 const item = (key, label, content, ...buttons) =>
@@ -31,10 +31,23 @@ const check = (found, index) =>
   item(`check ${found.name} ${index}`, badge("unknown", "problem"),
     [found.detail, found.fix && h("div", { class: "hint" }, withCode(found.fix))]);
 
-function paused({ scope, target, by, at }) {
+/** Describe the pauses of one target, naming the hosts on which they are in effect. */
+function paused(pauses) {
+  const confirmed = pauses.filter((pause) => !pause.incoming_only);
+  const { scope, target, by, at } = confirmed[0] ?? pauses[0];
   const subject = { all: "All delivery", host: `Host ${target.slice(1)}`, agent: name(target) }[scope] ?? conversationLink(target);
-  return item(`paused ${target}`, badge("paused"), [h("strong", {}, subject), " paused by ", name(by), `, ${age(at)} ago`],
+  const where = ["all", "trace"].includes(scope) && ` on ${pauses.map((pause) => pause.host || state.daemon.host).join(", ")}`;
+  const text = confirmed.length
+    ? [h("strong", {}, subject), where, " paused by "]
+    : [h("strong", {}, "Messages from ", name(target.replace(/^@/, ""))), " held on this host by "];
+  return item(`paused ${target}`, badge(confirmed.length ? "paused" : "held"), [text, name(by), `, ${age(at)} ago`],
     scope === "all" ? button("Resume", "resume-all") : button("Resume", "resume", target));
+}
+
+function pausesByTarget() {
+  const groups = new Map();
+  for (const pause of allPauses()) groups.set(pause.target, [...(groups.get(pause.target) ?? []), pause]);
+  return [...groups.values()];
 }
 
 export function attention() {
@@ -45,7 +58,7 @@ export function attention() {
     ...agents.map((agent) => () => blocked(agent)),
     ...state.loops.map((id) => () => loop(id)),
     ...state.unread.messages.map((message) => () => unread(message)),
-    ...state.pauses.map((pause) => () => paused(pause)),
+    ...pausesByTarget().map((pauses) => () => paused(pauses)),
     ...state.checks.filter((one) => !listedAbove.has(one.name)).map((one, index) => () => check(one, index)),
   ];
   const unlisted = state.unread.total - state.unread.messages.length;

@@ -74,8 +74,12 @@ function entryItem({ id, records, steps }) {
     return h("li", attributes, h("div", { class: "title" }, h("span", { class: "hint" }, id ? `Message ${id.slice(-8)}` : "Events"),
       h("span", { class: "hint end" }, time(steps[0].at))), stepList(id, steps, steps[0].at, true));
   }
-  // The recipient's record is authoritative, but only the sender's knows about a reply or a broadcast's totals.
-  const main = records.find((one) => one.is_head || one.answered_by) ?? records.find((one) => one.direction === "in") ?? records[0];
+  // The recipient's record is authoritative, but only the sender's knows about a reply, a pause or a broadcast's totals.
+  const word = (one) => stateWord(one.state, one.reason);
+  const isQueued = records.some((one) => one.direction === "in" && word(one) === "queued");
+  const main = records.find((one) => one.is_head || one.answered_by || (isQueued && word(one) === "held")) ?? records.find((one) => one.direction === "in") ?? records[0];
+  // While both agree on the state, the sender's text is that of `show`, and says what the recipient is doing.
+  const { sentence } = records.find((one) => one.direction === "out" && one.gid === main.gid && word(one) === word(main)) ?? main;
   const mine = records.find((one) => one.direction === "in" && one.recipient === state.unread.owner);
   const isRepliable = mine && KINDS_WITH_TEXT.includes(mine.kind) && canReply(mine);
   const isUnread = isRepliable && mine.state === "waiting" && !mine.reason;
@@ -84,7 +88,7 @@ function entryItem({ id, records, steps }) {
       h("span", { class: "hint end" }, time(main.ts))),
     h("div", { class: "body" }, body(id, records), attachments(records)),
     h("div", { class: "title status" },
-      isUnread ? badge("working", "unread") : [messageBadge(main), h("span", { class: "hint" }, name(main.sentence))],
+      isUnread ? badge("working", "unread") : [messageBadge(main), h("span", { class: "hint" }, name(sentence))],
       isRepliable && h("div", { class: "actions" },
         button("Reply", "compose-reply", id, `to ${mine.sender}`), isUnread && button("Mark read", "mark-read", id))),
     stepList(id, steps, main.ts));
@@ -101,7 +105,7 @@ export function timeline() {
     h("div", { class: "heading" },
       h("a", { href: "#/conversations", "aria-label": "Back to conversations" }, "← Back"),
       h("h2", {}, "Conversation ", h("code", {}, (id ?? state.trace).slice(-8))),
-      isPaused && badge("paused"), isLoop && badge("loop"),
+      isPaused && badge("paused", "paused on this host"), isLoop && badge("loop"),
       id && h("div", { class: "actions" }, pauseButton(isPaused || isLoop, id, "conversation"))),
     h("div", { class: "card" },
       problem && !state.fleet_error && problemText(problem),

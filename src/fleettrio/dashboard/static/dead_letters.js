@@ -24,7 +24,7 @@ function letterItem(letter) {
       h("div", { class: "hint" },
         time(letter.at), " · ", name(letter.kind.toLowerCase()), ` · ${count(letter.size, "byte")}`,
         id && [" · ", h("a", { href: conversationUrl(letter.trace_id) }, letter.short)],
-        id && hasExpired && " · expired, so it cannot be retried"),
+        id && hasExpired && [" · expired, so it cannot be retried; to remove it: ", h("code", {}, `fleettrio dlq drop ${letter.short}`)]),
       isOpen && h("div", { class: "body" }, details(id))),
     id && h("div", { class: "actions" },
       button(isOpen ? "Hide" : "Show", "toggle", id, letter.short),

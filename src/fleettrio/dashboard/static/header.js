@@ -1,7 +1,7 @@
 // The header with the tabs, and the banner that reports a lost connection.
 
 import { h } from "./dom.js";
-import { pauseOf, state } from "./state.js";
+import { state } from "./state.js";
 import { badge, button, problemText } from "./widgets.js";
 
 /** The reason that the page is not up to date, if there is one. */
@@ -28,7 +28,7 @@ export function header() {
       tab("dead-letters", "Dead letters", !state.dead_letters_error && state.dead_letters?.reported),
       tab("regions", "Regions")),
     h("div", { class: "actions" }, isLive && [
-      pauseOf("all", "") ? button("Resume all", "resume-all") : button("Pause all", "pause-all"),
+      state.pauses?.some((pause) => pause.scope === "all") ? button("Resume all", "resume-all") : button("Pause all", "pause-all"),
       h("button", { type: "button", class: "primary", "data-action": "compose", "data-target": "" }, "New message"),
     ]),
   ];

@@ -8,6 +8,10 @@ const AGENTS_PER_HOST = 20;
 const OLD_MS = 60_000;
 const NORMAL = 4;
 
+/** Show a pause only if the host concerned reports it. Otherwise this host merely holds the messages from there. */
+const pauseBadge = (subject, pause) =>
+  subject.paused ? badge("paused") : pause?.incoming_only && badge("held", "its messages are held here");
+
 /** Lower is more urgent. Short-lived states do not count, so that rows do not move under the pointer. */
 function rank(agent, queue) {
   if (agent.status === "blocked") return 0;
@@ -27,7 +31,7 @@ function agentRow({ agent, queue, rank }, host) {
   return h("tr", { "data-key": agent.gid, "data-agent": agent.address, class: !queue && "unqueued" },
     h("th", { scope: "row" }, name(agent.name), about && h("div", { class: "hint" }, name(about))),
     h("td", { class: "state" },
-      !isOperator && badge(agent.status), (pause || agent.paused) && badge("paused"), agent.full && badge("full"),
+      !isOperator && badge(agent.status), pauseBadge(agent, pause), agent.full && badge("full"),
       !isOperator && agent.since > 0 && h("span", { class: "hint since" }, age(agent.since))),
     h("td", { class: "number depth" }, queue ? queue.count.toLocaleString("en") : "–"),
     h("td", { class: `number age${rank < NORMAL ? " old" : ""}` }, queue ? age(queue.oldest_at) : "–"),
@@ -37,7 +41,7 @@ function agentRow({ agent, queue, rank }, host) {
 }
 
 function hostCard({ host, rows }) {
-  const isPaused = pauseOf("host", `@${host.host}`);
+  const pause = pauseOf("host", `@${host.host}`);
   const [shown, more] = shorten(rows, AGENTS_PER_HOST, `host ${host.host}`);
   const notes = [
     host.is_self && "this host",
@@ -48,10 +52,10 @@ function hostCard({ host, rows }) {
   const column = (label, attributes = {}) => h("th", { scope: "col", ...attributes }, label);
   return h("article", { class: "card", "data-key": host.host, "data-host": host.host },
     h("div", { class: "title" },
-      h("h3", {}, name(host.host)), badge(host.status), (isPaused || host.paused) && badge("paused"),
+      h("h3", {}, name(host.host)), badge(host.status), pauseBadge(host, pause),
       ["unsupported", "rolled-back"].includes(host.encryption) && badge(host.encryption, "no encryption"),
       h("span", { class: "hint" }, notes.filter(Boolean).join(" · ")),
-      h("div", { class: "actions" }, pauseButton(isPaused, `@${host.host}`, `host ${host.host}`))),
+      h("div", { class: "actions" }, pauseButton(pause, `@${host.host}`, `host ${host.host}`))),
     shown.length > 0 && h("table", { class: "agents" },
       h("thead", {}, h("tr", {},
         column("Agent"), column("State"),

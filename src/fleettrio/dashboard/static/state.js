@@ -28,5 +28,9 @@ export function load(name, target) {
 
 export const forgetLoaded = () => loaded.clear();
 
+/** The pauses on this host and those that other hosts have announced. */
+export const allPauses = () => [...(state.pauses ?? []), ...(state.remote_pauses ?? [])];
+
+/** A pause that resuming `target` would lift. Whether the target has stopped working is in its own `paused`. */
 export const pauseOf = (scope, target) =>
-  state.pauses?.find((pause) => pause.scope === scope && pause.target === target);
+  allPauses().find((pause) => pause.scope === scope && pause.target === target);

@@ -252,3 +252,22 @@ def test_status_text_reports_clock_skew_of_unresponsive_host() -> None:
     world.settle()
     sent = msgspec.structs.replace(alpha.sent(msg_id), state=SentState.CONFIRMED)
     assert "120 s" in sent_status_text(sent, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+
+
+@pytest.mark.parametrize(
+    ("what", "host_is_paused", "agent_is_paused"),
+    [("agent", False, True), ("beta", True, True), ("all", True, True), ("alpha", False, False), (TRACE, False, False)],
+)
+def test_peers_learn_at_once_of_the_pauses_of_a_hosts_own_agents(what, host_is_paused, agent_is_paused) -> None:
+    world, alpha, beta = pair()
+    gid = beta.gid("worker")
+
+    def seen() -> list[bool]:
+        world.settle()
+        return [alpha.gateway.pauses.on_peer("beta", target) is not None for target in ("", gid)]
+
+    target = gid if what == "agent" else what
+    set_paused(beta, target)
+    assert seen() == [host_is_paused, agent_is_paused]
+    set_paused(beta, target, on=False)
+    assert seen() == [False, False]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator
 
 from fleettrio.core.control.pause import ALL, Pause
@@ -12,7 +13,7 @@ from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.ids import Gid, HostId
+from fleettrio.ids import Gid, HostId, WallMs
 from fleettrio.schema import MessageView
 from fleettrio.schema.overview import Overview, PauseView, QueueView, ShowOverview
 from fleettrio.wire.gids import is_gid, is_trace_id
@@ -38,7 +39,8 @@ class OverviewMethods:
         conversations = await self._conversations(params.conversations)
         return Overview(
             queues=[*self._local_queues(), *self._remote_queues()],
-            pauses=[self._pause_view(pause) for pause in self._gateway.pauses],
+            pauses=[self._pause_view(pause, self._gateway.settings.me.host) for pause in self._gateway.pauses],
+            remote_pauses=[*self._remote_pauses()],
             loops=[*self._gateway.components.loop_guard.held_traces()],
             conversations=conversations,
         )
@@ -61,17 +63,27 @@ class OverviewMethods:
                 queues[row.gid] = QueueView(row.gid, 1, row.ts)
         return [*queues.values()]
 
-    def _pause_view(self, pause: Pause) -> PauseView:
-        target, by, at = pause.target, pause.by, pause.at
+    def _remote_pauses(self) -> Iterator[PauseView]:
+        roster = self._gateway.roster
+        for host in sorted(roster.peer_pauses.keys() - roster.revoked_hosts):
+            for entry in roster.peer_pauses[host].values():
+                agent = roster.remote_entities.get(Gid(entry.target))
+                if entry.target in (ALL, host) or (agent and agent.host == host):
+                    at = WallMs(entry.at - roster.peers[host].offset_ms)
+                    yield self._pause_view(Pause(entry.target, entry.by, at), host)
+
+    def _pause_view(self, pause: Pause, host: HostId) -> PauseView:
+        roster, target = self._gateway.roster, pause.target
+        view = functools.partial(PauseView, by=pause.by, at=pause.at, host=host)
         if target == ALL:
-            return PauseView(scope="all", target="", by=by, at=at)
+            return view(scope="all", target="")
         if is_gid(target):
-            is_known = self._gateway.roster.knows(Gid(target))
-            address = self._gateway.roster.address(Gid(target), HostId("")) if is_known else target
-            return PauseView(scope="agent", target=address, by=by, at=at)
+            address = roster.address(Gid(target), HostId("")) if roster.knows(Gid(target)) else target
+            agent = roster.remote_entities.get(Gid(target))
+            return view(scope="agent", target=address, incoming_only=agent is not None and agent.host != host)
         if is_trace_id(target):
-            return PauseView(scope="trace", target=target, by=by, at=at)
-        return PauseView(scope="host", target=f"@{target}", by=by, at=at)  # an agent may have the same name
+            return view(scope="trace", target=target)
+        return view(scope="host", target=f"@{target}", incoming_only=target != host)  # an agent may have the same name
 
     async def _conversations(self, limit: int) -> list[MessageView]:
         received, sent = await self._store.latest_per_trace(limit)

@@ -1,8 +1,8 @@
 """The `pause` and `resume` methods: resolve the target and send the request to each affected host.
 
-A fleet-wide request (everything, or a trace) succeeds once every host that allows it has applied it. A host that has
-not granted `pause` is listed as refusing, which is not a failure. If the target is a single agent or host, a refusal is
-a failure. A budget reaches a refusing host with the conversation's next message (`core.inbound.budgets`).
+Each host applies the request on its own. For a fleet-wide request (everything, or a trace), a host that has not granted
+`pause` is listed as `refused`; if the target is a single agent or host, as `failed`. A budget reaches a refusing host
+with the conversation's next message (`core.inbound.budgets`).
 """
 
 from __future__ import annotations
@@ -193,7 +193,7 @@ class PauseMethods:
         is_fleet_wide = target == ALL or is_trace_id(target)
         done = "paused; new messages are held"
         if remote:
-            done = f"paused; new messages from {remote} are held"
+            done = f"new messages from {remote} are held here"
         return self._host_result(row, host, done if on else row.detail or "resumed", is_fleet_wide=is_fleet_wide)
 
     async def _await_receipt(self, row: SentRow, sender: Gid, connection: Connection) -> SentRow:

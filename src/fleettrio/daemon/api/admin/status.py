@@ -119,6 +119,7 @@ class FleetView:
             we_refuse=peer.we_refuse,
             agents=gateway.roster.remote_entities.count(host),
             profiles=[] if revoked else list(peer.profiles),
+            paused=pause.by if (pause := gateway.pauses.on_peer(host)) and not revoked else "",
             bridge=bridge_view(gateway, host),
             fleet_rev=peer.trust_rev if peer.heard_at and status != BRIDGED else None,
             fleet_conflict=gateway.roster.has_conflict(peer),
@@ -178,6 +179,7 @@ class FleetView:
             wakes=remote.wakes,
             waiting=0,
             full=remote.full,
+            paused=pause.by if (pause := self._gateway.pauses.on_peer(remote.host, remote.gid)) else "",
             head=remote.head,
         )
 

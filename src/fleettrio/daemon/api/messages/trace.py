@@ -37,6 +37,7 @@ from fleettrio.daemon.api.server.results import result_of
 from fleettrio.daemon.api.views.broadcast import group_name
 from fleettrio.daemon.api.views.lookup import FIND_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, inbox_view, sent_view
+from fleettrio.daemon.api.views.status_text import remote_inbox_status_text
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
@@ -249,7 +250,9 @@ class _RemoteRow:
         recipient = (
             self._roster_address(row.gid, self._host) or self._reported_address() or f"{row.gid[:8]}@{self._host}"
         )
-        return msgspec.structs.replace(view, recipient=recipient)
+        sentence = remote_inbox_status_text(row, recipient, self._host, self._gateway, self._now, tools=tools)
+        reason = row.reason or (row.held if row.state is InboxState.WAITING else "")
+        return msgspec.structs.replace(view, recipient=recipient, sentence=sentence, reason=reason, detail=row.detail)
 
     def _common(self) -> dict[str, Any]:
         return {

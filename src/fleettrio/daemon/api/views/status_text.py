@@ -42,7 +42,7 @@ from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import is_trace_id
 from fleettrio.wire.signing import SKEW_MS
 
-__all__ = ("describe_pause", "inbox_status_text", "sent_status_text")
+__all__ = ("describe_pause", "inbox_status_text", "remote_inbox_status_text", "sent_status_text")
 
 _BUSY = ("working", "blocked", "away", "stopping")
 _BRIDGE_STAGES = {
@@ -246,9 +246,14 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
     queued = f"queued at {row.to_host} for {recipient}" if note else f"queued for {recipient}"
     if why := _undecided_sent_claim(row, gateway, now):
         return f"{queued}: {why}"
-    other = gateway.roster.remote_entities.get(row.gid)
-    busy = f"{recipient} is {other.status}, {ago(other.since, now)}" if other and other.status in _BUSY else ""
+    busy = _busy(row.gid, recipient, gateway, now)
     return queued + (f": {busy}" if busy else f" ({state_word(note)} there)" if note not in ("", "waiting") else "")
+
+
+def _busy(gid: Gid, name: str, gateway: Gateway, now: WallMs) -> str:
+    """Say why an agent on another host cannot take a message, if its announced state explains that."""
+    other = gateway.roster.remote_entities.get(gid)
+    return f"{name} is {other.status}, {ago(other.since, now)}" if other and other.status in _BUSY else ""
 
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
@@ -297,6 +302,19 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
             return f"failed: {_reason(FAILED, row, name, tools)}"
         case _:
             return _ended(row, name)
+
+
+def remote_inbox_status_text(
+    row: InboxRow, name: str, host: HostId, gateway: Gateway, now: WallMs, *, tools: bool = False
+) -> str:
+    """Describe a message that another host received. This host's pauses and queues say nothing about it."""
+    if row.state is not InboxState.WAITING or row.kind in LIVE_KINDS:
+        return inbox_status_text(row, name, gateway, now, tools=tools)
+    if row.held:
+        why = reason_text(HELD, row.held, row.detail, who=name, host=host, short=short_id(row.msg_id))
+    else:
+        why = _busy(row.gid, name, gateway, now)
+    return f"{state_word(row.state, row.held)} at {host} for {name}" + (f": {why}" if why else "")
 
 
 def _received_ask(row: InboxRow, name: str, tools: bool) -> str:
@@ -393,11 +411,9 @@ def _reason(table: Mapping[str, str], row: SentRow | InboxRow, name: str, tools:
 def describe_pause(target: str, gateway: Gateway) -> tuple[str, str]:
     """Return a description of a pause target, and the `resume` argument that lifts the pause."""
     roster, me = gateway.roster, gateway.settings.me.host
-    if target == ALL:
-        return "everything", "--all"
-    if target == me:
-        return "everything on this host", me
-    if roster.knows(Gid(target)):
-        address = roster.address(Gid(target), HostId(""))
-        return address, address
-    return ("a trace", target[-8:]) if is_trace_id(target) else (f"traffic from {target}", target)
+    if target in (ALL, me):
+        return "all delivery on this host", "--all" if target == ALL else me
+    if is_trace_id(target):
+        return "this host's delivery of a conversation", target[-8:]
+    name = roster.address(Gid(target), HostId("")) if roster.knows(Gid(target)) else target
+    return name if target in roster.entities else f"this host's delivery of messages from {name}", name
