@@ -5,7 +5,7 @@ takes its word from here; the dashboard's page gets these tables as `/states.js`
 imports nothing.
 """
 
-__all__ = ("WORDS", "WORDS_BY_REASON", "event_word", "state_label", "state_word")
+__all__ = ("WORDS", "WORDS_BY_REASON", "event_word", "is_worth_a_peek", "state_label", "state_word")
 
 WORDS = {
     "accepted": "sending",
@@ -30,6 +30,7 @@ WORDS_BY_REASON = {
 """The reasons that replace a word. `held` always means that only an operator can release the message."""
 
 _BROKER_EVENTS = ("accepted", "written", "confirmed")
+_LONG_TURN_MS = 5 * 60_000
 
 
 def state_word(state: str, reason: str = "") -> str:
@@ -47,3 +48,8 @@ def state_label(state: str, reason: str = "") -> str:
 def event_word(event: str, reason: str = "") -> str:
     """Return the word for a journal entry. The steps of a publish keep their names, so that each can be timed."""
     return event if event in _BROKER_EVENTS else state_word(event, reason)
+
+
+def is_worth_a_peek(status: str, duration_ms: float) -> bool:
+    """Return whether to suggest `peek` for an agent that has had this status for so long."""
+    return status == "blocked" or (status == "working" and duration_ms >= _LONG_TURN_MS)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.fleet_view import format_host_status, format_lead, format_trust
+from fleettrio.cli.common.fleet_view import format_host_status, format_lead, format_trust, print_peek_hints
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, format_time, print_json, print_table
 from fleettrio.schema import AgentView, Empty, Fleet, HostView, Ping, Pong
@@ -29,6 +29,7 @@ def list_agents(as_json: bool) -> int:
     if fleet.coordination:
         echo("\n" + format_lead(fleet.coordination), indent="  ")
     _print_profiles_and_panes(fleet)
+    print_peek_hints(fleet.agents)
     return 0
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import time
+
 from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_table
 from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, Fleet, HostView, LeadView, Status
 from fleettrio.schema.operator import ActivitySummary
+from fleettrio.states import is_worth_a_peek
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = (
@@ -16,6 +19,7 @@ __all__ = (
     "format_lead",
     "format_trust",
     "print_header",
+    "print_peek_hints",
     "print_problems",
     "show_fleet",
 )
@@ -35,6 +39,7 @@ def show_fleet() -> int:
     for host in sorted(fleet.hosts, key=lambda host: (not host.is_self, host.host)):
         print()
         _print_host(host, [agent for agent in fleet.agents if agent.host == host.host])
+    print_peek_hints(fleet.agents)
     print_problems(status)
     return 0
 
@@ -153,6 +158,18 @@ def format_trust(host: HostView) -> str:
     if host.we_refuse:
         problems.append(f"rejected by this host: {host.we_refuse}")
     return "; ".join(problems) or (_MUTUAL if host.heard_at else _NOT_SEEN)
+
+
+def print_peek_hints(agents: list[AgentView]) -> None:
+    """Point to `peek` for the agents that are blocked or, if none is, for the one that has been working longest."""
+    now_ms = time.time() * 1000
+    found = [agent for agent in agents if is_worth_a_peek(agent.status, now_ms - agent.since)]
+    blocked = [agent for agent in found if agent.status == "blocked"]
+    if found:
+        print()
+    for agent in blocked or sorted(found, key=lambda agent: agent.since)[:1]:
+        what = "why it is blocked" if blocked else "what it is doing"
+        echo(f"{agent.name}: to see {what}: fleettrio peek {agent.address}", indent="  ")
 
 
 def print_problems(status: Status) -> None:

@@ -162,9 +162,8 @@ class OperatorAlerts:
             self._blocked.discard(entity.gid)
         elif entity.gid not in self._blocked:
             self._blocked.add(entity.gid)
-            yield from self._notify(
-                "blocked", entity.gid, f"{entity.name} is blocked on a dialog and needs your input", now
-            )
+            command = f"fleettrio peek {entity.name}@{self._me.host}"
+            yield from self._notify("blocked", entity.gid, f"{entity.name} is blocked at a dialog: {command}", now)
 
     def _announce(self, row: InboxRow, now: Now) -> Iterator[Action]:
         if not self._files.hold_reason(row):

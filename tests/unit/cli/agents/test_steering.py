@@ -13,7 +13,7 @@ import pytest
 from fleettrio import schema
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.schema.steering import Decide, Decided, DialogView, Interrupt, Interrupted, Peek, Peeked, TaskView
-from tests.support.cli.canned import HOSTILE, MSG, NOW, TRACE, status, view
+from tests.support.cli.canned import HOSTILE, MSG, NOW, TRACE, agent, fleet, status, view
 from tests.support.cli.fake_daemon import FakeDaemon
 
 AGENT = "worker@beta"
@@ -153,6 +153,15 @@ def test_an_older_daemon_asks_for_a_restart(cli, daemon, args):
     daemon.answers[args[0]] = CallError(2, "bad-request" if "cancel" in args else "no-such-method", "refused", "")
     result = cli(*args, "worker")
     assert (result.code, "fleettrio restart" in " ".join(result.err.split())) == (2, True)
+
+
+@pytest.mark.parametrize("args", [(), ("list",), ("status",)])
+@pytest.mark.parametrize(("other", "expected"), [("idle", "slow@alpha"), ("blocked", "other@alpha")])
+def test_overviews_point_to_peek_for_a_blocked_agent_or_else_the_longest_turn(cli, daemon, args, other, expected):
+    agents = [agent("quick"), agent("slow", since=1), agent("other", status=other)]
+    daemon.answers["list"] = listed = msgspec.structs.replace(fleet(), agents=agents)
+    daemon.answers["status"] = status(fleet=listed)
+    assert [found for found in commands(cli(*args).text) if found[0] == "peek"] == [["peek", expected]]
 
 
 @pytest.mark.parametrize(("state", "offers"), [("injected", True), ("answered", False), ("failed", False)])

@@ -101,7 +101,7 @@ def _summarise(activity: ActivitySummary) -> list[str]:
     if activity.received:
         lines.append(f"{_plural(activity.received, 'message')} received (fleettrio inbox --all)")
     if activity.blocked:
-        lines.append(f"blocked by a dialog: {', '.join(activity.blocked)}")
+        lines.append(f"blocked by a dialog: {', '.join(activity.blocked)} (fleettrio peek AGENT)")
     if activity.loops:
         lines.append(f"{_plural(activity.loops, 'loop')} held (fleettrio doctor)")
     if activity.hosts:

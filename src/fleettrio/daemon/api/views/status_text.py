@@ -37,7 +37,7 @@ from fleettrio.daemon.api.views.reasons import (
 )
 from fleettrio.daemon.api.views.times import ago, clock, dated, via_label
 from fleettrio.ids import Gid, HostId, WallMs, short_id
-from fleettrio.states import state_word
+from fleettrio.states import is_worth_a_peek, state_word
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import is_trace_id
 from fleettrio.wire.signing import SKEW_MS
@@ -90,7 +90,7 @@ def _sent_state(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, too
         case SentState.HELD:
             return _held(row, recipient, gateway, now, tools)
         case SentState.INJECTED:
-            return _injected(row, recipient, gateway, now)
+            return _injected(row, recipient, gateway, now, tools)
         case SentState.UNCONFIRMED:
             why = _reason(UNCONFIRMED, row, recipient)
             return f"unconfirmed: it may have reached {recipient} ({why}) and will not be resent automatically"
@@ -119,14 +119,16 @@ def _sent_ask(row: SentRow, recipient: str) -> str:
     return ""
 
 
-def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> str:
+def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     """Describe a delivered message, including whether the agent is still working on it."""
     if row.answer == ENDED_TURN:
         return f"{recipient} ended its turn without answering ({row.detail}); a later reply will still be delivered"
     local = gateway.roster.entities.get(row.gid)
     agent = local or gateway.roster.remote_entities.get(row.gid)
-    if row.wants_reply and agent and agent.status == "working":
-        return f"{recipient} is working on it ({ago(max(agent.since, row.at), now)})"
+    if row.wants_reply and agent and agent.status in ("working", "blocked"):
+        doing = "working on it" if agent.status == "working" else "blocked at a dialog"
+        since = max(agent.since, row.at)
+        return f"{recipient} is {doing} ({ago(since, now)}){_peek_hint(recipient, agent.status, since, now, tools)}"
     return _delivered(row, recipient)
 
 
@@ -246,14 +248,16 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
     queued = f"queued at {row.to_host} for {recipient}" if note else f"queued for {recipient}"
     if why := _undecided_sent_claim(row, gateway, now):
         return f"{queued}: {why}"
-    busy = _busy(row.gid, recipient, gateway, now)
+    busy = _busy(row.gid, recipient, gateway, now, tools)
     return queued + (f": {busy}" if busy else f" ({state_word(note)} there)" if note not in ("", "waiting") else "")
 
 
-def _busy(gid: Gid, name: str, gateway: Gateway, now: WallMs) -> str:
+def _busy(gid: Gid, name: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     """Say why an agent on another host cannot take a message, if its announced state explains that."""
     other = gateway.roster.remote_entities.get(gid)
-    return f"{name} is {other.status}, {ago(other.since, now)}" if other and other.status in _BUSY else ""
+    if other is None or other.status not in _BUSY:
+        return ""
+    return f"{name} is {other.status}, {ago(other.since, now)}{_peek_hint(name, other.status, other.since, now, tools)}"
 
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
@@ -313,7 +317,7 @@ def remote_inbox_status_text(
     if row.held:
         why = reason_text(HELD, row.held, row.detail, who=name, host=host, short=short_id(row.msg_id))
     else:
-        why = _busy(row.gid, name, gateway, now)
+        why = _busy(row.gid, name, gateway, now, tools)
     return f"{state_word(row.state, row.held)} at {host} for {name}" + (f": {why}" if why else "")
 
 
@@ -354,9 +358,10 @@ def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, too
     if why := _undecided_claim(row.claim, row.from_host, gateway, now):
         return f"queued for {name}{again}: {why}"
     why, since = gateway.why_queued(row.gid)
-    if why and since:
-        return f"queued for {name}{again}: {why}, {ago(since, now)}"
     entity = gateway.roster.entities.get(row.gid)
+    if why and since:
+        hint = _peek_hint(name, entity.status, entity.since, now, tools) if entity else ""
+        return f"queued for {name}{again}: {why}, {ago(since, now)}{hint}"
     if entity and entity.takes == "pull" and not again:
         # Name no tool here: the advice is for the recipient, but a sending model would follow it.
         return f"queued until {name} reads its inbox" + ("" if tools else ": fleettrio inbox --take")
@@ -364,6 +369,11 @@ def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, too
 
 
 # --- shared helpers
+
+
+def _peek_hint(address: str, status: str, since: int, now: WallMs, tools: bool) -> str:
+    """Point to `peek`, which is not a tool, if the agent is blocked or has been working for long."""
+    return f"; see `fleettrio peek {address}`" if not tools and is_worth_a_peek(status, now - since) else ""
 
 
 def _delivered(row: SentRow | InboxRow, name: str) -> str:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from fleettrio.core.model import events as ev
 from fleettrio.daemon.api.views import reasons
 from fleettrio.daemon.api.views.messages import inbox_view, sent_view
@@ -95,3 +97,18 @@ def test_automatic_reply_is_labelled(snapshot) -> None:
     view = sent(alpha, task)
     assert (view.state, view.reason, view.exit_code) == ("answered", "auto", 0)
     snapshot("task_auto_reply", transcript(view))
+
+
+@pytest.mark.parametrize(("status", "seconds", "hints"), [("working", 2, 0), ("working", 301, 1), ("blocked", 2, 1)])
+def test_a_blocked_or_long_turn_points_to_peek(status, seconds, hints):
+    world, alpha, beta = pair()
+    task = alpha.send("worker@beta", sender="lead")
+    world.settle()
+    beta.inject(task, "worker")
+    beta.run(ev.AgentSeen(beta.gid("worker"), status, observed=True))
+    queued = alpha.send("worker@beta", sender="lead")
+    for _ in range(0, seconds, 5):
+        beta.wait(min(5, seconds))
+        world.settle()
+    for view in (sent(alpha, task), sent(alpha, queued)):
+        assert view.sentence.count("fleettrio peek worker@beta") == hints, view.sentence
