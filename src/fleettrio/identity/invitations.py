@@ -19,7 +19,7 @@ from fleettrio.identity.owner import add_host, owned_fleet
 from fleettrio.identity.private_files import read_private, write_private
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.enrolment import JoinRequest
-from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey
+from fleettrio.wire.fleet import DEFAULT_GRANTS, STEERING_GRANTS, HostKey
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
 __all__ = ("InvitationRecord", "admit", "close", "issue", "list_invitations", "prune")
@@ -45,17 +45,23 @@ class InvitationRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The host's epoch when it used the invitation. A higher one shows that it has finished joining."""
     is_replaced: bool = False
     is_closed: bool = False
+    extra_grants: frozenset[str] = frozenset()
+    """The part of the grants with which a release before 0.3.0 could not sign a fleet file."""
+    own: bool = False
+    """Whether the host and the owner's host also get `OWN_GRANTS`."""
 
     def is_open(self, now: WallMs) -> bool:
         return not (self.is_closed or self.is_replaced or now > self.expires_at)
 
 
-def issue(paths: Paths, invitation: Invitation, grants: frozenset[str] | None) -> None:
+def issue(paths: Paths, invitation: Invitation, grants: frozenset[str] | None, *, own: bool = False) -> None:
     """Record a new invitation, which replaces any earlier one for the same host."""
     record = InvitationRecord(
         id=invitation.id,
         host=invitation.host,
-        grants=grants,
+        grants=None if grants is None else grants - STEERING_GRANTS,
+        extra_grants=STEERING_GRANTS.intersection(grants or ()),
+        own=own,
         expires_at=invitation.expires_at,
         mac_key=invitation.mac_key,
         digest=invitation.digest,
@@ -93,8 +99,10 @@ def admit(paths: Paths, request: JoinRequest, mac: bytes, epochs: dict[HostId, i
         if is_first:  # first, so that a crash cannot leave the invitation open to a second key
             record = msgspec.structs.replace(record, used_by=request.key, epoch=epochs.get(record.host, 0))
             _write(paths, record)
-        if listed is None or (is_first and record.grants not in (None, listed.grants)):
-            add_host(paths, key, DEFAULT_GRANTS if record.grants is None else record.grants, now)
+        current = listed.grants if listed else DEFAULT_GRANTS
+        grants = current if record.grants is None else record.grants | record.extra_grants
+        if listed is None or (is_first and (record.own or grants != current)):
+            add_host(paths, key, grants, now, own=record.own)
         return record
 
 

@@ -15,7 +15,7 @@ from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import OwnerKeyFile, make_owner_key, public_key, read_host_key, read_owner_key, write_pin
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
 from fleettrio.ids import FleetId, HostId, WallMs
-from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet, FleetHost, HostKey
+from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS, Fleet, FleetHost, HostKey
 from fleettrio.wire.fleetfile import read_fleet, sign_fleet
 
 __all__ = (
@@ -60,10 +60,13 @@ def create_fleet(paths: Paths, fleet_id: FleetId, now: WallMs) -> Fleet:
     return _install(paths, fleet, owner)
 
 
-def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, coord_id: str | None = None) -> Fleet:
+def add_host(
+    paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, coord_id: str | None = None, *, own: bool = False
+) -> Fleet:
     """Add a host or update its grants, and sign the next revision. Raise `ConfigError` without the owner key.
 
-    In a coordinator's fleet, `coord_id` names the lead on that host. None keeps the current name.
+    In a coordinator's fleet, `coord_id` names the lead on that host. None keeps the current name. With `own`, both that
+    host and this one also get `OWN_GRANTS`.
     """
     with revising(paths, now) as (fleet, sign):
         known = fleet.hosts.get(added.host)
@@ -87,7 +90,8 @@ def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, 
             raise ConfigError(
                 [f"coordId {coord_id!r} already belongs to the lead on {paired}"], hint="fleettrio host list"
             )
-        return sign(msgspec.structs.replace(fleet, hosts={**fleet.hosts, added.host: entry}))
+        changed = msgspec.structs.replace(fleet, hosts={**fleet.hosts, added.host: entry})
+        return sign(_with_own(paths, changed, added.host, now) if own else changed)
 
 
 def revoke_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
@@ -108,17 +112,41 @@ def remove_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
         return sign(msgspec.structs.replace(revoked, hosts={k: v for k, v in fleet.hosts.items() if k != host}))
 
 
-def change_grants(paths: Paths, host: HostId, grants: frozenset[str], now: WallMs, *, remove: bool = False) -> Fleet:
-    """Add grants to a trusted host, or remove them. Sign nothing if that changes nothing."""
+def change_grants(
+    paths: Paths, host: HostId, grants: frozenset[str], now: WallMs, *, remove: bool = False, own: bool = False
+) -> Fleet:
+    """Add grants to a trusted host, or remove them. Sign nothing if that changes nothing.
+
+    `own` includes `OWN_GRANTS`. They are added to this host as well, but removed only from `host`.
+    """
     with revising(paths, now) as (fleet, sign):
         entry = _entry(fleet, host)
         if not fleet.trusts(host):
             raise ConfigError([f"cannot change the grants of {host!r}: it is revoked"], hint="fleettrio host list")
-        granted = entry.grants - grants if remove else entry.grants | grants
-        if granted == entry.grants:
-            return fleet
-        changed = msgspec.structs.replace(entry, grants=granted, not_after=_renewed(entry, now))
-        return sign(msgspec.structs.replace(fleet, hosts={**fleet.hosts, host: changed}))
+        named = grants | OWN_GRANTS if own else grants
+        changed = _with_grants(fleet, host, entry.grants - named if remove else entry.grants | named, now)
+        if own and not remove:
+            changed = _with_own(paths, changed, host, now)
+        return fleet if changed is fleet else sign(changed)
+
+
+def _with_own(paths: Paths, fleet: Fleet, host: HostId, now: WallMs) -> Fleet:
+    """Add `OWN_GRANTS` to `host` and to the owner's host."""
+    key = read_host_key(paths)
+    if key is None:
+        raise ConfigError(["this host has no key yet"], hint="fleettrio init")
+    for each in (host, HostId(key.host)):
+        fleet = _with_grants(fleet, each, fleet.grants(each) | OWN_GRANTS, now)
+    return fleet
+
+
+def _with_grants(fleet: Fleet, host: HostId, grants: frozenset[str], now: WallMs) -> Fleet:
+    """Replace the grants of `host`. Return `fleet` itself if they are the same."""
+    entry = _entry(fleet, host)
+    if grants == entry.grants:
+        return fleet
+    changed = msgspec.structs.replace(entry, grants=grants, not_after=_renewed(entry, now))
+    return msgspec.structs.replace(fleet, hosts={**fleet.hosts, host: changed})
 
 
 def _renewed(entry: FleetHost | None, now: WallMs) -> WallMs:

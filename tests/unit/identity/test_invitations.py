@@ -13,6 +13,7 @@ from fleettrio.identity import invitations, owner
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import make_host_key
 from fleettrio.wire.enrolment import JoinRequest, read_request, sign_request
+from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
 NOW, EXPIRY, DAY = 1_000, 2_000, 24 * 60 * 60 * 1000
@@ -27,11 +28,11 @@ def paths(home):
     return paths
 
 
-def issue(paths, grants=None):
+def issue(paths, grants=None, own=False):
     invitation = Invitation(
         fleet_id="home", host="laptop", owner=bytes(32), secret=secrets.token_bytes(32), expires_at=EXPIRY, uris=()
     )
-    invitations.issue(paths, invitation, grants)
+    invitations.issue(paths, invitation, grants, own=own)
     return invitation
 
 
@@ -94,3 +95,31 @@ def test_closed_record_is_deleted_a_day_after_its_expiry(paths):
     for now, left in ((EXPIRY + DAY, 1), (EXPIRY + DAY + 1, 0)):
         invitations.prune(paths, *invitations.list_invitations(paths), now)
         assert len(list(invitations.list_invitations(paths))) == left
+
+
+@pytest.mark.parametrize("grants", [None, frozenset({"send", "peek"})])
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_own_invitation_gives_both_hosts_their_grants_in_one_revision_on_joining(paths, grants, is_listed):
+    earlier = frozenset({"reply"}) if is_listed else DEFAULT_GRANTS
+    if is_listed:
+        ask(paths, issue(paths, earlier))
+    before = load_fleet(paths)
+    invitation = issue(paths, grants, own=True)
+    assert load_fleet(paths) == before
+    assert [ask(paths, invitation), ask(paths, invitation)] == ["admitted", "admitted"]
+    fleet = load_fleet(paths)
+    assert fleet.rev == before.rev + 1
+    assert fleet.grants("laptop") == (grants or earlier) | OWN_GRANTS
+    assert fleet.grants("desk") == before.grants("desk") | OWN_GRANTS
+    assert fleet.hosts["desk"].not_after > before.hosts["desk"].not_after  # so that a merge keeps the change
+
+
+def test_joined_host_becomes_own_once_and_loses_the_grants_alone(paths):
+    ask(paths, issue(paths))
+    first, again = (owner.change_grants(paths, "laptop", frozenset(), NOW, own=True) for _ in range(2))
+    assert (first.rev, again.rev) == (3, 3)
+    assert first.may_steer("laptop", "desk", "peek")
+    assert first.may_steer("desk", "laptop", "approve")
+    removed = owner.change_grants(paths, "laptop", frozenset(), NOW, own=True, remove=True)
+    assert (removed.grants("laptop"), removed.grants("desk")) == (DEFAULT_GRANTS, first.grants("desk"))
+    assert not removed.may_steer("desk", "laptop", "peek")

@@ -16,7 +16,7 @@ import msgspec
 
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect, reload_daemon
-from fleettrio.cli.common.grants import parse_grants
+from fleettrio.cli.common.grants import describe_own, own_hosts, own_option, parse_grants
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
@@ -149,11 +149,12 @@ def list_hosts(as_json: bool) -> None:
     "--grants",
     default=",".join(sorted(DEFAULT_GRANTS)),
     show_default=True,
-    help="Comma-separated permissions for the host: send, ask, reply, broadcast, stop, pause, report, spawn:PROFILE.",
+    help="Comma-separated permissions for the host, as listed by `fleettrio host grant --help`.",
 )
+@own_option
 @click.option("--coord-id", metavar="ID", help="Id of the host's lead, when adding it to a coordinator's fleet.")
 @click.option("--yes", is_flag=True, help="Skip the prompt; you have already compared the fingerprint phrases.")
-def add(line: tuple[str, ...], grants: str, coord_id: str | None, yes: bool) -> None:
+def add(line: tuple[str, ...], grants: str, own: bool, coord_id: str | None, yes: bool) -> None:
     """Add a host to the fleet.
 
     Run this on the fleet owner's host. LINE is the public key line that `fleettrio init` printed on the new host. Signs
@@ -169,33 +170,52 @@ def add(line: tuple[str, ...], grants: str, coord_id: str | None, yes: bool) -> 
     _confirm(f"Does this phrase match the one shown on {added.host}?", yes=yes)
     wanted = parse_grants(grants)
     _, before = owner.owned_fleet(config.paths)
-    fleet = owner.add_host(config.paths, added, wanted, WallClock().wall(), coord_id)
+    fleet = owner.add_host(config.paths, added, wanted, WallClock().wall(), coord_id, own=own)
     click.echo(f"added host {added.host} to fleet {fleet.fleet_id}, revision {fleet.rev}")
+    if own or "own" in wanted:
+        _explain_own(fleet, has_all=own)
     distribute(config, fleet, first_import=fleet.hosts.keys() - before.hosts.keys())
     if added.host in before.hosts and "report" in wanted ^ before.grants(added.host):
         update_login(config, fleet, added.host)
 
 
 @host.command(
-    epilog="\b\nExamples:\n  fleettrio host grant laptop stop spawn:reviewer\n"
+    epilog="\b\nExamples:\n  fleettrio host grant laptop --own\n  fleettrio host grant laptop stop spawn:reviewer\n"
     "  fleettrio host grant laptop broadcast --remove"
 )
 @click.argument("host_id", metavar="HOST")
-@click.argument("grants", metavar="GRANT...", nargs=-1, required=True)
-@click.option("--remove", is_flag=True, help="Take the grants away instead.")
-def grant(host_id: str, grants: tuple[str, ...], remove: bool) -> None:
+@click.argument("grants", metavar="[GRANT]...", nargs=-1)
+@own_option
+@click.option("--remove", is_flag=True, help="Take the grants away instead. With --own, this host keeps its grants.")
+def grant(host_id: str, grants: tuple[str, ...], own: bool, remove: bool) -> None:
     """Add or remove a host's grants.
 
-    Run this on the fleet owner's host. GRANT is send, ask, reply, broadcast, stop, pause, report or spawn:PROFILE. The
-    host keeps its other grants.
+    Run this on the fleet owner's host. HOST keeps its other grants. Each grant but `own` applies on every host of the
+    fleet, and allows HOST to:
+
+    \b
+      send, ask, reply, broadcast  exchange messages (the default)
+      peek           see an agent's task, output and open dialog
+      interrupt      interrupt any agent's turn
+      approve        approve or deny an agent's permission request
+      own            do those three, only on hosts that also have `own`
+      pause          pause and resume delivery
+      stop           stop any agent
+      spawn:PROFILE  spawn agents from that profile, and stop them
+      report         report dead letters, and act as a relay
     """
     config = load_config(os.environ)
     require_operator(config.paths)
     named = parse_grants(",".join(grants))
-    if not named:
-        raise click.UsageError("name at least one grant")
-    fleet = owner.change_grants(config.paths, HostId(host_id), named, WallClock().wall(), remove=remove)
-    click.echo(f"grants of {host_id} in revision {fleet.rev}: {' '.join(sorted(fleet.grants(host_id))) or 'none'}")
+    if not (named or own):
+        raise click.UsageError("name at least one grant, or give --own")
+    _, before = owner.owned_fleet(config.paths)
+    fleet = owner.change_grants(config.paths, HostId(host_id), named, WallClock().wall(), remove=remove, own=own)
+    for each in fleet.hosts:
+        if each == host_id or fleet.grants(each) != before.grants(each):
+            click.echo(f"grants of {each} in revision {fleet.rev}: {' '.join(sorted(fleet.grants(each))) or 'none'}")
+    if not remove and (own or "own" in named):
+        _explain_own(fleet, has_all=own)
     distribute(config, fleet)
     if "report" in named:
         update_login(config, fleet, HostId(host_id))
@@ -334,6 +354,16 @@ def _require_key(config: Config) -> identity.Identity:
     if found is None:
         raise ConfigError(["this host has no key yet"], hint="fleettrio init")
     return found
+
+
+def _explain_own(fleet: Fleet, *, has_all: bool) -> None:
+    """Say what the `own` grant now allows. `has_all` is set if `pause` and `stop` came with it."""
+    hosts = own_hosts(fleet)
+    lines = describe_own(hosts)
+    if len(hosts) < 2:
+        lines[0] = "note: `own` has no effect until a second host has it: `fleettrio host grant OTHER_HOST --own`"
+    for line in lines if has_all else lines[:1]:
+        echo(line, indent="  ")
 
 
 def _advise_on_spool(host_id: str) -> None:

@@ -14,7 +14,7 @@ import msgspec
 from fleettrio._util.usertext import decode_text
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.grants import parse_grants
+from fleettrio.cli.common.grants import describe_own, own_hosts, own_option, parse_grants
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import note, print_json
@@ -32,7 +32,7 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.identity.owner import owned_fleet
 from fleettrio.ids import HostId, WallMs
 from fleettrio.schema import Empty, Status
-from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.fleet import STEERING_GRANTS, Fleet
 from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
 
@@ -49,9 +49,13 @@ class InviteResult(msgspec.Struct):
     expires_at: int
 
 
-@click.command(epilog="\b\nExamples:\n  fleettrio invite laptop\n  fleettrio invite laptop --user laptop")
+@click.command(
+    epilog="\b\nExamples:\n  fleettrio invite laptop --own\n  fleettrio invite ci --grants send,reply\n"
+    "  fleettrio invite laptop --user laptop"
+)
 @click.argument("host_id", metavar="HOST")
 @click.option("--grants", metavar="LIST", help="Comma-separated permissions (default: ask,broadcast,reply,send).")
+@own_option
 @click.option("--user", metavar="NAME", help="The new host's existing login on an external broker.")
 @click.option(
     "--password-file", metavar="FILE", help="Put that login's password in the line. Otherwise `join` asks for it."
@@ -59,12 +63,21 @@ class InviteResult(msgspec.Struct):
 @click.option("--broker", "uri", metavar="URI", help="The broker's address for the new host, if it is not this host's.")
 @json_option
 def invite(
-    host_id: str, grants: str | None, user: str | None, password_file: str | None, uri: str | None, as_json: bool
+    host_id: str,
+    grants: str | None,
+    own: bool,
+    user: str | None,
+    password_file: str | None,
+    uri: str | None,
+    as_json: bool,
 ) -> None:
     """Invite a host to the fleet.
 
     Run this on the fleet owner's host, and pass the printed line to `fleettrio join` on the new one. The line is a
     secret. It works once, expires after 15 minutes, and replaces any earlier invitation for HOST.
+
+    With --own, both hosts get their additional grants when HOST joins. `fleettrio host grant --help` explains each
+    grant.
     """
     from fleettrio.daemon.broker.login import uri_problems  # loads Trio
 
@@ -103,8 +116,8 @@ def invite(
         quorum=section.queue_type == "quorum",
     )
     line = invitation.line()
-    _require_connection()
-    issue(config.paths, invitation, granted)  # first, so that the daemon removes the login whatever happens next
+    me = _require_daemon(has_new_grants=own or not STEERING_GRANTS.isdisjoint(granted or ()))
+    issue(config.paths, invitation, granted, own=own)  # first, so that the daemon removes the login in any case
     if managed:
         reconcile_logins(config)  # withdraws the login of an earlier line
         login, secret = invitation.temporary_login
@@ -113,6 +126,12 @@ def invite(
         print_json(InviteResult(host_id, line, invitation.expires_at))
     else:
         click.echo(line)
+    if own:
+        note(f"when {host_id} joins, it and {me} get the grants own, pause and stop")
+        for text in describe_own({*own_hosts(fleet), me, host_id}):
+            note(f"  {text}")
+        if host_id in fleet.hosts:
+            note(f"note: `fleettrio host grant {host_id} --own` does the same at once, without joining again")
     _advise(invitation, fleet)
 
 
@@ -127,12 +146,17 @@ def _fleet_to_join(config: Config, host: HostId) -> Fleet:
     return fleet
 
 
-def _require_connection() -> None:
+def _require_daemon(*, has_new_grants: bool) -> str:
+    """Check that the daemon can admit the new host as invited, and return this host's id."""
     with connect() as client:
         status: Status = client.call("status", Empty())
     if status.broker != "connected":
         message = "this host's daemon answers the new host, but it is not connected to the broker"
         raise BrokerUnavailable(message, hint="fleettrio up --wait-ready")
+    if has_new_grants and not status.build:
+        problem = f"the running daemon is of an earlier release, which lacks {', '.join(sorted(STEERING_GRANTS))}"
+        raise ConfigError([problem], hint="fleettrio restart")
+    return status.host
 
 
 def _certificates(ca_file: str) -> tuple[bytes, ...]:
