@@ -9,6 +9,7 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.dashboard import agents
 from fleettrio.dashboard.downloads import unavailable_files
 from fleettrio.dashboard.messages import format_bodies, format_body, read_source
 from fleettrio.errors import FAILED
@@ -26,6 +27,8 @@ class Action(msgspec.Struct, forbid_unknown_fields=True):
     target: str
     text: str = ""
     key: str = ""
+    shown: str = ""
+    """The id of the turn or permission request that the page displayed."""
 
 
 def _send(client: Client, action: Action) -> object:
@@ -123,6 +126,10 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "retry": _retry,
         "cancel": _cancel,
         "cancel-interrupt": _cancel_interrupt,
+        "interrupt": lambda client, action: agents.interrupt(client, action.target, action.shown),
+        "approve": lambda client, action: agents.decide(client, "approve", action.target, action.shown),
+        "deny": lambda client, action: agents.decide(client, "deny", action.target, action.shown),
+        "stop": lambda client, action: agents.stop(client, action.target),
     },
 }
 """The handler for each HTTP method and name below `/api/`."""

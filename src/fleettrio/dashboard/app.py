@@ -30,8 +30,7 @@ def make_app(daemon: Daemon, token: str) -> ASGIApp:
     """Build the application. `token` is the secret that the page must present."""
 
     async def events(request: Request) -> Response:
-        query = request.query_params
-        return EventStream(daemon, topics_of(query.get("view", ""), query.get("trace", "")))
+        return EventStream(daemon, topics_of(request.query_params))
 
     async def act(request: Request) -> Response:
         handler = REQUESTS.get(request.method, {}).get(request.path_params["name"])

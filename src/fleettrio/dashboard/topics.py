@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import msgspec
 
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.dashboard.agents import read_history, read_peek
 from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Inbox, Status, Trace
+from fleettrio.schema.activity import ShowActivity
 from fleettrio.schema.dead_letters import DeadLetters, ListLetters
 from fleettrio.schema.overview import ShowOverview
 from fleettrio.schema.regions import Regions, ShowRegions
@@ -35,12 +37,18 @@ class Topic:
     """A quicker, partial query whose result is sent first."""
 
 
-def topics_of(view: str, trace_id: str) -> list[Topic]:
+def topics_of(query: Mapping[str, str]) -> list[Topic]:
     """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
+    view, trace_id, agent = (query.get(name, "") for name in ("view", "trace", "agent"))
     topics = [
         Topic("fleet", _read_fleet, 1.0),
         Topic("dead_letters", _list_dead_letters if view == "dead-letters" else _DeadLetterCount(), 5.0, 30.0),
     ]
+    if view in ("fleet", "conversations"):
+        topics.append(Topic("activity", _read_activity, 2.0, 30.0))
+    if agent:
+        topics.append(Topic("peek", lambda client: read_peek(client, agent), 1.0, 15.0))
+        topics.append(Topic("agent_history", lambda client: read_history(client, agent), 2.0))
     if view == "regions":
         topics.append(Topic("regions", _read_regions, 10.0, 60.0))  # relays store a record of every call
     if trace_id:
@@ -60,6 +68,10 @@ def _read_fleet(client: Client) -> Values:
         "unread": client.call("inbox", Inbox()),
         **msgspec.structs.asdict(client.call("overview", ShowOverview())),
     }
+
+
+def _read_activity(client: Client) -> Values:
+    return msgspec.structs.asdict(client.call("activity", ShowActivity()))
 
 
 def _list_dead_letters(client: Client) -> Values:

@@ -289,7 +289,7 @@ def test_hostile_bodies_and_names_are_rendered_as_text(fleet, page):
     page.fill("#find input", MARKUP[0])
     page.keyboard.press("Enter")
     expect(page.locator("#conversations .problem")).to_contain_text(MARKUP[0])
-    assert page.locator("main :is(img, iframe, style, svg, a[href=x])").count() == 0
+    assert page.locator("main :is(img, iframe, style, svg:not(#activity svg), a[href=x])").count() == 0
     assert page.evaluate("window.owned") is None
     fleet["alpha"].ok("inbox", "--take")
 

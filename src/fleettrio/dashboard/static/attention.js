@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { allPauses, state } from "./state.js";
-import { age, badge, button, conversationUrl, count, name, shorten, withCode } from "./widgets.js";
+import { age, agentLink, agentUrl, badge, button, conversationUrl, count, name, shorten, withCode } from "./widgets.js";
 
 const item = (key, label, content, ...buttons) =>
   h("li", { "data-key": key }, label, h("div", { class: "content" }, content), h("div", { class: "actions" }, buttons));
@@ -13,17 +13,16 @@ export const canReply = (message) => !["ASK", "ANSWER"].includes(message.kind);
 
 const blocked = (agent) =>
   item(`blocked ${agent.gid}`, badge("blocked"), [
-    h("strong", {}, name(agent.address)), ` has been waiting at a dialog for ${age(agent.since)}`,
+    h("strong", {}, agentLink(agent.address)), ` has been waiting at a dialog for ${age(agent.since)}`,
     agent.attach && h("div", { class: "hint" }, h("code", {}, agent.attach)),
-  ]);
+  ], h("a", { class: "button", href: agentUrl(agent.address), "aria-label": `Review the dialog of ${agent.address}` }, "Review"));
 
 const loop = (id) =>
   item(`loop ${id}`, badge("loop"), ["Messages are held in ", conversationLink(id)], button("Resume", "resume", id));
 
 const unread = (message) =>
   item(`unread ${message.msg_id}`, badge("working", "unread"),
-    h("a", { class: "plain", href: conversationUrl(message.trace_id) },
-      h("strong", {}, name(message.sender)), " ", name(message.preview)),
+    [h("strong", {}, agentLink(message.sender)), " ", h("a", { class: "text", href: conversationUrl(message.trace_id) }, name(message.preview || "(no text)"))],
     canReply(message) && button("Reply", "compose-reply", message.msg_id, `to ${message.sender}`),
     canReply(message) && button("Mark read", "mark-read", message.msg_id));
 
@@ -35,7 +34,7 @@ const check = (found, index) =>
 function paused(pauses) {
   const confirmed = pauses.filter((pause) => !pause.incoming_only);
   const { scope, target, by, at } = confirmed[0] ?? pauses[0];
-  const subject = { all: "All delivery", host: `Host ${target.slice(1)}`, agent: name(target) }[scope] ?? conversationLink(target);
+  const subject = { all: "All delivery", host: `Host ${target.slice(1)}`, agent: agentLink(target) }[scope] ?? conversationLink(target);
   const where = ["all", "trace"].includes(scope) && ` on ${pauses.map((pause) => pause.host || state.daemon.host).join(", ")}`;
   const text = confirmed.length
     ? [h("strong", {}, subject), where, " paused by "]

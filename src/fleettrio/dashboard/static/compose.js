@@ -38,7 +38,7 @@ async function send(sent) {
   }
   drafts.delete(re);
   if (draft === sent) dialog.close();
-  location.hash = conversationUrl(result.trace_id);
+  if (!state.agent) location.hash = conversationUrl(result.trace_id);
 }
 
 form.addEventListener("input", () =>

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { load, state } from "./state.js";
-import { badge, button, conversationUrl, count, empty, name, problemText, route, time, withCode } from "./widgets.js";
+import { agentLink, badge, button, conversationUrl, count, empty, name, problemText, time, withCode } from "./widgets.js";
 
 function details(id) {
   const shown = load("dead-letter", id);
@@ -20,7 +20,7 @@ function letterItem(letter) {
   return h("li", { "data-letter": id },
     badge("failed", letter.reason),
     h("div", { class: "content" },
-      h("strong", {}, id ? route({ sender: letter.sender, recipient }) : "Unreadable message"),
+      h("strong", {}, id ? h("span", { class: "route" }, agentLink(letter.sender), " → ", agentLink(recipient)) : "Unreadable message"),
       h("div", { class: "hint" },
         time(letter.at), " · ", name(letter.kind.toLowerCase()), ` · ${count(letter.size, "byte")}`,
         id && [" · ", h("a", { href: conversationUrl(letter.trace_id) }, letter.short)],

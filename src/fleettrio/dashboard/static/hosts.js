@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { pauseOf, state } from "./state.js";
-import { age, badge, button, count, empty, name, pauseButton, shorten } from "./widgets.js";
+import { age, agentLink, badge, button, count, empty, name, pauseButton, shorten } from "./widgets.js";
 
 const AGENTS_PER_HOST = 20;
 const OLD_MS = 60_000;
@@ -29,7 +29,7 @@ function agentRow({ agent, queue, rank }, host) {
   const pause = pauseOf("agent", agent.address);
   const about = [isYou ? "you" : isOperator ? "operator" : agent.role, agent.harness].filter(Boolean).join(" · ");
   return h("tr", { "data-key": agent.gid, "data-agent": agent.address, class: !queue && "unqueued" },
-    h("th", { scope: "row" }, name(agent.name), about && h("div", { class: "hint" }, name(about))),
+    h("th", { scope: "row" }, agentLink(agent.address, agent.name), about && h("div", { class: "hint" }, name(about))),
     h("td", { class: "state" },
       !isOperator && badge(agent.status), pauseBadge(agent, pause), agent.full && badge("full"),
       !isOperator && agent.since > 0 && h("span", { class: "hint since" }, age(agent.since))),

@@ -1,6 +1,8 @@
 // Starts the page: follows the event stream for the current view, and redraws on every change.
 
 import { onClick } from "./actions.js";
+import { activity } from "./activity.js";
+import { agentPage } from "./agent.js";
 import { follow, takeToken } from "./api.js";
 import { attention } from "./attention.js";
 import { conversations, timeline } from "./conversations.js";
@@ -13,7 +15,7 @@ import { searchResults } from "./search.js";
 import { changed, forgetLoaded, state } from "./state.js";
 import { conversationUrl } from "./widgets.js";
 
-const DETAIL_VIEWS = new Map([["dead-letters", deadLetters], ["regions", regions]]);
+const DETAIL_VIEWS = new Map([["agent", agentPage], ["dead-letters", deadLetters], ["regions", regions]]);
 const element = (id) => document.getElementById(id);
 
 function render() {
@@ -23,6 +25,7 @@ function render() {
     const { total, nodes } = attention();
     document.title = `${total ? `(${total}) ` : ""}${state.daemon.host} · fleettrio`;
     patch(element("attention"), nodes);
+    patch(element("activity"), activity());
     patch(element("hosts"), hosts());
     patch(element("conversations"), state.trace ? timeline() : state.search ? searchResults() : conversations());
     patch(element("detail"), DETAIL_VIEWS.get(state.view)?.());
@@ -39,7 +42,7 @@ let stopFollowing;
 function subscribe() {
   stopFollowing?.();
   if (document.hidden) return;
-  stopFollowing = follow({ view: state.view, trace: state.trace }, (update) => {
+  stopFollowing = follow({ view: state.view, trace: state.trace, agent: state.agent }, (update) => {
     const wasOut = outage();
     Object.assign(state, update);
     if (wasOut && !outage()) forgetLoaded();
@@ -51,9 +54,12 @@ function navigate() {
   takeToken();
   const [, view, id = ""] = location.hash.split("/");
   // URLSearchParams decodes without throwing on a malformed escape.
-  state.trace = view === "conversation" ? new URLSearchParams(`id=${id}`).get("id") : "";
+  const decoded = new URLSearchParams(`id=${id}`).get("id");
+  state.trace = view === "conversation" ? decoded : "";
+  state.agent = view === "agent" ? decoded : "";
   state.view = state.trace ? "conversations" : view === "conversations" || DETAIL_VIEWS.has(view) ? view : "fleet";
   state.conversation = state.conversation_error = state.dead_letters_error = null;
+  state.peek = state.peek_error = state.agent_history = state.agent_history_error = null;
   forgetLoaded();
   subscribe();
   changed();

@@ -1,0 +1,54 @@
+"""The queries and actions of an agent's page."""
+
+from __future__ import annotations
+
+import time
+
+from fleettrio import schema
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.errors import USAGE, is_failure
+from fleettrio.schema.steering import Decide, Interrupt, Peek
+
+__all__ = ("decide", "interrupt", "read_history", "read_peek", "stop")
+
+OUTPUT_LINES = 200
+HISTORY_MESSAGES = 10
+_PREVIEW_LENGTH = 201
+"""One more than the page shows, so that it can tell that a text continues. It loads the whole text separately."""
+_STOP_WAIT_S = 20.0
+
+
+def read_peek(client: Client, agent: str) -> dict[str, object]:
+    return {"peek": client.call("peek", Peek(agent, OUTPUT_LINES)), "peeked_at": time.time_ns() // 1_000_000}
+
+
+def read_history(client: Client, agent: str) -> dict[str, object]:
+    found: schema.HistoryResult = client.call("history", schema.History(agent=agent, limit=HISTORY_MESSAGES))
+    for message in found.messages:
+        message.text = message.text[:_PREVIEW_LENGTH]
+    return {"agent_history": found}
+
+
+def interrupt(client: Client, agent: str, turn: str) -> object:
+    return client.call("interrupt", Interrupt(agent, _required(turn, "turn")))
+
+
+def decide(client: Client, method: str, agent: str, request: str) -> object:
+    return client.call(method, Decide(agent, _required(request, "request")))
+
+
+def _required(shown: str, noun: str) -> str:
+    """Refuse an empty id. The daemon would choose one itself, which may not be what the page displayed."""
+    if not shown:
+        raise CallFailed(f"the {noun} was not named", hint="reload the page", reason="usage", exit_code=USAGE)
+    return shown
+
+
+def stop(client: Client, agent: str) -> schema.MessageView:
+    """Stop an agent, and return the status of the request once it has an outcome or the wait is over."""
+    request: schema.MessageView = client.call("stop", schema.Stop(agent)).message
+    if not is_failure(request.exit_code):
+        [request] = client.call(
+            "wait", schema.Wait([request.msg_id], "delivered", _STOP_WAIT_S, questions=False)
+        ).messages
+    return request

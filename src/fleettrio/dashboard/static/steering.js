@@ -1,0 +1,105 @@
+// The buttons that act on an agent. Each names the turn or request that it was displayed for.
+
+import { handlers, report } from "./actions.js";
+import { post } from "./api.js";
+import { h, patch } from "./dom.js";
+import { changed, state } from "./state.js";
+import { button, count, name, problemText, withCode } from "./widgets.js";
+
+/** A new button ignores clicks for this long: it may have appeared under a pointer that was aimed at another. */
+const SETTLE_MS = 1000;
+/** A request that appears this soon after another has gone takes its place. */
+const REPLACE_MS = 5000;
+
+const displayed = { turn: {}, request: {} };
+
+/** Note that the turn or request `id` is on the page, and return what is known about its display. */
+function display(kind, id) {
+  const [last, now] = [displayed[kind], performance.now()];
+  if (last.id !== id) {
+    const isReplacement = last.agent === state.agent && !last.isDecided && now - last.seenAt < REPLACE_MS;
+    const next = (displayed[kind] = { id, agent: state.agent, isReplacement, isSettled: false });
+    setTimeout(() => {
+      next.isSettled = true;
+      changed();
+    }, SETTLE_MS);
+  }
+  return Object.assign(displayed[kind], { seenAt: now });
+}
+
+/** The key makes `patch` replace the element, so that a press that began on the previous one is not a click. */
+function steeringButton(label, action, id, isEnabled, className = "") {
+  const element = button(label, action, `${id} ${state.agent}`);
+  Object.assign(element, { disabled: !isEnabled, className });
+  element.dataset.key = `${action} ${id}`;
+  return element;
+}
+
+export const interruptButton = (turn, isAllowed) =>
+  steeringButton("Interrupt", "interrupt", turn, display("turn", turn).isSettled && isAllowed);
+
+/** A request that has replaced an undecided one cannot be decided until the user has acknowledged the change. */
+export function decisionButtons(request, isAllowed) {
+  const { isSettled, isReplacement, isDecided } = display("request", request);
+  const isEnabled = isAllowed && isSettled && !isReplacement && !isDecided;
+  return [
+    isAllowed && isReplacement && h("div", { class: "replaced", role: "alert", "data-key": "replaced" },
+      "This request has replaced the one that you were shown.", steeringButton("I have read it", "acknowledge", request, isSettled)),
+    h("div", { class: "actions", "data-key": "decide" },
+      steeringButton("Deny", "deny", request, isEnabled), steeringButton("Approve once", "approve", request, isEnabled, "primary")),
+  ];
+}
+
+handlers.set("interrupt", async (target) => {
+  const [shown, agent] = target.split(" ");
+  await post("interrupt", { target: agent, shown });
+  report("done", ["Interrupted ", name(agent)]);
+});
+
+for (const action of ["approve", "deny"]) {
+  handlers.set(action, async (target) => {
+    const [shown, agent] = target.split(" ");
+    // Set first, because the next request may be displayed before the response arrives.
+    const decided = Object.assign(displayed.request, { isDecided: true });
+    try {
+      await post(action, { target: agent, shown });
+    } catch (problem) {
+      decided.isDecided = false;
+      if (displayed.request !== decided) displayed.request.isReplacement = true;
+      throw problem;
+    }
+    report("done", [action === "approve" ? "Approved" : "Denied", " the request of ", name(agent)]);
+  });
+}
+
+handlers.set("acknowledge", () => (displayed.request.isReplacement = false));
+
+const confirmation = document.body.appendChild(h("dialog", { id: "confirm-stop", "aria-labelledby": "confirm-stop-title" }));
+
+handlers.set("confirm-stop", (gid) => {
+  const agent = state.agents.find((one) => one.gid === gid);
+  if (!agent) return;
+  const known = state.peek?.queued ?? (agent.host === state.daemon.host ? agent.waiting : null);
+  patch(confirmation,
+    h("h2", { id: "confirm-stop-title" }, "Stop ", name(agent.address), "?"),
+    h("p", {}, "This cannot be undone."),
+    h("ul", { "data-queued": known },
+      h("li", {}, "The agent leaves the fleet. If fleettrio started it, its process ends and its current turn is lost."),
+      h("li", {}, "Its inbox is deleted", known === 0 ? "." : known ? `, with ${count(known, "queued message")}.` : ", with any queued messages."),
+      h("li", {}, "A git worktree that was created for it is removed, unless it holds anything that exists only there.")),
+    h("div", { class: "actions" },
+      h("button", { type: "button", name: "keep", autofocus: true }, "Keep it"),
+      // The gid ensures that an agent that has taken over the name is not stopped instead.
+      h("button", { type: "button", class: "danger", "data-action": "stop", "data-target": `${gid}@${agent.host}` }, "Stop agent")));
+  confirmation.showModal();
+});
+confirmation.addEventListener("click", (event) => event.target.closest("button") && confirmation.close());
+window.addEventListener("hashchange", () => confirmation.close());
+
+handlers.set("stop", async (target) => {
+  report("pending", "Stopping the agent…");
+  const { state: outcome, reason, sentence } = await post("stop", { target });
+  if (["failed", "expired"].includes(outcome)) report("failed", problemText({ reason, message: "the agent was not stopped", hint: sentence }));
+  else if (outcome === "done") report("done", [h("strong", {}, "Stopped"), h("div", { class: "hint" }, withCode(sentence))]);
+  else report("partial", [h("strong", {}, "The stop is not confirmed yet"), h("div", { class: "hint" }, withCode(sentence))]);
+});
