@@ -7,6 +7,7 @@ The newest scripted input since the model's last output decides the response:
     REPLY word      call the reply tool with the name and id that the frame gives
     CALL name       make the tool call that the test stored under this name
     FAIL now        respond with HTTP 400
+    STALL word      stream the start of a message that contains this word, and never finish it
 
 Without a script it follows a frame's instruction to read more, or says "done".
 """
@@ -21,6 +22,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 RESULT = "result of a tool: "
+UNFINISHED = "unfinished"
 Json = dict[str, Any]
 
 
@@ -97,6 +99,11 @@ def responses(asked, said, tool, arguments):
         {"type": "response.output_item.done", "output_index": 0, "item": item},
         {"type": "response.completed", "response": whole},
     ]
+    if said.startswith(UNFINISHED):
+        events[1]["item"] = item | {"content": [], "status": "in_progress"}
+        events.insert(
+            2, {"type": "response.output_text.delta", "item_id": item["id"], "output_index": 0, "delta": said}
+        )
     return [(event["type"], event) for event in events]
 
 
@@ -120,7 +127,7 @@ def name(kind: str) -> str:
 
 
 APIS = {"/messages": anthropic, "/responses": responses, "/chat/completions": chat}
-SCRIPT = re.compile(r"(?:HOLD (\w+) )?(?:(SAY|REPLY|CALL) ([a-z]\w+)|(FAIL) now)")
+SCRIPT = re.compile(r"(?:HOLD (\w+) )?(?:(SAY|REPLY|CALL|STALL) ([a-z]\w+)|(FAIL) now)")
 REPLY = re.compile(r"(\w*fleet_reply)\(id\W+([0-9a-f]{8})")
 READ = re.compile(r"(\w*fleet_read)\(id\W+([0-9a-f]{8})(?:\W+offset=(\d+))?")
 
@@ -170,6 +177,8 @@ class Model(ThreadingHTTPServer):
             return None
         if verb == "SAY":
             return self.replies.get(word, word), "", {}
+        if verb == "STALL":
+            return f"{UNFINISHED}-{word}\n\nand\n", "", {}
         if verb == "CALL":
             return call(tools, *self.calls[word])
         if told := REPLY.search(text, scripts[-1].end()):
@@ -211,12 +220,16 @@ class Handler(BaseHTTPRequestHandler):
         for event, data in api(asked, *decision):
             lines += [f"event: {event}\n"] if event else []
             lines.append(f"data: {data if isinstance(data, str) else json.dumps(data)}\n\n")
-        self._answer("".join(lines).encode(), "text/event-stream")
+        data = "".join(lines).encode()
+        stalls_at = data.index(b"\n\n", data.index(UNFINISHED.encode())) + 2 if UNFINISHED in decision[0] else None
+        self._answer(data, "text/event-stream", stalls_at=stalls_at)
 
-    def _answer(self, data: bytes, kind: str, status: int = 200) -> None:
+    def _answer(self, data: bytes, kind: str, status: int = 200, stalls_at: int | None = None) -> None:
         self.send_response(status)
         self.send_header("content-type", kind)
         self.send_header("content-length", str(len(data)))
         self.end_headers()
         if self.command != "HEAD":
-            self.wfile.write(data)
+            self.wfile.write(data[:stalls_at])
+        if stalls_at:
+            self.rfile.read()  # until the client hangs up

@@ -306,6 +306,20 @@ class Herdr:
             raise HerdrError("terminal_changed", f"herdr's pane {agent.pane_id} now holds another terminal")
         return after
 
+    async def submit(self, agent: HerdrAgent, text: str) -> None:
+        """Paste and submit `text` without waiting for an effect."""
+        await self._call("agent.prompt", {"target": agent.pane_id, "text": text}, dict[str, Any])
+
+    async def send_key(self, agent: HerdrAgent, key: str) -> None:
+        """Press `Escape` or a control key such as `C-c`. herdr refuses if the agent is not in the foreground."""
+        name = "esc" if key == "Escape" else f"ctrl+{key[-1]}"
+        await self._call("agent.send_keys", {"target": agent.pane_id, "keys": [name]}, dict[str, Any])
+
+    async def history(self, agent: HerdrAgent, lines: int) -> str:
+        """Return the last `lines` lines of the agent's screen and scrollback."""
+        params = {"target": agent.pane_id, "source": "recent_unwrapped", "lines": lines, "format": "text"}
+        return (await self._call("agent.read", params, _Read)).read.text
+
     @staticmethod
     def fits(text: str) -> bool:
         """Return whether `text` is small enough for `prompt`."""

@@ -8,7 +8,7 @@ The driver works around the following behaviour of tmux (observed with 3.3a):
 - `paste-buffer -p` without `-r` turns line feeds into Enter. `send-keys -l` drops a trailing `;` and rejects long text,
   so text is loaded into a buffer from standard input.
 - With `synchronize-panes`, `send-keys` also types into the other panes of the window. `paste-buffer` never does, so a
-  synchronised pane gets Enter as an unbracketed paste of a carriage return.
+  synchronised pane gets a key as an unbracketed paste of its control character.
 - A pane whose input is disabled (`select-pane -d`) discards a paste with exit code 0.
 - In a locale other than UTF-8, the client prints `_` for non-ASCII characters unless it is given `-u`.
 - A dialog can open between reading the screen and pressing Enter, and Enter would answer it. Enter can therefore be
@@ -102,6 +102,13 @@ class Tmux:
         screen = await self.snapshot(pane, joined=True)
         return screen.lines if screen else None
 
+    async def history(self, pane: str, lines: int) -> str:
+        """Return the screen and up to `lines` lines of scrollback before it, or "" if the pane does not exist."""
+        # The scrollback of a full-screen program's pane holds only what was there before the program started.
+        screen = f"capture-pane -p -t {pane}"
+        result = await self._run("if-shell", "-F", "-t", pane, "#{alternate_on}", screen, f"{screen} -J -S -{lines}")
+        return result.stdout.decode("utf-8", "replace")
+
     async def snapshot(self, pane: str, *, joined: bool) -> Screen | None:
         """Read a pane's metadata and visible lines atomically. Return None if the pane does not exist.
 
@@ -133,14 +140,21 @@ class Tmux:
         return written
 
     async def send_enter(self, pane: str, form: EnterForm, shown: str = "") -> bool:
-        """Press Enter in this pane only, if `shown` (letters and digits) is on the screen.
+        """Press Enter in this pane only, if `shown` (letters, digits and slashes) is on the screen.
 
         Returns False if it was not pressed. Raises as `paste`.
         """
         test = f"#{{&&:{_WRITABLE},#{{C:{shown}}}}}" if shown else _WRITABLE
+        return await self._press(pane, form, ord("\r"), test)
+
+    async def send_key(self, pane: str, key: str) -> bool:
+        """Press `Escape` or a control key such as `C-c` in this pane only. Returns and raises as `send_enter`."""
+        return await self._press(pane, key, 0x1B if key == "Escape" else ord(key[-1]) & 0x1F, _WRITABLE)
+
+    async def _press(self, pane: str, key: str, byte: int, test: str) -> bool:
         name = _buffer_name()
-        as_paste = f'set-buffer -b {name} "\\r" ; paste-buffer -d -b {name} -t {pane}'
-        as_key = f"send-keys -t {pane} {form}"
+        as_paste = f'set-buffer -b {name} "\\{byte:03o}" ; paste-buffer -d -b {name} -t {pane}'
+        as_key = f"send-keys -t {pane} {key}"
         command = f"if-shell -F -t {pane} '#{{pane_synchronized}}' '{as_paste}' '{as_key}'"
         return await self._guarded(pane, command, test)
 

@@ -305,6 +305,16 @@ class HerdrServer:
             self._wait(agent, before, pane)
         return {"type": "agent_prompted", "agent": agent.info()}
 
+    def _agent_send_keys(self, params: Params) -> Params:
+        agent = self._find(params["target"])
+        for key in params["keys"]:
+            if not re.fullmatch(r"esc|ctrl\+[a-z]", key):
+                raise Refused("invalid_key", f"unsupported key {key}")
+            with self._lock:
+                agent.feed(b"\x1b" if key == "esc" else bytes([ord(key[-1]) & 0x1F]))
+                agent.composer.lone_escape()
+        return {"type": "ok"}
+
     def _wait(self, agent: HerdrAgentStandIn, before: int, pane: str) -> None:
         deadline = time.monotonic() + EFFECT_S
         while agent.seq == before and agent.status != "working" and time.monotonic() < deadline:

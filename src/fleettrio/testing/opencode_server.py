@@ -1,6 +1,7 @@
-"""A fake of the parts of opencode's HTTP server that delivery uses, served from threads on a free loopback port.
+"""A fake of the parts of opencode's HTTP server that fleettrio uses, served from threads on a free loopback port.
 
 A session is busy from a prompt until a status request has observed the turn or, if `hold` is set, until `finish`.
+As in opencode, `abort` drops the session's queued prompts and leaves its permission requests open.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ class OpencodeServer:
                 return 401, b""
             if path in self.odd:
                 return self.odd[path]
-            match method, path.strip("/").split("/"):
+            match method, path.partition("?")[0].strip("/").split("/"):
                 case "GET", ["session", "status"]:
                     return 200, json.dumps(self._status()).encode()
                 case "GET", ["permission"]:
@@ -72,6 +73,16 @@ class OpencodeServer:
                     return 200, json.dumps({"id": name}).encode()
                 case "POST", ["session", name, "prompt_async"] if name in self.sessions:
                     return self._prompt(name, json.loads(body))
+                case "POST", ["session", name, "abort"] if name in self.sessions:
+                    self.busy.pop(name, None)
+                    self.queue = [entry for entry in self.queue if entry[0] != name]
+                    return 200, b"true"
+                case "POST", ["permission", name, "reply"] if name in self.asking:
+                    self.asking.remove(name)
+                    return 200, b"true"
+                case "GET", ["session", name, "message"] if name in self.sessions:
+                    messages = [{"parts": [{"type": "text", "text": text}]} for text in self.turns]
+                    return 200, json.dumps(messages).encode()
             return 404, b"{}"
 
     def _status(self) -> dict[str, Any]:

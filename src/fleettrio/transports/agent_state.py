@@ -12,13 +12,15 @@ Rules:
 from __future__ import annotations
 
 import dataclasses
+import time
+from collections.abc import Callable
 from pathlib import Path
 
 import trio
 
 from fleettrio.ids import Gid, WallMs
 from fleettrio.transports.base import AgentState, NotReady
-from fleettrio.transports.session_files import Report, read_report
+from fleettrio.transports.session_files import InterruptWatch, Report, read_report
 
 __all__ = ("AgentStateTracker",)
 
@@ -48,6 +50,8 @@ class _Agent:
     tools_due: float = 0.0
     has_waiting_hook: bool = False
     """Whether a hook has connected to wait for a wake-up."""
+    interrupted: tuple[str, float] | None = None
+    """The turn that fleettrio has interrupted and the monotonic time, until the next hook takes note."""
 
 
 class AgentStateTracker:
@@ -175,6 +179,37 @@ class AgentStateTracker:
             return None
         agent.hook = agent.file
         return agent.file
+
+    def watch_turn_end(self, gid: Gid) -> Callable[[], bool]:
+        """Return a function that tells whether the harness has since recorded the end of the running turn.
+
+        Both block briefly to read the harness's files.
+        """
+        agent = self._agent(gid)
+        watch = InterruptWatch(agent.path, agent.session) if agent.path and agent.path.suffix == ".json" else None
+        was_busy = False
+
+        def has_ended() -> bool:
+            nonlocal was_busy
+            self.read_file(gid)
+            is_busy = self.reported_state(gid) in _BUSY
+            was_busy = was_busy or is_busy or (agent.hook is not None and agent.hook.state in _BUSY)
+            return (was_busy and not is_busy) or (watch is not None and watch.has_fired())
+
+        return has_ended
+
+    def record_interrupt(self, gid: Gid, turn: str, seen: AgentState, now: WallMs) -> None:
+        """Record that fleettrio has ended `turn`. The agent is idle unless a queued prompt has started the next one."""
+        agent = self._agent(gid)
+        agent.interrupted = (turn, time.monotonic())
+        if agent.hook is not None and seen is AgentState.IDLE and (agent.file is None or agent.file.state not in _BUSY):
+            agent.hook = Report(AgentState.IDLE, now)
+
+    def take_interrupt(self, gid: Gid) -> tuple[str, float] | None:
+        """Return, once, the turn that fleettrio has interrupted and the monotonic time at which it had ended."""
+        agent = self._agent(gid)
+        found, agent.interrupted = agent.interrupted, None
+        return found
 
     def forget(self, gid: Gid) -> None:
         self._agents.pop(gid, None)

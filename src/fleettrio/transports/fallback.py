@@ -13,11 +13,12 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
+from fleettrio.transports.steering import Interruptible, Observable, SteeringError
 
 __all__ = ("FallbackTransport",)
 
@@ -71,6 +72,23 @@ class FallbackTransport:
                 delivery = await transport.deliver(msgspec.structs.replace(reserved, generation=generation), text)
                 return msgspec.structs.replace(delivery, via=delivery.via or name)
         return Delivery.nothing("the reserved transport is no longer available for this agent")
+
+    async def output(self, lines: int) -> str:
+        """Return the output of the last transport that has any: a terminal shows more than an API, such as dialogs."""
+        for transport in reversed(self._transports):
+            if isinstance(transport, Observable) and (text := await transport.output(lines)):
+                return text
+        return ""
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """Interrupt through the first available transport that can."""
+        able = [transport for transport in self._transports if isinstance(transport, Interruptible)]
+        if not able:
+            raise SteeringError("not-interruptible", f"none of the transports {self.name} can interrupt a turn")
+        for transport in able:
+            if transport is able[-1] or await transport.state() is not AgentState.GONE:
+                await transport.interrupt(is_running)
+                return
 
     async def close(self) -> None:
         for transport in self._transports:

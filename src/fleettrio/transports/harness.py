@@ -49,6 +49,8 @@ _BORDER_ONLY = re.compile(r"[\s\u2500-\u259f]+")
 """Matches text made only of whitespace and box-drawing characters, which is a border rather than a draft."""
 
 _Seconds = Annotated[float, msgspec.Meta(gt=0, le=120)]
+_Key = Annotated[str, msgspec.Meta(pattern=r"^(Escape|C-[a-ik-ln-z]|)\Z")]
+"""`C-j` and `C-m` are Enter, which would approve a dialog."""
 
 
 class _File(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,6 +77,12 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     settle_s: _Seconds = 0.3
     echo_s: _Seconds = 5.0
     turn_s: _Seconds = 10.0
+    interrupt_key: _Key = ""
+    interrupt_confirm: list[str] = []
+    draft_hides_busy: bool = False
+    clear_key: _Key = ""
+    command_running: list[str] = []
+    stop_command: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9/]{0,80}\Z")] = ""
 
 
 class Harness(msgspec.Struct, frozen=True, kw_only=True):
@@ -118,6 +126,18 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     """How long to wait for the paste to appear in the composer."""
     turn_s: float
     """How long to wait for a turn to start after Enter."""
+    interrupt_key: str = ""
+    """The key that ends a turn: `Escape`, or a control key such as `C-c`. Empty if the program has none."""
+    interrupt_confirm: re.Pattern[str] | None = None
+    """Matches the program's request to press `interrupt_key` again."""
+    draft_hides_busy: bool = False
+    """Whether the program can be working without a busy indicator while the composer holds a draft."""
+    clear_key: str = ""
+    """The key that deletes a line of the composer, for a program that puts an interrupted prompt back there."""
+    command_running: re.Pattern[str] | None = None
+    """Matches the screen while a shell command is running that would survive an interrupt."""
+    stop_command: str = ""
+    """The program's own command that ends such shell commands."""
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -228,6 +248,12 @@ def parse_harness(name: str, data: bytes) -> Harness:
         settle_s=file.settle_s,
         echo_s=file.echo_s,
         turn_s=file.turn_s,
+        interrupt_key=file.interrupt_key,
+        interrupt_confirm=_compile(name, "interrupt_confirm", file.interrupt_confirm),
+        draft_hides_busy=file.draft_hides_busy,
+        clear_key=file.clear_key,
+        command_running=_compile(name, "command_running", file.command_running),
+        stop_command=file.stop_command,
     )
 
 

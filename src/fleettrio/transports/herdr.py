@@ -14,13 +14,18 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Callable
+
 import msgspec
 import trio
 
 from fleettrio.panes.herdr import Herdr, HerdrAgent, HerdrError, parse_herdr_target
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import Harness, not_ready, read_screen
+from fleettrio.transports.keys import KeyInterrupter, View
 from fleettrio.transports.nonces import PromptConfirmations
+from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("HerdrTransport",)
@@ -109,6 +114,43 @@ class HerdrTransport:
     async def close(self) -> None:
         """Do nothing: this transport holds no resources."""
 
+    async def output(self, lines: int) -> str:
+        with contextlib.suppress(HerdrError, SteeringError):
+            return (await self._herdr.history(await self._own_agent(), lines)).rstrip()
+        return ""
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """End the turn with the harness's keys (see `transports.keys`)."""
+        try:
+            await KeyInterrupter(self, self._harness, is_running).run()
+        except HerdrError as error:
+            raise SteeringError("not-interrupted", str(error)) from error
+
+    async def view(self) -> View:
+        agent = await self._own_agent()
+        screen = await self._herdr.snapshot(agent)
+        reading = read_screen(self._harness, screen)
+        # herdr's status lags behind the screen, so it counts only if the screen is not recognised.
+        state = _STATES.get(agent.agent_status, reading.state) if reading.state is AgentState.UNKNOWN else reading.state
+        obstacle = "the agent is still starting" if agent.launch_pending else ""
+        return View(state, reading.draft, "\n".join(screen.lines), obstacle)
+
+    async def send_key(self, key: str) -> bool:
+        await self._herdr.send_key(await self._own_agent(), key)
+        return True
+
+    async def send_command(self, command: str) -> None:
+        await self._herdr.submit(await self._own_agent(), command)
+
+    async def _own_agent(self) -> HerdrAgent:
+        agent = self._find_agent(await self._herdr.agents())
+        if agent is None or self._is_another_program(agent):
+            raise SteeringError("recipient-gone", "the agent no longer exists in herdr")
+        return agent
+
+    def _is_another_program(self, agent: HerdrAgent) -> bool:
+        return self._harness.bracketed_paste and agent.agent not in (None, self._harness.name)
+
     async def _confirm_by_hook(self, confirmed: trio.Event, why: str) -> Delivery:
         if self._confirmations is not None:
             with trio.move_on_after(HOOK_TIMEOUT_S):
@@ -126,7 +168,7 @@ class HerdrTransport:
             return NotReady(AgentState.GONE if is_gone else AgentState.UNKNOWN, str(error), gone=is_gone)
         if snapshot is None:
             return NotReady(AgentState.GONE, "the agent no longer exists in herdr", gone=True)
-        if self._harness.bracketed_paste and snapshot.agent.agent not in (None, self._harness.name):
+        if self._is_another_program(snapshot.agent):
             why = f"another program is running in the agent's terminal: {one_line(snapshot.agent.agent or '', 40)}"
             return NotReady(AgentState.GONE, why, gone=True)
         if snapshot.agent.launch_pending:

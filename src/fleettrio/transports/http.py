@@ -8,16 +8,18 @@
 3. `prompt_async` returns before the turn starts. The outcome is `submitted` only once the session is seen to be busy or
    the prompt hook reports the nonce.
 4. A 4xx status or a failed connection proves that no prompt was created. Any other failure gives `unconfirmed`.
+5. `abort` leaves the turn's permission requests open, and their dialog on the screen, so an interrupt rejects them.
 """
 
 from __future__ import annotations
 
 import base64
+import contextlib
 import re
 import weakref
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import h11
 import msgspec
@@ -25,6 +27,7 @@ import trio
 
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
+from fleettrio.transports.steering import SteeringError
 
 if TYPE_CHECKING:
     from fleettrio.transports.nonces import PromptConfirmations
@@ -37,6 +40,8 @@ _CHUNK_BYTES = 64 * 1024
 
 TURN_S: Final = 10.0
 POLL_S: Final = 0.05
+OUTPUT_MESSAGES: Final = (20, 2)
+"""How many messages `output` asks for, and how many if that response is too large."""
 USER, PASSWORD = "OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD"
 
 _LOOPBACK_HOSTS = ("127.0.0.1", "localhost", "::1")
@@ -116,6 +121,38 @@ class _Unavailable(FleetTrioError):
     """The server or session does not exist, or the server rejected the request."""
 
 
+class _ToolState(msgspec.Struct):
+    status: str = ""
+    input: dict[str, Any] = {}
+    output: str = ""
+
+
+class _Part(msgspec.Struct):
+    type: str
+    text: str = ""
+    tool: str = ""
+    state: _ToolState | None = None
+
+    def lines(self) -> str:
+        if self.state is None:
+            return self.text if self.type == "text" else ""
+        arguments = msgspec.json.encode(self.state.input).decode()
+        return f"{self.tool} {arguments} ({self.state.status})\n{self.state.output}"
+
+
+class _Message(msgspec.Struct):
+    parts: list[_Part]
+
+
+class _Permission(msgspec.Struct):
+    id: str
+    session: str = msgspec.field(name="sessionID")
+
+
+class _Session(msgspec.Struct):
+    parent: str | None = msgspec.field(name="parentID", default=None)
+
+
 def parse_api(api: str, session: str = "") -> tuple[str, int, str]:
     """Parse `http://127.0.0.1:4096/session/ID`, or a base URL plus `session`, into (host, port, session).
 
@@ -188,6 +225,44 @@ class HttpTransport:
 
     async def close(self) -> None:
         """Do nothing: this transport holds no resources."""
+
+    async def output(self, lines: int) -> str:
+        """Return the texts and tool calls of the session's latest messages."""
+        for limit in OUTPUT_MESSAGES:
+            with contextlib.suppress(_Unavailable, ResponseError, msgspec.ValidationError):
+                found = await self._request("GET", f"/session/{self._session}/message?limit={limit}")
+                parts = (part for message in msgspec.convert(found, list[_Message]) for part in message.parts)
+                return "\n".join(filter(None, (part.lines().strip() for part in parts)))
+        return ""
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """Abort the session's turn. A prompt that opencode has queued ends with it."""
+        try:
+            async with self._lock:
+                if not await self._is_busy() or not is_running():
+                    raise SteeringError("turn-over", "the turn has already ended")
+                await self._reject_permissions()  # first, because the plugin reports a reply as activity
+                await self._request("POST", f"/session/{self._session}/abort")
+                while await self._is_busy() and is_running():  # noqa: ASYNC110 - the server has to be polled
+                    await trio.sleep(POLL_S)
+                await self._reject_permissions()
+        except (_Unavailable, ResponseError, msgspec.ValidationError) as error:
+            raise SteeringError("not-interrupted", str(error)) from error
+
+    async def _is_busy(self) -> bool:
+        statuses = msgspec.convert(await self._request("GET", "/session/status"), dict[str, dict[str, Any]])
+        return statuses.get(self._session, {}).get("type") not in (None, "idle")
+
+    async def _reject_permissions(self) -> None:
+        """Reject the open requests of the session and of its subagents."""
+        for request in msgspec.convert(await self._request("GET", "/permission"), list[_Permission]):
+            with contextlib.suppress(_Unavailable):  # rejecting one request closes the others of its session
+                session: str | None = request.session
+                while session not in (None, self._session):
+                    found = await self._request("GET", f"/session/{quote(str(session), safe='')}")
+                    session = msgspec.convert(found, _Session).parent
+                if session:
+                    await self._request("POST", f"/permission/{quote(request.id, safe='')}/reply", {"reply": "reject"})
 
     async def _submit(self, reserved: Reserved, text: Text) -> Delivery:
         found = await self.reserve("now" if reserved.state is AgentState.WORKING else "idle")

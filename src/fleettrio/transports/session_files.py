@@ -5,6 +5,7 @@ Claude Code runs no hook at an interrupt, and Codex none after an API error. All
 
 from __future__ import annotations
 
+import glob
 import json
 import os
 import stat
@@ -17,9 +18,12 @@ import msgspec
 from fleettrio.ids import WallMs
 from fleettrio.transports.base import AgentState
 
-__all__ = ("Report", "find_status_file", "read_report", "read_tail")
+__all__ = ("InterruptWatch", "Report", "find_status_file", "read_report", "read_tail")
 
 _LIMIT = 512 * 1024
+_MARK = b'"[Request interrupted by user'
+_MAX_MARK_BYTES = 100
+"""Longer content only quotes the mark."""
 _STATES = {"idle": AgentState.IDLE, "busy": AgentState.WORKING, "waiting": AgentState.BLOCKED}
 
 
@@ -43,6 +47,39 @@ class _Payload(msgspec.Struct):
 class _RolloutLine(msgspec.Struct):
     timestamp: datetime
     payload: _Payload
+
+
+class _UserLine(msgspec.Struct):
+    type: str
+    message: dict[str, msgspec.Raw]
+    is_subagent: bool = msgspec.field(name="isSidechain", default=False)
+
+
+class InterruptWatch:
+    """Detects a new interrupt in the transcript that belongs to Claude Code's `status_file`.
+
+    Nothing else records the interrupt if a queued prompt starts the next turn at once.
+    """
+
+    def __init__(self, status_file: Path, session: str) -> None:
+        found = glob.glob(f"{glob.escape(str(status_file.parent.parent))}/projects/*/{glob.escape(session)}.jsonl")
+        self._path = found[0] if found else ""
+        self._earlier = self._interrupts()
+
+    def has_fired(self) -> bool:
+        return bool(self._interrupts() - self._earlier)
+
+    def _interrupts(self) -> set[bytes]:
+        return {line for line in read_tail(self._path, _LIMIT).split(b"\n") if _MARK in line and _is_interrupt(line)}
+
+
+def _is_interrupt(data: bytes) -> bool:
+    try:
+        line = msgspec.json.decode(data, type=_UserLine)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return False
+    content = bytes(line.message.get("content", b""))
+    return line.type == "user" and not line.is_subagent and _MARK in content and len(content) < _MAX_MARK_BYTES
 
 
 def find_status_file(transcript: str, pid: int, candidates: Iterable[int]) -> Path | None:

@@ -28,7 +28,7 @@ import os
 import re
 import weakref
 from collections.abc import Callable
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 import msgspec
 import trio
@@ -39,9 +39,18 @@ from fleettrio.panes.terminal import EnterForm, Screen, TerminalError
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import Harness, Reading, not_ready, read_screen
+from fleettrio.transports.keys import KeyInterrupter, View
 from fleettrio.transports.nonces import PromptConfirmations
+from fleettrio.transports.steering import SteeringError
 
-__all__ = ("Terminal", "TerminalSnapshot", "TerminalTransport", "enter_blocked_reason", "interpret_screen")
+__all__ = (
+    "SteerableTerminal",
+    "Terminal",
+    "TerminalSnapshot",
+    "TerminalTransport",
+    "enter_blocked_reason",
+    "interpret_screen",
+)
 
 FIRST_POLL_S, POLL_S = 0.003, 0.05
 """The shortest and the longest polling interval. Taking a snapshot costs about as long as the shortest."""
@@ -162,6 +171,17 @@ class Terminal(Protocol):
         """Press Enter and return whether it was pressed. If possible, do so only while `shown` is on the screen."""
 
 
+@runtime_checkable
+class SteerableTerminal(Terminal, Protocol):
+    """A terminal whose agent can be interrupted, and whose scrollback can be read."""
+
+    async def send_key(self, key: str) -> bool:
+        """Press `Escape` or a control key such as `C-c`, and return whether it was pressed."""
+
+    async def history(self, lines: int) -> str:
+        """Return the screen, after up to `lines` lines of scrollback."""
+
+
 class TerminalTransport:
     """A transport called `name` that types into `terminal`, where `harness` runs.
 
@@ -222,6 +242,47 @@ class TerminalTransport:
 
     async def close(self) -> None:
         """Do nothing: this transport holds no resources."""
+
+    async def output(self, lines: int) -> str:
+        """Return the agent's screen. A terminal that another program has taken over shows nothing of the agent."""
+        with contextlib.suppress(TerminalError):
+            snapshot = await self._snapshot()
+            if snapshot is None or self._check_ready(snapshot, "now").state is AgentState.GONE:
+                return ""
+            if not snapshot.is_in_front:
+                return ""
+            if isinstance(self._terminal, SteerableTerminal):
+                return (await self._terminal.history(lines)).rstrip()
+            return "\n".join(snapshot.screen.lines).rstrip()
+        return ""
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """End the turn with the harness's keys (see `transports.keys`)."""
+        async with self._lock:
+            try:
+                await KeyInterrupter(self, self._harness, is_running).run()
+            except TerminalError as error:
+                raise SteeringError("not-interrupted", str(error)) from error
+
+    async def view(self) -> View:
+        snapshot = await self._snapshot()
+        found = self._check_ready(snapshot, "now")
+        why = found.why if isinstance(found, NotReady) else ""
+        if snapshot is None or found.state is AgentState.GONE:
+            raise SteeringError("recipient-gone", why)
+        obstacle = why if snapshot.at_shell_prompt or not snapshot.is_open else ""
+        if snapshot.takes_lines and self._harness.interrupt_key == "Escape":
+            obstacle = obstacle or "the program reads whole lines, so Escape would become part of its next input"
+        return View(snapshot.reading.state, snapshot.reading.draft, "\n".join(snapshot.screen.lines), obstacle)
+
+    async def send_key(self, key: str) -> bool:
+        if not isinstance(self._terminal, SteerableTerminal):
+            raise SteeringError("not-interruptible", f"the {self.name} transport cannot press keys")
+        return await self._terminal.send_key(key)
+
+    async def send_command(self, command: str) -> None:
+        if await self._terminal.paste(command.encode(), framed=self._harness.bracketed_paste):
+            await self._submit(command, trio.Event(), mid_turn=False)
 
     async def _paste_and_submit(self, text: Text, snapshot: TerminalSnapshot) -> Delivery:
         send_body = self._accepts_body(text, snapshot)

@@ -48,3 +48,9 @@ class _PaneTerminal:
 
     async def press(self, form: EnterForm, shown: str) -> bool:
         return await self._tmux.send_enter(self._pane, form, shown)
+
+    async def send_key(self, key: str) -> bool:
+        return await self._tmux.send_key(self._pane, key)
+
+    async def history(self, lines: int) -> str:
+        return await self._tmux.history(self._pane, lines)

@@ -4,10 +4,10 @@ A bracketed paste is one piece of text, Enter submits, and a typed line feed add
 does not enable bracketed paste and every line ending submits, as in any line-oriented program.
 
 While a dialog is open, pasted text is lost and Enter approves. While the agent is working, Enter queues the text.
-SIGUSR1 opens a dialog, SIGURG starts work, and SIGUSR2 ends the work or closes the dialog.
+SIGUSR1 opens a dialog, SIGURG starts work, and SIGUSR2 ends the work or closes the dialog. Escape interrupts.
 
 The log has one JSON object per line, whose `event` is `turn` (with `text`), `queued`, `ignored` (an Enter), `lost` (a
-paste), `allowed`, `draft` (with `text`, on every change), `begun` or `ended`. Text is logged losslessly:
+paste), `allowed`, `interrupted`, `draft` (with `text`, on every change), `begun` or `ended`. Text is logged losslessly:
 `text.encode("utf-8", "surrogateescape")` recovers the bytes. FILE.raw records every byte read from the terminal.
 """
 
@@ -29,6 +29,8 @@ from typing import BinaryIO
 PASTE_BEGIN, PASTE_END = b"\x1b[200~", b"\x1b[201~"
 NAMED_ENTER = b"\x1b[13u"
 """The extended key code that some terminals send for Enter. This program ignores it."""
+ESCAPE_S = 0.05
+"""An escape byte counts as the Escape key if no input follows it within this time."""
 RULE = "─" * 40
 SHOWN_LINES = 6
 FOLDED_ABOVE = 12
@@ -78,6 +80,21 @@ class Composer:
                 return
             self._pending = self._pending[match.end() :]
             self._key(match[0])
+
+    @property
+    def may_be_escape(self) -> bool:
+        return self._pending == b"\x1b"
+
+    def lone_escape(self) -> None:
+        """Treat a pending escape byte as the Escape key. Call this when no further input has followed it."""
+        if self.may_be_escape:
+            self._pending = b""
+            self._interrupt()
+
+    def _interrupt(self) -> None:
+        if self.mode != "idle":
+            self.note("interrupted")
+            self.rest()
 
     def note_draft(self) -> None:
         """Log the contents of the input box if they have changed."""
@@ -162,7 +179,9 @@ def run(composer: Composer, wake: int) -> None:
     """Run until the end of input. Signal numbers arrive through the pipe `wake`."""
     while True:
         paint(composer.screen())
-        ready, _, _ = select.select([0, wake], [], [])
+        ready, _, _ = select.select([0, wake], [], [], ESCAPE_S if composer.may_be_escape else None)
+        if not ready:
+            composer.lone_escape()
         if wake in ready:
             for number in os.read(wake, 64):
                 if number == signal.SIGUSR1:

@@ -9,6 +9,7 @@ Events can arrive late, out of order or not at all. Rules:
    hook of the same turn ran.
 4. Claude Code reports a prompt when it is queued, under the running turn's id. The prompt joins that turn at its next
    tool result. Otherwise it starts the next turn, for which no prompt hook runs.
+5. Once fleettrio has interrupted a turn, its events are late and give no answer. Only a newer prompt reopens it.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ class _Turn:
     prompted_at: float = 0.0
     is_typed: bool = False
     end: HookEvent | None = None
+    interrupted_at: float | None = None
     returned: list[MsgId] = dataclasses.field(default_factory=list)
     """Messages that its hooks returned, until a later hook confirms them."""
 
@@ -79,6 +81,11 @@ class TurnTracker:
         for turn in self._turns.values():
             turn.returned.clear()
 
+    def interrupted(self, name: str, at: float) -> None:
+        """Record that fleettrio had ended the turn `name` by the monotonic time `at`."""
+        if turn := self._turns.get(name):
+            turn.interrupted_at = at
+
     def observe(
         self, event: HookEvent, at: float, ids: tuple[MsgId, ...] = (), *, queues: bool = False, mid_turn: bool = False
     ) -> Step:
@@ -89,6 +96,10 @@ class TurnTracker:
         """
         is_prompt = event.kind is EventType.PROMPT
         name = event.turn or (self._turn if mid_turn or not is_prompt else "") or f"@{at}"
+        if event.kind in _TURN_EVENTS and (old := self._turns.get(name)) and old.interrupted_at is not None:
+            if not is_prompt or at < old.interrupted_at:
+                return Step(name, is_late=True, events=[HookDeliveryObserved(self._gid, ids, "")] if ids else [])
+            del self._turns[name]
         step = Step(name, self._is_late(event, name, at))
         if not step.is_late:
             self._newest = at

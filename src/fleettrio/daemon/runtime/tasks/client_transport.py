@@ -5,16 +5,19 @@ Rules:
 2. After a task was submitted, the next message waits for the prompt hook: the screen may still look idle.
 3. An idle client whose screen shows no composer for `UNRECOGNISED_S` is reported, with its version. Nothing is typed
    into it. It is then reached by its harness's fallback transport, or by its waiting hook (`api.hooks`).
+4. An interrupt waits for the turn's prompt hook, which would otherwise report work afterwards. The client's own records
+   show the end of the turn, even if a queued prompt keeps the screen busy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 import trio
 
 from fleettrio.core.agents.replies import GRACE_S
+from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import ConfigError
@@ -24,11 +27,13 @@ from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, 
 from fleettrio.transports.client_program import client_environment, client_version
 from fleettrio.transports.codex_queue import CodexQueue
 from fleettrio.transports.factory import WITHOUT_TERMINAL
+from fleettrio.transports.steering import Interruptible, Observable, SteeringError
 
 __all__ = ("ClientTransport", "awaits_tools", "is_client")
 
 UNRECOGNISED_S = 2.0
 POLL_S = 3.0
+PROMPT_HOOK_S = 2.0
 _FALLBACKS = {CodexQueue.name: CodexQueue}
 
 
@@ -82,6 +87,28 @@ class ClientTransport:
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
         done = await self._chosen.deliver(reserved, text)
         return msgspec.structs.replace(done, via=done.via or self._chosen.name)
+
+    async def output(self, lines: int) -> str:
+        return await self._terminal.output(lines) if isinstance(self._terminal, Observable) else ""
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """End the turn through the terminal, and report the agent's new state, for which no hook may run."""
+        gid, states, executor = self._entity.gid, self._states, self._executor
+        if not isinstance(self._terminal, Interruptible):
+            raise SteeringError("not-interruptible", f"the {self.name} transport cannot interrupt a turn")
+        with trio.move_on_after(PROMPT_HOOK_S):
+            while is_running() and self._awaits_prompt_hook() and not states.not_ready(gid, "idle"):
+                await states.wait_for_hook()
+        turn = executor.gateway.current_turn(gid)
+        has_ended = await trio.to_thread.run_sync(states.watch_turn_end, gid)
+        await self._terminal.interrupt(lambda: is_running() and not has_ended())
+        seen = await self._terminal.state()
+        await states.refresh_file(gid)
+        if executor.gateway.current_turn(gid) not in ("", turn):  # a queued prompt has started the next turn
+            seen = AgentState.WORKING
+        states.record_interrupt(gid, turn, seen, executor.clock.now().wall)
+        if states.resolve(gid, seen, executor.clock.now().wall) is AgentState.IDLE:
+            await executor.handle(AgentSeen(gid, "idle", observed=True))
 
     async def close(self) -> None:
         self._states.set_screen_problem(self._entity.gid, "")
