@@ -54,6 +54,7 @@ class Gateway:
         self.leads = components.leads
         self.coordination = components.coordination
         self.pauses = components.pauses
+        self.turns = components.turns
         self.spawns = components.spawns
         self.scheduler = components.scheduler
         self.pools = components.pools
@@ -231,6 +232,10 @@ class Gateway:
         """Return the delivered tasks that are not bound to a turn yet."""
         return self.components.replies.unbound(gid)
 
+    def may_stop(self, host: HostId, gid: Gid) -> bool:
+        """Return whether `host` may stop a local agent."""
+        return self.components.stops.is_authorised(host, gid)
+
     # --- handler tables
 
     def _handlers(self) -> Handlers:
@@ -285,6 +290,7 @@ class Gateway:
             self.components.rpc.handlers,
             self.components.dead_letters.handlers,
             self.components.traces.handlers,
+            self.components.steering.handlers,
             self.components.failures.handlers,
             self.components.operator_activity.handlers,
             self.components.nudges.handlers,
@@ -316,6 +322,7 @@ class Gateway:
             self.components.bridge.timer_handlers,
             self.components.directories.timer_handlers,
             self.components.traces.timer_handlers,
+            self.components.steering.timer_handlers,
             self.coordination.timer_handlers,
             self.components.claim_gate.timer_handlers,
             self.scheduler.timer_handlers,

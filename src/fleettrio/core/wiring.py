@@ -14,7 +14,9 @@ from fleettrio.core.agents.registry import AgentRegistry
 from fleettrio.core.agents.replies import AutoReplier, ReplyTracker
 from fleettrio.core.agents.spawn import Spawns
 from fleettrio.core.agents.spawn_client import SpawnClient
+from fleettrio.core.agents.steering import Steering
 from fleettrio.core.agents.stop import Stops
+from fleettrio.core.agents.turns import Turns
 from fleettrio.core.asks.asker import Asker, PendingAsks
 from fleettrio.core.asks.long_poll import LongPolls
 from fleettrio.core.asks.responder import Responder
@@ -116,6 +118,7 @@ class Components:
             check_expiry,
             self.trust.check,
             self.pauses.check,
+            self.steering.check,
             self.loop_guard.check,
             self.files.receiver.check,
             self.inbox.drift_checks.check,
@@ -269,13 +272,26 @@ class Components:
         self.auto_replier = AutoReplier(
             me, self.roster, self.links, self.outbox, self.inbox, self.backlog, self.depths, settings.body_limit
         )
+        self.turns = Turns(settings.epoch, self.inbox.push_delivery.current_injection)
         self.replies = ReplyTracker(
             self.ledger,
             self.receipts,
             self.timers,
+            self.turns,
             reply_mode=self.spawns.reply_mode,
             confirm_polled=self.inbox.hook_delivery.on_turn_ended,
             auto_reply=self.auto_replier.send,
+        )
+        self.steering = Steering(
+            me,
+            self.roster,
+            self.links,
+            self.immediate,
+            self.inbox,
+            self.turns,
+            self.replies,
+            self.timers,
+            fleet=lambda: self.trust.fleet,
         )
 
     def _build_files(self, settings: Settings) -> None:
@@ -541,6 +557,8 @@ class Components:
                 Kind.RPC: self.rpc.arrive,
                 Kind.TRACE: self.traces.on_trace,
                 Kind.TRACED: self.traces.on_traced,
+                Kind.STEER: self.steering.on_request,
+                Kind.STEERED: self.steering.on_response,
                 Kind.WANT: self.files.sender.on_want,
                 Kind.NO_FILES: self.files.receiver.on_no_files,
             },

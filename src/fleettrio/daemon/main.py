@@ -30,6 +30,7 @@ from fleettrio._util.observe import get_logger, set_up_log
 from fleettrio.bridge.amq.root import Root
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
+from fleettrio.core.agents import steering
 from fleettrio.core.control import pause
 from fleettrio.core.fleet import encryption, epochs
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
@@ -74,6 +75,7 @@ from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
 from fleettrio.daemon.runtime.tasks.pruning import run_pruning
 from fleettrio.daemon.runtime.tasks.stall_watch import watch_stalls
+from fleettrio.daemon.runtime.tasks.steering import run_steering
 from fleettrio.daemon.runtime.tasks.store_reads import run_reads
 from fleettrio.daemon.runtime.tasks.sweep import run_sweep
 from fleettrio.daemon.store.files.blobs import Blobs
@@ -145,6 +147,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         launch_send, launch_recv = trio.open_memory_channel[do.Launch | do.EndAgent](LAUNCH_CAPACITY)
         drift_send, drift_recv = trio.open_memory_channel[do.CheckDrift](DRIFT_CAPACITY)
         notify_send, notify_recv = trio.open_memory_channel[do.Notify](NOTIFY_CAPACITY)
+        steer_send, steer_recv = trio.open_memory_channel[do.Steer](steering.MAX_JOBS)
         stall_detector = StallDetector(stall_limit(config.broker_section.heartbeat_s))
         token = read_operator_token(config.paths) or ""
         executor = Executor(
@@ -156,6 +159,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             drift_checks=drift_send,
             launches=launch_send,
             notifications=notify_send if config.notify.is_on else None,
+            steering=steer_send,
             files=_file_task(config, gateway, clock, token),
             stall_detector=stall_detector,
             agent_states=AgentStateTracker(config.clients.tools_wait_s),
@@ -181,9 +185,8 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
             await local.start(watch_session_files, executor)
             await local.start(_run_agents, watch_recv, executor, environments, token)
-            launcher = Launcher(config.paths, env)
-            launches = LaunchRunner(launcher, {each.name: each for each in config.profiles}, executor, env, token)
-            local.start_soon(_run_launches, launch_recv, launches)
+            local.start_soon(run_steering, steer_recv, executor, config.paths)
+            launcher = _start_launches(local, launch_recv, config, executor, env, token)
             _start_store_upkeep(local, store, clock, config)
             local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
@@ -224,6 +227,19 @@ async def _start_drift(
 ) -> None:
     nursery.start_soon(run_root_walks, executor)
     await nursery.start(run_drift_checks, checks, executor)
+
+
+def _start_launches(
+    nursery: trio.Nursery,
+    actions: trio.MemoryReceiveChannel[do.Launch | do.EndAgent],
+    config: Config,
+    executor: Executor,
+    env: Mapping[str, str],
+    token: str,
+) -> Launcher:
+    launcher, profiles = Launcher(config.paths, env), {each.name: each for each in config.profiles}
+    nursery.start_soon(_run_launches, actions, LaunchRunner(launcher, profiles, executor, env, token))
+    return launcher
 
 
 def _start_store_upkeep(nursery: trio.Nursery, store: Store, clock: SystemClock, config: Config) -> None:

@@ -28,7 +28,8 @@ import trio
 
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
-from fleettrio.transports.process import open_output
+from fleettrio.transports.process import TAIL_BYTES, open_output
+from fleettrio.transports.steering import read_tail
 
 __all__ = ("ChildProcess", "OutputOverflow")
 
@@ -189,6 +190,11 @@ class ChildProcess:
             if is_read and not self.in_turn and self._offset > TRUNCATE_ABOVE_BYTES:
                 os.truncate(self._output, 0)
                 self._offset = 0
+
+    def tails(self) -> tuple[list[bytes], bytes]:
+        """Return the last whole lines of the child's output, and the end of its standard error. Blocks."""
+        output = read_tail(self._output, _CHUNK_BYTES)
+        return output.splitlines()[len(output) == _CHUNK_BYTES :], read_tail(self._folder / "err", TAIL_BYTES)
 
     async def end(self) -> None:
         """Terminate the child and its session with `panes.processes.end_process`. If cancelled, it may keep running."""

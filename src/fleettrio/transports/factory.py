@@ -23,7 +23,8 @@ from fleettrio.transports.http import HttpTransport
 from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.plugins import open_plugin
 from fleettrio.transports.process import ProcessTransport
-from fleettrio.transports.stream import StreamTransport, dialect_of
+from fleettrio.transports.stream import StreamTransport
+from fleettrio.transports.text.stream_dialects import dialect_of
 from fleettrio.transports.tmux import TmuxTransport
 
 __all__ = (

@@ -6,6 +6,7 @@
    it. A thread reaps it, which avoids zombies without needing a task. The next daemon finds it by a pid file.
 4. The outcome is `submitted` once the command has read the message or exited with code 0. If it started but did
    neither, the outcome is `unconfirmed`.
+5. An interrupt ends the command and every process in its session.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
@@ -27,9 +28,10 @@ import trio
 
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio.errors import ConfigError
-from fleettrio.panes.processes import Process, process_of
+from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
+from fleettrio.transports.steering import SteeringError, read_tail
 
 __all__ = ("ProcessTransport", "find_program", "limit_output", "open_output")
 
@@ -39,6 +41,7 @@ POLL_S = 0.02
 WATCH_S = 0.25
 OUTPUT_LIMIT = 4 * 1024 * 1024
 """Size in bytes above which the output file is truncated."""
+TAIL_BYTES = 64 * 1024
 
 
 def find_program(program: str, cwd: str, path: str | None) -> str | None:
@@ -74,6 +77,7 @@ class ProcessTransport:
         self._read_bound_s = read_bound_s
         self._running: subprocess.Popen[bytes] | None = None
         self._runs = 0
+        self._is_ending = False
         self._pid_file = output and output.with_suffix(".pid")
         self._inherited = _read_pid_file(self._pid_file) if self._pid_file else None
         """The command that an earlier daemon started last."""
@@ -109,7 +113,26 @@ class ProcessTransport:
     async def close(self) -> None:
         """Do nothing: a running command is left to finish."""
 
+    async def output(self, lines: int) -> str:
+        """Return the end of the output file, which the runs share."""
+        tail = await trio.to_thread.run_sync(read_tail, self._output, TAIL_BYTES) if self._output else b""
+        return tail.decode("utf-8", "replace")
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """End the running command. The agent counts as working until its children have exited too."""
+        is_current = is_running() and self._is_running()
+        process = (self._inherited or (self._running and process_of(self._running.pid))) if is_current else None
+        if not process:
+            raise SteeringError("turn-over", "its command has already exited")
+        self._is_ending = True
+        try:
+            await end_process(process)
+        finally:
+            self._is_ending = False
+
     def _is_running(self) -> bool:
+        if self._is_ending:
+            return True
         if self._inherited is not None and not self._inherited.is_alive:
             self._inherited = None
         return self._inherited is not None or (self._running is not None and self._running.poll() is None)

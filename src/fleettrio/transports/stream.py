@@ -8,25 +8,16 @@
    until the restart. The restart delay doubles with each exit in quick succession, up to a minute.
 4. The program outlives the daemon (see `transports.child_process`). It is terminated when the agent is detached or its
    command changes.
-
-There are two dialects, both with one JSON object per line. `stream-json` is that of `claude -p --input-format
-stream-json --output-format stream-json --verbose`. `lines` is for custom scripts:
-
-    stdin   {"type": "message", "id": "9c41d2aa", "text": "the framed message"}
-    stdout  {"type": "began"}                             the turn has started (optional)
-            {"type": "result", "text": "final output"}    the turn has ended; `"error": true` marks a failure
-
-All other output is ignored.
+5. An interrupt asks the program to end its turn. If it does not support that, or takes longer than `GRACE_S`, it is
+   terminated and restarted.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping, Sequence
+import contextlib
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol
 
-import msgspec
 import trio
 
 from fleettrio._util.observe import get_logger
@@ -35,93 +26,23 @@ from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.child_process import ChildProcess, OutputOverflow
 from fleettrio.transports.process import find_program
+from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.text.stream_dialects import STREAM_JSON, Dialect, TurnStarted
 
-__all__ = ("LINES", "STREAM_JSON", "Dialect", "StreamTransport", "TurnStarted", "dialect_of")
-
-MAX_RESULT_CHARS = 48 * 1024
-"""Longer final output is cut from the front, because its end usually contains the conclusion."""
+__all__ = ("StreamTransport",)
 
 TURN_S = 10.0
 """How long to wait for a sign that the program has accepted a message."""
 MIN_RESTART_DELAY_S, MAX_RESTART_DELAY_S = 1.0, 60.0
 POLL_S = 0.02
+GRACE_S = 3.0
+REPEAT_S = 0.5
+"""Claude Code acknowledges but ignores an interrupt that arrives before its turn has started."""
+_MAX_DESCRIBED_LINES = 1_000
 _MAX_FINISHED_TURNS = 64
 """Maximum number of finished turns kept until `turns_over` collects them."""
 
 log = get_logger("stream")
-
-
-class TurnStarted(msgspec.Struct, frozen=True):
-    """The program reported that a turn has started or is in progress."""
-
-
-class Dialect(Protocol):
-    """The line protocol that a program uses on its standard input and output."""
-
-    def encode(self, text: Text) -> bytes:
-        """Encode a message as one input line."""
-
-    def decode(self, line: bytes) -> TurnStarted | Turn | None:
-        """Parse one output line, returning None if it is irrelevant. Never raises."""
-
-
-class _Lines:
-    def encode(self, text: Text) -> bytes:
-        return _encode_line({"type": "message", "id": text.short_id, "text": text.framed})
-
-    def decode(self, line: bytes) -> TurnStarted | Turn | None:
-        event = _parse_object(line)
-        match event.get("type"):
-            case "began":
-                return TurnStarted()
-            case "result":
-                return _turn(event.get("text"), failed=event.get("error", False))
-        return None
-
-
-class _StreamJson:
-    def encode(self, text: Text) -> bytes:
-        content = [{"type": "text", "text": text.framed}]
-        return _encode_line({"type": "user", "message": {"role": "user", "content": content}})
-
-    def decode(self, line: bytes) -> TurnStarted | Turn | None:
-        event = _parse_object(line)
-        match event.get("type"):
-            case "result":
-                return _turn(event.get("result"), failed=event.get("is_error", False))
-            case "system" | "assistant" | "user" | "stream_event":
-                return TurnStarted()
-        return None
-
-
-LINES: Dialect = _Lines()
-STREAM_JSON: Dialect = _StreamJson()
-
-
-def dialect_of(name: str) -> Dialect:
-    """Return the dialect selected by the `stream` key of a harness file."""
-    return STREAM_JSON if name == "stream-json" else LINES
-
-
-def _encode_line(message: object) -> bytes:
-    return json.dumps(message, ensure_ascii=False).encode() + b"\n"
-
-
-def _parse_object(line: bytes) -> dict[str, Any]:
-    """Parse a line as a JSON object, tolerating lone surrogates. Return {} for anything else."""
-    try:
-        event = json.loads(line)
-    except (ValueError, RecursionError):
-        return {}
-    return event if isinstance(event, dict) else {}
-
-
-def _turn(output: object, *, failed: object) -> Turn:
-    text = output if isinstance(output, str) else ""
-    is_malformed = output is not None and not isinstance(output, str)
-    return Turn(
-        text[-MAX_RESULT_CHARS:].encode("utf-8", "replace") or None, "error" if failed or is_malformed else "done"
-    )
 
 
 class StreamTransport:
@@ -151,6 +72,10 @@ class StreamTransport:
         self._started_at = float("-inf")
         self._restart_delay_s, self._not_before = MIN_RESTART_DELAY_S, float("-inf")
         self._began = False
+        self._accepts_interrupt = dialect is STREAM_JSON
+        self._is_writing = self._is_interrupting = self._is_ending = False
+        self._last_end = ""
+        """How the latest turn ended."""
 
     async def state(self) -> AgentState:
         """Process new output and return the agent's state, starting the program if it is not running."""
@@ -179,14 +104,17 @@ class StreamTransport:
             self._child.begin_turn()
         except OSError as error:
             return Delivery.nothing(f"cannot write the program's state file: {error.strerror}")
-        self._began = False
+        self._began, self._accepts_interrupt = False, self._dialect is STREAM_JSON
         written = False
         with trio.move_on_after(self._turn_s):
             try:
+                self._is_writing = True
                 await self._child.write_line(self._dialect.encode(text))
                 written = True
             except OSError as error:
                 return Delivery.unconfirmed(f"the program exited during delivery: {error.strerror}")
+            finally:
+                self._is_writing = False
             return await self._await_turn()
         failure = "was sent the message but did not start a turn" if written else "did not read the message"
         return Delivery.unconfirmed(f"the program {failure} within {self._turn_s:g} s")
@@ -194,6 +122,43 @@ class StreamTransport:
     def turns_over(self) -> list[Turn]:
         finished, self._finished = self._finished, []
         return finished
+
+    async def output(self, lines: int) -> str:
+        """Return the program's recent output in readable form, followed by the end of its standard error."""
+        output, errors = await trio.to_thread.run_sync(self._child.tails)
+        described = [text for line in output[-_MAX_DESCRIBED_LINES:] if (text := self._dialect.describe(line))]
+        if errors.strip():
+            last_errors = errors.decode("utf-8", "replace").splitlines()[-(lines // 4 + 1 if described else lines) :]
+            described += ["[standard error]", *last_errors]
+        return "\n".join(described)
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """End the turn. One that completes before the program sees the request keeps its result."""
+        await self._poll_output()
+        if not (is_running() and self._child.in_turn):
+            raise SteeringError("turn-over", "its turn has already ended")
+        self._is_interrupting = True
+        try:
+            if self._accepts_interrupt:
+                with trio.move_on_after(GRACE_S), contextlib.suppress(OSError):
+                    await self._request_interrupt()
+            if self._child.in_turn:
+                self._is_ending, self._was_alive = True, False  # not a crash, so the restart is not delayed
+                self._end_turn(Turn(None, "error"))
+                await self._child.end()
+        finally:
+            self._is_interrupting = self._is_ending = False
+        if self._last_end != "interrupt":
+            raise SteeringError("turn-over", "its turn has already ended")
+
+    async def _request_interrupt(self) -> None:
+        due = trio.current_time()
+        while self._child.in_turn and self._child.is_alive:
+            if trio.current_time() >= due and not self._is_writing:
+                due = trio.current_time() + REPEAT_S
+                await self._child.write_line(self._dialect.encode_interrupt())
+            await trio.sleep(POLL_S)
+            await self._poll_output()
 
     async def end(self) -> None:
         """Terminate the program and delete its files."""
@@ -217,6 +182,8 @@ class StreamTransport:
 
     async def _check_ready(self) -> Reserved | NotReady:
         await self._poll_output()
+        if self._is_ending:
+            return NotReady(AgentState.WORKING, "the agent's program is being terminated")
         if not self._child.is_alive:
             return self._restart()
         self._was_alive = True
@@ -266,10 +233,9 @@ class StreamTransport:
                     case Turn() as turn:
                         if self._child.in_turn:
                             self._end_turn(turn)
-                    case None:
-                        continue
-                    case _:
+                    case TurnStarted(is_interruptible):
                         self._began = True
+                        self._accepts_interrupt |= is_interruptible
         except OutputOverflow:
             return False
         except OSError as error:
@@ -281,4 +247,7 @@ class StreamTransport:
             self._child.end_turn()
         except OSError as error:  # harmless: the next daemon would merely process the end of this turn again
             log.warning("cannot save the program's state", program=self._program, problem=str(error))
+        if self._is_interrupting and turn.how == "error":
+            turn = Turn(None, "interrupt")
+        self._last_end = turn.how
         self._finished = [*self._finished, turn][-_MAX_FINISHED_TURNS:]

@@ -50,6 +50,8 @@ _UNRESTRICTED_KINDS = RECEIPT_KINDS | {
     Kind.RECALL,
     Kind.WANT,
     Kind.NO_FILES,
+    Kind.STEER,
+    Kind.STEERED,
 }
 """Kinds that every trusted host may send. Whether it is a party to the message concerned is checked elsewhere."""
 _GRANT_OF: Mapping[str, str] = {

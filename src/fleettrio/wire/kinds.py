@@ -9,6 +9,7 @@ __all__ = (
     "CONTROL_KINDS",
     "FILE_KINDS",
     "MESSAGE_KINDS",
+    "NEVER_PLAIN",
     "NOTICE_KINDS",
     "RECEIPT_KINDS",
     "Kind",
@@ -46,6 +47,8 @@ class Kind(enum.StrEnum):
     FLEET_FILE = "FLEET_FILE"
     WANT = "WANT"
     NO_FILES = "NO_FILES"
+    STEER = "STEER"
+    STEERED = "STEERED"
     # A part of an attached file: to the gid of a gateway.
     CHUNK = "CHUNK"
     # Receipts: to the host that sent an earlier message.
@@ -63,6 +66,8 @@ MESSAGE_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BR
 RECEIPT_KINDS = frozenset({Kind.INJECTED, Kind.FAILED, Kind.NO_WAITER, Kind.TOO_LATE, Kind.ABANDONED, Kind.OUTCOME})
 CONTROL_KINDS = frozenset(Kind) - MESSAGE_KINDS - RECEIPT_KINDS - {Kind.PRESENCE, Kind.CHUNK}
 FILE_KINDS = frozenset({Kind.CHUNK, Kind.WANT, Kind.NO_FILES})
+NEVER_PLAIN = FILE_KINDS | {Kind.STEER, Kind.STEERED}
+"""Kinds that are sealed for every host. The releases that cannot decrypt do not know them."""
 
 _SECOND = 1000
 _MINUTE = 60 * _SECOND
@@ -76,6 +81,7 @@ _LIFETIMES: Mapping[str, tuple[int, int]] = {
         (Kind.PING, Kind.PONG, Kind.QUERY, Kind.TRACE, Kind.TRACED, Kind.ROSTER_ASK, Kind.ROSTER, Kind.RPC),
         (30 * _SECOND, 5 * _MINUTE),
     ),
+    **dict.fromkeys((Kind.STEER, Kind.STEERED), (30 * _SECOND, 5 * _MINUTE)),
     **dict.fromkeys((Kind.ASK, Kind.ANSWER, Kind.SPAWN, Kind.STOP), (10 * _MINUTE, _HOUR)),
     Kind.BROADCAST: (_HOUR, _DAY),
 }

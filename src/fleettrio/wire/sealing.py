@@ -25,7 +25,7 @@ from nacl.exceptions import CryptoError
 from fleettrio._accel import leaf_of
 from fleettrio.errors import Undecryptable, WireError
 from fleettrio.wire.envelope import Envelope, decode_envelope, encode_envelope
-from fleettrio.wire.kinds import FILE_KINDS, MESSAGE_KINDS, Kind
+from fleettrio.wire.kinds import MESSAGE_KINDS, NEVER_PLAIN, Kind
 
 __all__ = (
     "KEY_LIFETIME_S",
@@ -41,7 +41,7 @@ __all__ = (
 
 OPENS = 1
 """The value of `opens` in every header that this release signs."""
-SEALED_KINDS = MESSAGE_KINDS | FILE_KINDS | {Kind.INJECTED, Kind.FAILED, Kind.OUTCOME, Kind.RPC, Kind.TRACED}
+SEALED_KINDS = MESSAGE_KINDS | NEVER_PLAIN | {Kind.INJECTED, Kind.FAILED, Kind.OUTCOME, Kind.RPC, Kind.TRACED}
 MAX_OVERHEAD = 256 * 1024
 """The number of bytes by which a sealed body may exceed the limit on bodies."""
 KEY_LIFETIME_S = 600.0

@@ -31,7 +31,7 @@ from fleettrio.ids import FleetId, Gid, HostId, Leaf, WallMs
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.fleet import Fleet, grant_for
 from fleettrio.wire.gids import derive_gid, is_fleet_id
-from fleettrio.wire.kinds import FILE_KINDS
+from fleettrio.wire.kinds import NEVER_PLAIN
 from fleettrio.wire.parsed import Parsed, Refusal, parse_delivery, parse_many
 from fleettrio.wire.sealing import SEALED_KINDS, Opener, Sealer
 
@@ -301,8 +301,11 @@ class Verifier:
             return "unknown-kind", envelope.kind
         if envelope.sealed is not None and envelope.kind not in SEALED_KINDS:
             return "malformed", f"{envelope.kind} is never sealed"
-        if envelope.sealed is None and (envelope.files is not None or envelope.kind in FILE_KINDS):
-            return "malformed", "attachments are always sealed"
+        if envelope.sealed is None and (envelope.files is not None or envelope.kind in NEVER_PLAIN):
+            return (
+                "malformed",
+                f"this {envelope.kind} must be sealed",
+            )
         cache_key = envelope.host, envelope.kind
         allowed = self._allowed.get(cache_key)
         if allowed is None:

@@ -17,7 +17,8 @@ from fleettrio.testing.opencode_server import OpencodeServer
 from fleettrio.transports.base import DeliveryOutcome, Reserved, Text
 from fleettrio.transports.http import HttpTransport
 from fleettrio.transports.process import ProcessTransport
-from fleettrio.transports.stream import LINES, STREAM_JSON, StreamTransport
+from fleettrio.transports.stream import StreamTransport
+from fleettrio.transports.text.stream_dialects import LINES, STREAM_JSON
 
 __all__ = ("HttpBench", "ProcessBench", "StreamBench")
 

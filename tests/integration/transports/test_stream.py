@@ -18,7 +18,9 @@ from fleettrio.testing.agents.room import BOUND_S, SOURCE, StandIn, until
 from fleettrio.testing.transport_case import framed
 from fleettrio.transports import child_process, stream
 from fleettrio.transports.base import AgentState, DeliveryOutcome, ManagedTransport, NotReady, Reserved, Turn
-from fleettrio.transports.stream import LINES, STREAM_JSON, Dialect, StreamTransport, TurnStarted
+from fleettrio.transports.stream import StreamTransport
+from fleettrio.transports.text import stream_dialects
+from fleettrio.transports.text.stream_dialects import LINES, STREAM_JSON, Dialect, TurnStarted
 
 FAKE_AGENT = [sys.executable, "-m", "fleettrio.testing.agents.talker"]
 
@@ -207,7 +209,7 @@ async def test_excessive_output_within_a_turn_terminates_the_program(
 
 async def test_many_short_lines_do_not_block_other_tasks(agent: StreamAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     decoded, between_switches = [], []
-    monkeypatch.setattr(stream, "_parse_object", lambda line: decoded.append(line) or {})
+    monkeypatch.setattr(stream_dialects, "_parse_object", lambda line: decoded.append(line) or {})
     transport = agent.open(argv=["sh", "-c", "read -r line"])
     await reserve(transport)
     lines = [b"%d" % number for number in range(100_000)]

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.inbound.deduplication import known_leaf
@@ -45,6 +46,8 @@ from fleettrio.wire.envelope import Envelope, Kind, encode_envelope
 from fleettrio.wire.fleet import ALL_GRANTS, DEFAULT_GRANTS, Fleet, FleetHost, HostKey
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.headers import RawHeaders
+from fleettrio.wire.kinds import NEVER_PLAIN
+from fleettrio.wire.sealing import Opener
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Signer, Verifier, parse_delivery
 from tests.support.write_order import check_write_order
 
@@ -119,6 +122,8 @@ def operator_entity(host: str) -> Entity:
 class Host:
     """A gateway core with an in-memory store."""
 
+    sealed_kinds = NEVER_PLAIN
+
     def __init__(
         self,
         name: str,
@@ -137,6 +142,7 @@ class Host:
         self.name, self.clock, self.fleet = HostId(name), clock, fleet
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.verifier = Verifier(fleet)
+        self.verifier.opener = Opener([seed_of(name)])
         self.limits, self.store_created_at, self.standalone = limits or InboxLimits(), store_created_at, standalone
         self.coordinator: CoordinatorSettings | None = None
         self.notify_on, self.notified = tuple(notify_on), list[do.Notify]()
@@ -157,6 +163,7 @@ class Host:
         self.coordinator_out: list[do.Publish] = []
         """Pending publishes for the coordinator's broker."""
         self.injected: list[Key] = []
+        self.steers: list[do.Steer] = []
         self.drift_checks: list[do.CheckDrift] = []
         self.deliveries: list[do.Reserve | do.Inject] = []
         """Actions dispatched to the agents' delivery workers."""
@@ -270,6 +277,8 @@ class Host:
                     self.deliveries.append(action)
                     if isinstance(action, do.Inject):
                         self.injected.append((action.row.msg_id, action.row.gid))
+                case do.Steer():
+                    self.steers.append(action)
                 case do.CheckDrift():
                     self.drift_checks.append(action)
                 case do.Resolve(call, result):
@@ -492,7 +501,14 @@ class Host:
         envelope = publish.envelope
         if not envelope.msg_id:
             envelope = msgspec.structs.replace(envelope, msg_id=self.new_id())
+        if envelope.kind in self.sealed_kinds and (readers := self.gateway.encryption.readers(publish)) is not None:
+            return self.seal(envelope, publish.body, readers)
         return self.sign(envelope, publish.body, publish.sent[0].header if publish.sent else None)
+
+    def seal(self, envelope, body, readers):
+        inner = encode_envelope(envelope)
+        header, sealed = self.signer.sealer.seal(envelope, inner, body, leaf_of(inner, body), readers, 0.0)
+        return self.sign(envelope, sealed, header)
 
     def sign(self, envelope: Envelope, body: bytes, header: bytes | None = None) -> Parsed:
         header = header or encode_envelope(envelope)

@@ -3,19 +3,16 @@
 import hashlib
 import random
 
-import msgspec
-
-from fleettrio._accel import leaf_of
 from fleettrio.config.settings import FilesSection
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.events import HeartbeatDue
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.daemon.runtime.files.perform import perform
 from fleettrio.daemon.store.files.blobs import Blobs
-from fleettrio.wire.envelope import Kind, encode_envelope
+from fleettrio.wire.envelope import Kind
 from fleettrio.wire.files import CHUNK_BYTES, AttachedFile, Chunk, Content, encode_files
-from fleettrio.wire.sealing import Opener
-from tests.support.core.builders import Clock, Host, World, agent, fleet_of, seed_of
+from fleettrio.wire.sealing import SEALED_KINDS
+from tests.support.core.builders import Clock, Host, World, agent, fleet_of
 
 
 def some_bytes(size, seed=0):
@@ -40,10 +37,11 @@ def upload(blobs, data, now):
 
 
 class FileHost(Host):
+    sealed_kinds = SEALED_KINDS
+
     def __init__(self, name, clock, fleet, entities, folder, **options):
         self.folder, self.file_limits = folder, FilesSection()
         super().__init__(name, clock, fleet, entities, **options)
-        self.verifier.opener = Opener([seed_of(name)])
 
     def start(self):
         self.blobs = Blobs(self.folder, self.name, self.file_limits, 14)
@@ -56,18 +54,6 @@ class FileHost(Host):
         if is_skipped or not (work := [action for action in actions if isinstance(action, do.FileAction)]):
             return done
         return [*done, *self.run(*perform(self.blobs, self.name, work, self.gateway.files_in_use, self.clock.wall))]
-
-    def signed(self, publish):
-        readers = self.gateway.encryption.readers(publish)
-        if readers is None:
-            return super().signed(publish)
-        envelope = msgspec.structs.replace(publish.envelope, msg_id=publish.envelope.msg_id or self.new_id())
-        return self.seal(envelope, publish.body, readers)
-
-    def seal(self, envelope, body, readers):
-        inner = encode_envelope(envelope)
-        header, sealed = self.signer.sealer.seal(envelope, inner, body, leaf_of(inner, body), readers, 0.0)
-        return self.sign(envelope, sealed, header)
 
     def owner(self, envelope):
         return InboxQueue(envelope.to) if envelope.to == self.gateway.settings.me.gid else super().owner(envelope)

@@ -69,7 +69,7 @@ def test_kinds_match_the_specification() -> None:
     assert (
         len(Kind)
         == len(MESSAGE_KINDS) + len(CONTROL_KINDS) + len(RECEIPT_KINDS) + len({Kind.PRESENCE, Kind.CHUNK})
-        == 30
+        == 32
     )
     assert not MESSAGE_KINDS & CONTROL_KINDS | MESSAGE_KINDS & RECEIPT_KINDS | CONTROL_KINDS & RECEIPT_KINDS
 

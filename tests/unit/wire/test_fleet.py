@@ -52,6 +52,8 @@ def test_each_grant_allows_its_kinds_and_no_others(grant: str, kinds: str) -> No
         "DIRECTORY",
         "WANT",
         "NO_FILES",
+        "STEER",
+        "STEERED",
     }
     granted = with_grants(grant)
     assert is_grant(grant)

@@ -21,10 +21,11 @@ Rules:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 import msgspec
 
+from fleettrio.core.agents.turns import Turn, Turns
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
@@ -100,6 +101,7 @@ class ReplyTracker:
         ledger: Ledger,
         receipts: ReceiptQueue,
         timers: Timers,
+        turns: Turns,
         *,
         reply_mode: Callable[[Gid], str],
         confirm_polled: Callable[[Gid, str, Now], list[Action]],
@@ -108,6 +110,7 @@ class ReplyTracker:
         self._ledger = ledger
         self._receipts = receipts
         self._timers = timers
+        self._turns = turns
         self._agents = defaultdict[Gid, _Agent](_Agent)
         self._settled_early = Recent[tuple[str, str]](MAX_OPEN_TASKS)
         """Answer and reason of tasks that were settled before their transport reported the delivery."""
@@ -123,12 +126,14 @@ class ReplyTracker:
             "turn-over": lambda name, now: self._lapse(Gid(name[0]), MsgId(name[1]), now)
         }
 
-    def start(self, rows: Iterable[InboxRow], entities: Iterable[Entity]) -> None:
+    def start(self, rows: Iterable[InboxRow], entities: Collection[Entity]) -> None:
         """Restore the open tasks. Their turns may still be running."""
         for entity in entities:
             self._agents[entity.gid].is_working = entity.shown and entity.status in ("working", "blocked")
         unanswered = (row for row in rows if row.state is InboxState.INJECTED and row.wants_reply and not row.answer)
-        for row in sorted(unanswered, key=lambda row: row.at):
+        tasks = sorted(unanswered, key=lambda row: row.at)
+        self._turns.start(tasks, entities)
+        for row in tasks:
             self._task(row).turn = row.turn_id
             if row.turn_id:
                 agent = self._agents[row.gid]
@@ -150,10 +155,16 @@ class ReplyTracker:
         """Return the open tasks that no turn has reported receiving."""
         return [task.row for task in self._agents[gid].tasks.values() if not task.turn]
 
+    def awaits_turn(self, gid: Gid, msg_id: MsgId) -> bool:
+        """Return whether a delivered task has yet to be reported by a hook."""
+        task = self._agents[gid].tasks.get(msg_id)
+        return task is not None and not task.turn and self._agents[gid].has_hooks
+
     # --- delivery
 
     def on_delivered(self, row: InboxRow, now: Now, turn: str = "") -> list[Action]:
         """Track a message after its delivery, or after evidence that `turn` received it."""
+        self._turns.on_delivered(row, turn, now)
         agent = self._agents[row.gid]
         lapsed = [] if agent.has_hooks else [task for task in agent.tasks.values() if task.is_ending]
         actions = self._end(lapsed, _DONE, now)
@@ -194,6 +205,7 @@ class ReplyTracker:
     def _turn_seen(self, event: TurnSeen, now: Now) -> list[Action]:
         agent = self._agents[event.gid]
         agent.turn, agent.has_hooks = event.turn, True
+        self._turns.on_seen(event.gid, event.turn, now)
         for task in agent.tasks.values():
             if task.turn:
                 self._set_deadline(task, None if task.turn == event.turn else GRACE_S, now)
@@ -209,6 +221,7 @@ class ReplyTracker:
 
     def on_agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
         """Apply an observation of the agent's state."""
+        self._turns.on_status(event.gid, event.status, now)
         agent = self._agents[event.gid]
         if event.status in ("away", "stopping", "gone"):
             ended = self._end(list(agent.tasks.values()), "session", now)
@@ -227,6 +240,7 @@ class ReplyTracker:
     def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
         agent = self._agents[event.gid]
         actions = self._confirm_polled(event.gid, event.turn, now) if event.how == _DONE else []
+        self._turns.end(event.gid, event.turn)
         turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
         how = "typed" if turn in agent.typed and event.how == _DONE else event.how
         if turn in agent.typed:
@@ -240,6 +254,16 @@ class ReplyTracker:
                 actions += [*self._settle(self._row(task), AUTO, "", now), *reply]
             tasks = tasks[len(event.ids) :]
         return [*actions, *self._end(tasks, how, now)]
+
+    def interrupted(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
+        """End the tasks of a turn that this host has interrupted. The harness may report that late, or not at all."""
+        if self._turns.current(gid, now) is turn:
+            self._turns.end(gid)
+        for row in filter(None, (self._ledger.rows.get((msg_id, gid)) for msg_id in turn.messages)):
+            if row.state is InboxState.INJECTING and row.wants_reply and not self._settled_early.get(row.key):
+                self._task(row)
+        tasks = self._agents[gid].tasks
+        return self._end([tasks[msg_id] for msg_id in turn.messages if msg_id in tasks], "interrupt", now)
 
     def _remind(self, event: ReplyReminderRequested, now: Now) -> list[Action]:
         agent = self._agents[event.gid]

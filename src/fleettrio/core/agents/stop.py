@@ -108,7 +108,7 @@ class Stops:
             raise Refused("malformed", "header and body name different agents")
         if gid in (self._me.human, self._me.gid):
             raise Refused("not-an-agent", "")
-        if not self._is_authorised(host, gid):
+        if not self.is_authorised(host, gid):
             raise Refused("not-authorised", f"{host} has no stop grant and did not spawn this agent")
         if gid in self._not_stopped:
             self._not_stopped.remove(gid)
@@ -121,7 +121,8 @@ class Stops:
             return self._control_server.finish(row, now, InboxState.FAILED, reason=GONE, detail=text)
         return [] if entity.status == "stopping" else self._stop(entity, now)
 
-    def _is_authorised(self, host: HostId, gid: Gid) -> bool:
+    def is_authorised(self, host: HostId, gid: Gid) -> bool:
+        """Return whether `host` may stop the agent."""
         if host == self._me.host or "stop" in (grants := self._grants(host)):
             return True
         spawn = self._spawns.rows.get(gid)

@@ -9,7 +9,7 @@ Invariants:
 4. A host that may get no plaintext but cannot decrypt is sent no messages. Its own are refused, because it could not
    read their receipts.
 5. Refusals and dead-letter reports are never encrypted, because the sender's key may be unknown. Attachments
-   always are.
+   and STEER always are.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from fleettrio.core.model.rows import Peer
 from fleettrio.ids import FleetId, HostId, Now
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.fleet import Fleet, needs_grant
-from fleettrio.wire.kinds import FILE_KINDS
+from fleettrio.wire.kinds import NEVER_PLAIN
 from fleettrio.wire.sealing import OPENS, SEALED_KINDS
 from fleettrio.wire.signing import SKEW_MS
 
@@ -125,7 +125,7 @@ class Encryption:
         host = publish.bridge_to or (publish.sent[0].to_host if publish.sent else HostId(envelope.to))
         if envelope.kind == Kind.CHUNK:
             host = self._gateways.get(envelope.to, host)
-        if self._gets_plaintext(host) and envelope.files is None and envelope.kind not in FILE_KINDS:
+        if self._gets_plaintext(host) and envelope.files is None and envelope.kind not in NEVER_PLAIN:
             return None
         key = (self._keys if envelope.kind in RECEIPT_KINDS else self._valid_keys).get(host)
         return (key,) if key else ()

@@ -18,6 +18,7 @@ from fleettrio.core.model.topology import InboxQueue
 from fleettrio.ids import Gid, HostId, MsgId, Tag, TraceId
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.files import Chunk, Content
+from fleettrio.wire.steering import SteerBody
 
 __all__ = (
     "STORE_ACTION_TYPES",
@@ -64,6 +65,7 @@ __all__ = (
     "Reserve",
     "ReserveFiles",
     "Resolve",
+    "Steer",
     "StoreAction",
     "StoreChunk",
     "StoreMessage",
@@ -412,6 +414,14 @@ class LoadTrace(msgspec.Struct, frozen=True):
     trace_id: TraceId
 
 
+class Steer(msgspec.Struct, frozen=True):
+    """Carry out an authorised request from `host` about a local agent. The result is `Steered`."""
+
+    job: int
+    host: HostId
+    request: SteerBody
+
+
 class Nudge(msgspec.Struct, frozen=True):
     """Type a line announcing queued messages into a pull client's pane. The result is `core.notify.nudges.Nudged`."""
 
@@ -496,6 +506,7 @@ Action = (
     | LoadTrace
     | Notify
     | Nudge
+    | Steer
     | EndSession
     | ProbeStore
     | FileAction

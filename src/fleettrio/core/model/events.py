@@ -19,6 +19,7 @@ from fleettrio.ids import Gid, HostId, MsgId, Seconds, Tag
 from fleettrio.wire.files import Content
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
+from fleettrio.wire.steering import SteeredBody
 
 __all__ = (
     "Adopted",
@@ -68,6 +69,7 @@ __all__ = (
     "SpawnFailed",
     "SpawnReady",
     "Spooled",
+    "Steered",
     "StoreFailed",
     "StoreRecovered",
     "TraceRead",
@@ -328,6 +330,13 @@ class TurnEnded(Event, frozen=True):
     ids: tuple[MsgId, ...] = ()
     turn: str = ""
     """Empty from a transport that runs one turn at a time and reports its end in order: it ends all open tasks."""
+
+
+class Steered(Event, frozen=True):
+    """The result of `Steer`."""
+
+    job: int
+    response: SteeredBody
 
 
 class AgentFoundReady(Event, frozen=True):

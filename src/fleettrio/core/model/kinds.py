@@ -116,6 +116,8 @@ ROWS: Mapping[str, Row] = {
     Kind.FLEET_FILE: Row(Tier.CONTROL,   Tracking.NONE,    Y, _, Y, Y, _, _, _, _, _, _, _),
     Kind.WANT:       Row(Tier.CONTROL,   Tracking.NONE,    Y, _, Y, _, _, _, Y, _, _, _, _),
     Kind.NO_FILES:   Row(Tier.CONTROL,   Tracking.NONE,    Y, _, Y, _, _, _, Y, _, _, _, _),
+    Kind.STEER:      Row(Tier.CONTROL,   Tracking.NONE,    _, _, Y, _, _, Y, Y, _, _, _, _),
+    Kind.STEERED:    Row(Tier.CONTROL,   Tracking.NONE,    _, _, Y, _, _, _, Y, _, _, _, _),
     Kind.CHUNK:      Row(Tier.FILES,     Tracking.NONE,    Y, _, Y, _, _, _, Y, _, _, _, _),
     Kind.INJECTED:   Row(Tier.CONTROL,   Tracking.NONE,    Y, _, Y, _, _, _, _, Y, _, _, _),
     Kind.FAILED:     Row(Tier.CONTROL,   Tracking.NONE,    Y, _, Y, _, _, _, _, Y, _, _, _),

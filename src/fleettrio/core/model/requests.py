@@ -11,6 +11,7 @@ from fleettrio.core.model.events import Event
 from fleettrio.core.model.rows import Entity, InboxRow, Report, SentRow
 from fleettrio.core.model.tiers import Lane
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, TurnId
+from fleettrio.wire.steering import SteerBody
 
 __all__ = (
     "Acknowledged",
@@ -42,6 +43,7 @@ __all__ = (
     "ScheduleRequested",
     "SendRequested",
     "SpawnRequested",
+    "SteerRequested",
     "StopRequested",
     "TraceRequested",
     "WaitRequested",
@@ -352,6 +354,16 @@ class TraceRequested(Request, frozen=True):
     """Collect the records of a trace from the other hosts."""
 
     needs_store: ClassVar[bool] = False
+    trace_id: TraceId
+
+
+class SteerRequested(Request, frozen=True):
+    """See or steer an agent on `host`, which may be this one."""
+
+    needs_store: ClassVar[bool] = False
+    host: HostId
+    body: SteerBody
+    msg_id: MsgId
     trace_id: TraceId
 
 

@@ -86,6 +86,7 @@ async def run_local_socket(
         ClaimMethods(executor),
         AskMethods(executor, messages),
         SpawnMethods(executor),
+        messages.steering,
         PruneMethods(executor, launcher),
         DeadLetterMethods(executor, trust),
         PauseMethods(executor),

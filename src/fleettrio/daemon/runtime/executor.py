@@ -45,6 +45,7 @@ from fleettrio.core.model.events import (
     RefusedArrival,
     SpawnFailed,
     Spooled,
+    Steered,
     StoreFailed,
     TraceRead,
 )
@@ -65,11 +66,13 @@ from fleettrio.daemon.store.store import Store
 from fleettrio.errors import ProtocolMisuse, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.transports.agent_state import AgentStateTracker
+from fleettrio.transports.base import Transport
 from fleettrio.transports.nonces import Nonces, PromptConfirmations
 from fleettrio.transports.tools import ToolRegistry
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import MsgIds
 from fleettrio.wire.signing import Refusal
+from fleettrio.wire.steering import SteeredBody
 
 __all__ = (
     "COMMIT_LIMIT_S",
@@ -112,6 +115,8 @@ class Sink(Protocol[T_contra]):
 
 class DeliveryWorker(Sink[DeliveryAction], Protocol):
     """The work queue of one agent's delivery task."""
+
+    transport: Transport
 
     def check_ready_nowait(self) -> bool:
         """Return whether the agent is known to be ready right now, without blocking.
@@ -170,6 +175,7 @@ class Executor:
         drift_checks: Sink[do.CheckDrift] | None = None,
         launches: Sink[do.Launch | do.EndAgent] | None = None,
         notifications: Sink[do.Notify] | None = None,
+        steering: Sink[do.Steer] | None = None,
         files: FileTask | None = None,
         stall_detector: StallDetector | None = None,
         agent_states: AgentStateTracker | None = None,
@@ -199,6 +205,7 @@ class Executor:
         self._reads = reads
         self._drift_checks = drift_checks
         self._launches = launches
+        self._steering = steering
         self._notifications = notifications
         self._logs_states = is_debug_logged()
         self._msg_ids = MsgIds()
@@ -219,6 +226,7 @@ class Executor:
             **dict.fromkeys((do.Launch, do.EndAgent), self._launch),
             **dict.fromkeys((do.Load, do.LoadTrace, do.ProbeStore), self._read),
             do.Notify: self._notify,
+            do.Steer: self._steer,
             do.CheckDrift: self._check_drift,
             do.EndSession: self._end_sessions,
             **dict.fromkeys(do.FileAction.__args__, self._to_files),
@@ -473,6 +481,10 @@ class Executor:
             pass
         return _skipped(action, "drift checks are unavailable")
 
+    def _steer(self, action: do.Steer) -> None:
+        assert self._steering is not None
+        self._steering.send_nowait(action)
+
     def _notify(self, action: do.Notify) -> None:
         """Queue an operator notification, or drop and count it if the queue is full."""
         try:
@@ -575,6 +587,8 @@ def _skipped(action: do.Action, reason: str) -> Event | None:
             return FromCoordinator(PublishNotWritten(publish_id, "store", reason))
         case do.Load(ask):
             return LoadFailed(ask, reason)
+        case do.Steer(job):
+            return Steered(job, SteeredBody(reason="store", detail=reason))
         case do.LoadTrace(ask):
             return TraceRead(ask)
         case do.CheckDrift(gid, rows):

@@ -8,6 +8,7 @@ from fleettrio import schema
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.kinds import RECALLABLE_KINDS
 from fleettrio.core.model.rows import InboxRow, ScheduledJob, SentRow
+from fleettrio.daemon.api.agents.steering import SteeringMethods
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.scheduled import ScheduledSends
 from fleettrio.daemon.api.messages.send import SendMethods
@@ -48,6 +49,7 @@ class InspectMethods:
         self._lookup = Lookup(executor)
         self._scheduled = ScheduledSends(executor)
         self._viewer = Viewer(executor, self._lookup)
+        self.steering = SteeringMethods(executor)
         self.waiting = WaitMethods(executor, self._lookup, self._viewer)
         self.sending = SendMethods(executor, self._lookup, self._scheduled, self._viewer)
 
@@ -82,7 +84,9 @@ class InspectMethods:
             with trio.move_on_after(CANCEL_WAIT_S):
                 await result_of(self._executor, waiting, connection)
             rows = [await self._lookup.refresh(row) for row in rows]
-        return schema.Shown(await self._viewer.sent(rows), await self._viewer.journal([rows[0].msg_id]))
+        interrupted = await self.steering.interrupt_tasks(rows, identity_of(caller)) if params.interrupt else []
+        rows = [await self._lookup.refresh(row) for row in rows]
+        return schema.Shown(await self._viewer.sent(rows), await self._viewer.journal([rows[0].msg_id]), interrupted)
 
     # --- queries
 

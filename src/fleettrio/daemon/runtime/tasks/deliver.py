@@ -84,7 +84,7 @@ class _Worker:
 
     def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
         self._gid = gid
-        self._transport = transport
+        self.transport = transport
         self._executor = executor
         self._states = executor.agent_states
         self._send, self.work = trio.open_memory_channel[DeliveryAction](4)
@@ -108,15 +108,15 @@ class _Worker:
 
     async def reserve(self, row: InboxRow) -> None:
         """Run the full readiness check for `row`, and keep the result for the next `Inject`."""
-        self.reserved = await reserve(row, self._transport, self._executor)
+        self.reserved = await reserve(row, self.transport, self._executor)
 
     def check_ready_nowait(self) -> bool:
         """Reserve the agent if this worker is idle and the transport can confirm readiness without blocking."""
-        if not self._is_idle or not isinstance(self._transport, ManagedTransport):
+        if not self._is_idle or not isinstance(self.transport, ManagedTransport):
             return False
         if self._states.has_session_file(self._gid) or self._states.not_ready(self._gid, "idle"):
             return False
-        if found := self._transport.glance():
+        if found := self.transport.glance():
             self.reserved = found
         return found is not None
 

@@ -1,0 +1,100 @@
+"""Identify the turn that each local agent is running, and the messages that it has received.
+
+Rules:
+1. A turn's id is never used again, even after a restart, or if the harness continues a turn under its own name for it.
+2. When in doubt, a turn counts as a new one. An interrupt may then be refused, but never reaches a later turn.
+3. If the agent has hooks, a message belongs to the turn that reported it. Otherwise each delivery starts a turn.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from fleettrio.core.model.rows import Entity, InboxRow, InboxState
+from fleettrio.ids import Gid, MsgId, Now, WallMs
+
+__all__ = ("Turn", "Turns")
+
+MAX_MESSAGES = 256
+_BUSY = ("working", "blocked")
+_ONE_AT_A_TIME = ("process", "stream")
+
+
+class Turn(msgspec.Struct):
+    """A running turn. `name` is the harness's own id for it, if there is one."""
+
+    id: str
+    since: WallMs
+    name: str = ""
+    messages: dict[MsgId, InboxRow] = msgspec.field(default_factory=dict)
+
+
+class Turns:
+    """The running turns. `being_injected` returns the message that is being written to an agent."""
+
+    def __init__(self, epoch: int, being_injected: Callable[[Gid], InboxRow | None]) -> None:
+        self._ids = (f"{epoch:x}-{number}" for number in itertools.count(1))
+        self._being_injected = being_injected
+        self._running: dict[Gid, Turn] = {}
+        self._has_hooks: set[Gid] = set()
+
+    def start(self, tasks: Iterable[InboxRow], entities: Iterable[Entity]) -> None:
+        """Restore the turns that were running. `tasks` are the open tasks, oldest first."""
+        busy = {entity.gid: entity for entity in entities if entity.status in _BUSY}
+        for entity in busy.values():
+            self._begin(entity.gid, entity.since)
+        for row in tasks:
+            if row.gid in busy and (row.turn_id or busy[row.gid].transport in _ONE_AT_A_TIME):
+                if row.turn_id:
+                    self._name(row.gid, row.turn_id, row.at)
+                self._receive(row, row.turn_id, row.at)
+
+    def current(self, gid: Gid, now: Now) -> Turn | None:
+        """Return the running turn. A command's turn runs before its delivery is reported."""
+        if row := self._being_injected(gid):
+            self._receive(row, "", now.wall)
+        return self._running.get(gid)
+
+    def on_seen(self, gid: Gid, name: str, now: Now) -> None:
+        """Record that a hook of the turn `name` has run."""
+        self._name(gid, name, now.wall)
+
+    def on_delivered(self, row: InboxRow, name: str, now: Now) -> None:
+        """Record the result of a delivery, or evidence that the turn `name` received the message."""
+        if row.state is not InboxState.WAITING:
+            self._receive(row, name, now.wall)
+        elif (turn := self._running.get(row.gid)) and row.msg_id in turn.messages:
+            self.end(row.gid)
+
+    def on_status(self, gid: Gid, status: str, now: Now) -> None:
+        if status not in _BUSY:
+            self.end(gid)
+            if status != "idle":  # another program may take its place
+                self._has_hooks.discard(gid)
+        elif gid not in self._running:
+            self._begin(gid, now.wall)
+
+    def end(self, gid: Gid, name: str = "") -> None:
+        """End the turn `name`, or whichever is running."""
+        if (turn := self._running.get(gid)) and name in ("", turn.name):
+            del self._running[gid]
+
+    def _name(self, gid: Gid, name: str, at: WallMs) -> None:
+        self._has_hooks.add(gid)
+        if (turn := self._running.get(gid)) is None or turn.name != name:
+            self._begin(gid, at).name = name
+
+    def _receive(self, row: InboxRow, name: str, at: WallMs) -> None:
+        turn = self._running.get(row.gid)
+        if row.gid not in self._has_hooks:
+            if turn is None or row.msg_id not in turn.messages:
+                self._begin(row.gid, at).messages[row.msg_id] = row
+        elif turn and name and name == turn.name and len(turn.messages) < MAX_MESSAGES:
+            turn.messages.setdefault(row.msg_id, row)
+
+    def _begin(self, gid: Gid, at: WallMs) -> Turn:
+        self._running[gid] = turn = Turn(next(self._ids), at)
+        return turn

@@ -1,0 +1,190 @@
+"""The `peek`, `interrupt`, `approve` and `deny` methods. The agent's own host authorises and carries out each one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+import trio
+
+from fleettrio.core.agents.steering import MAX_JOBS, NOT_STARTED, TURN_OVER
+from fleettrio.core.fleet.roster import Target
+from fleettrio.core.model.requests import SteerRequested
+from fleettrio.core.model.rows import SentRow, SentState
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.errors import FAILED, USAGE
+from fleettrio.ids import Gid, HostId
+from fleettrio.schema import steering as schema
+from fleettrio.transports.text.sanitise import clean
+from fleettrio.wire.steering import APPROVE, DENY, GRANTS, INTERRUPT, PEEK, TURN, SteerBody, SteeredBody
+
+__all__ = ("SteeringMethods",)
+
+R = TypeVar("R")
+
+START_S, START_POLL_S = 5.0, 0.2
+"""How long `cancel` waits for a delivered message to start its turn."""
+RECEIPT_S = 1.0
+"""How long it waits for the receipt that ends an interrupted task."""
+_NOT_RECEIVED = (SentState.RECALLED, SentState.EXPIRED, SentState.FAILED, SentState.SUPERSEDED)
+_ACTIONS = {PEEK: "see", TURN: "interrupt", INTERRUPT: "interrupt", APPROVE: "answer", DENY: "answer"}
+_HINTS = {
+    "not-a-person": "ask this host's operator",
+    "not-granted": "on the fleet owner's host: fleettrio host grant {me} {grant}",
+    "not-yours": "`fleettrio cancel ID --interrupt` ends a task that you sent; for any other, ask the operator",
+    "not-started": "try again in a moment",
+    "not-interruptible": "interrupt it on {host}, or hold its next messages: fleettrio pause {agent}",
+    "not-interrupted": "see its screen with `fleettrio peek {agent}`; `fleettrio stop {agent}` removes it",
+    "not-decidable": "answer it in the agent's terminal on {host}",
+    "recipient-gone": "fleettrio list",
+    "busy": "try again in a moment",
+    "unknown-kind": "update fleettrio on {host}",
+    "internal-error": "run `fleettrio logs` on {host}",
+}
+
+
+class _Turn(msgspec.Struct):
+    turn: str
+
+
+class SteeringMethods:
+    """Handlers for seeing and steering agents."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._roster = executor.gateway.roster
+        self._seen: dict[Gid, str] = {}
+        """The permission request that the operator last saw, for each agent."""
+
+    def methods(self) -> dict[str, Handler]:
+        return {"peek": self.peek, "interrupt": self.interrupt, "approve": self.approve, "deny": self.deny}
+
+    async def peek(self, params: schema.Peek, caller: Caller, connection: Connection) -> schema.Peeked:
+        gid, host = self._agent(params.agent)
+        body = SteerBody(op=PEEK, agent=gid, by=_operator(caller, "peek at an agent"), lines=params.lines)
+        peeked = await self._ask(host, body, schema.Peeked)
+        peer = self._roster.peers.get(host)
+        offset_ms = round(peer.offset_ms, -3) if peer else 0  # whole seconds, so that repeated results are equal
+        peeked.since -= offset_ms
+        for task in filter(None, (peeked.task, *peeked.queue)):
+            task.since -= offset_ms
+        if peeked.dialog and not connection.is_background:
+            self._seen[gid] = peeked.dialog.request
+        return peeked
+
+    async def interrupt(self, params: schema.Interrupt, caller: Caller, _: Connection) -> schema.Interrupted:
+        (gid, host), by = self._agent(params.agent), identity_of(caller)
+        turn = _checked_id(params.turn) or (await self._ask(host, SteerBody(op=TURN, agent=gid, by=by), _Turn)).turn
+        return await self._ask(host, SteerBody(op=INTERRUPT, agent=gid, by=by, turn=turn), schema.Interrupted)
+
+    async def interrupt_tasks(self, rows: Sequence[SentRow], by: Gid) -> list[str]:
+        """Interrupt each recipient that has received its copy of a message, and return their addresses.
+
+        Raises the first error once all were tried. A turn that is over is an error only if no copy was stopped.
+        """
+        outbox, errors, interrupted = self._executor.gateway.outbox, list[CallError | CallFailed](), list[SentRow]()
+
+        async def interrupt(row: SentRow) -> None:
+            try:
+                async with limiter:
+                    await self._interrupt_task(row, by)
+                interrupted.append(row)
+            except (CallError, CallFailed) as error:
+                if outbox.latest(row).state not in _NOT_RECEIVED:  # the recall may have succeeded meanwhile
+                    errors.append(error)
+
+        limiter = trio.CapacityLimiter(MAX_JOBS // 2)
+        async with trio.open_nursery() as nursery:
+            for row in rows:
+                if row.to_host and row.state not in _NOT_RECEIVED:
+                    nursery.start_soon(interrupt, row)
+        has_effect = interrupted or any(outbox.latest(row).state is SentState.RECALLED for row in rows)
+        if error := next((each for each in errors if each.reason != TURN_OVER or not has_effect), None):
+            raise error
+        with trio.move_on_after(RECEIPT_S):
+            await self._executor.wait_until(lambda: not any(_is_open_task(outbox.latest(row)) for row in interrupted))
+        return sorted(self._roster.address(row.gid, row.to_host) for row in interrupted)
+
+    async def _interrupt_task(self, row: SentRow, by: Gid) -> schema.Interrupted:
+        """Interrupt the turn that received a message, waiting briefly if it has yet to start."""
+        body = SteerBody(op=INTERRUPT, agent=row.gid, by=by, task=row.msg_id)
+        deadline = trio.current_time() + START_S
+        while True:
+            try:
+                return await self._ask(row.to_host, body, schema.Interrupted)
+            except CallError as error:
+                if error.reason != NOT_STARTED or trio.current_time() > deadline:
+                    raise
+            await trio.sleep(START_POLL_S)
+
+    async def approve(self, params: schema.Decide, caller: Caller, _: Connection) -> schema.Decided:
+        return await self._decide(APPROVE, params, caller)
+
+    async def deny(self, params: schema.Decide, caller: Caller, _: Connection) -> schema.Decided:
+        return await self._decide(DENY, params, caller)
+
+    async def _decide(self, op: str, params: schema.Decide, caller: Caller) -> schema.Decided:
+        (gid, host), by = self._agent(params.agent), _operator(caller, "decide a permission request")
+        address, request = self._roster.address(gid, host), _checked_id(params.request) or self._seen.get(gid)
+        if not request:
+            text = f"you have not seen a permission request of {address} that can be decided from here"
+            raise CallError(FAILED, "not-seen", text, f"fleettrio peek {address}")
+        body = SteerBody(op=op, agent=gid, by=by, request=request)
+        return await self._ask(host, body, schema.Decided, request=request, approved=op == APPROVE)
+
+    def _agent(self, address: str) -> tuple[Gid, HostId]:
+        found = self._roster.resolve(address)
+        if not isinstance(found, Target):
+            raise CallError(FAILED, "no-such-agent", found.message, found.hint, found.tool_hint)
+        if found.name == "human":
+            raise CallError(FAILED, "not-an-agent", f"{address} is an operator, not an agent", "fleettrio list")
+        return found.gid, found.host
+
+    async def _ask(self, host: HostId, body: SteerBody, result_type: type[R], **known: object) -> R:
+        """Send a request and return its result. Raises `CallError` or `CallFailed`."""
+        executor, address = self._executor, self._roster.address(body.agent, host)
+        call = executor.calls.new()
+        await executor.handle(SteerRequested(call, host, body, executor.new_msg_id(), executor.new_trace_id()))
+        response = await executor.calls.result(call)
+        assert isinstance(response, SteeredBody)
+        if response.reason:
+            me, hint = executor.gateway.settings.me.host, _HINTS.get(response.reason, "fleettrio peek {agent}")
+            hint = hint.format(agent=address, host=host, me=me, grant=GRANTS[body.op])
+            text = f"cannot {_ACTIONS[body.op]} {address}: {clean(response.detail)}"
+            raise CallError(FAILED, response.reason, text, hint)
+        try:
+            return msgspec.convert({**_cleaned(response.result or {}), **known, "agent": address}, result_type)
+        except msgspec.ValidationError as error:
+            text = f"{host} sent an invalid response: {clean(str(error))}"
+            raise CallError(FAILED, "malformed", text, f"update fleettrio on {host}") from None
+
+
+def _operator(caller: Caller, action: str) -> Gid:
+    gid = identity_of(caller)
+    if not caller.is_operator:
+        raise CallError(FAILED, "not-a-person", f"only the operator can {action}", _HINTS["not-a-person"])
+    return gid
+
+
+def _is_open_task(row: SentRow) -> bool:
+    return row.wants_reply and not (row.answer or row.answered_by) and row.state is not SentState.UNCONFIRMED
+
+
+def _checked_id(value: str) -> str:
+    if len(value) > 64 or not value.isprintable():
+        raise CallError(USAGE, "usage", f"{value!a} is not an id", "copy it from `fleettrio peek`")
+    return value
+
+
+def _cleaned(value: Any) -> Any:
+    """Sanitise every string in a result, since another host may not have."""
+    if isinstance(value, Mapping):
+        return {name: _cleaned(item) for name, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_cleaned(item) for item in value]
+    return clean(value) if isinstance(value, str) else value

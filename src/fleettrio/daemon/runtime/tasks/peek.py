@@ -1,0 +1,89 @@
+"""Describe what a local agent is doing. The description is built for each request, and never stored or logged."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+import trio
+
+from fleettrio.config.paths import Paths
+from fleettrio.core.model.rows import InboxRow
+from fleettrio.daemon.launch.launcher import attach_command
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.ids import Gid, HostId, WallMs, short_id
+from fleettrio.schema.steering import DialogView, Peeked, TaskView
+from fleettrio.transports.steering import Observable, SteeringError
+from fleettrio.transports.text.sanitise import clean
+
+__all__ = ("last_lines", "peek")
+
+MAX_LINES, MAX_OUTPUT_BYTES, MAX_QUEUE = 200, 16 * 1024, 20
+TASK_CHARS, QUEUED_CHARS = 2_000, 200
+OUTPUT_S = 2.0
+"""How long a transport may take to return its output."""
+_ESCAPE_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
+
+
+async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Paths) -> dict[str, Any]:
+    """Return the fields of `Peeked` for the operator of `host`, without those that are null."""
+    gateway, me = executor.gateway, executor.gateway.settings.me.host
+    output = await _output(gid, min(lines, MAX_LINES), executor)
+    if (entity := gateway.roster.entities.get(gid)) is None:
+        raise SteeringError("recipient-gone", "there is no such agent")
+    turn, queue = gateway.turns.current(gid, executor.clock.now()), gateway.ledger.queue(gid)
+    task = next(iter(turn.messages.values() if turn and turn.messages else gateway.tasks_without_turn(gid)), None)
+    dialog = executor.permissions.current(gid)
+    if dialog is None and entity.status == "blocked":
+        dialog = DialogView(request="", text="")
+    may = [grant for grant in ("interrupt", "approve") if gateway.fleet.may_steer(host, me, grant)]
+    peeked = Peeked(
+        agent=f"{entity.name}@{me}",
+        status=entity.status,
+        since=entity.since,
+        paused=pause.by if (pause := gateway.pauses.for_agent(gid)) else "",
+        turn=turn.id if turn else "",
+        queued=queue.count,
+        dialog=dialog and DialogView(request=dialog.request, text=clean(dialog.text)),
+        output=output,
+        attach=attach_command(paths, entity),
+        may=[*may, "stop"] if gateway.may_stop(host, gid) else may,
+    )
+    queued = [(row, row.arrived_at) for row in itertools.islice(queue.in_order(), MAX_QUEUE)]
+    peeked.queue = await _views(queued, QUEUED_CHARS, executor)
+    if task is not None:
+        [peeked.task] = await _views([(task, task.at)], TASK_CHARS, executor)
+    return {name: value for name, value in msgspec.to_builtins(peeked).items() if value is not None}
+
+
+async def _output(gid: Gid, lines: int, executor: Executor) -> str:
+    worker = executor.workers.get(gid)
+    if lines and worker is not None and isinstance(worker.transport, Observable):
+        with trio.move_on_after(OUTPUT_S):
+            return last_lines(await worker.transport.output(lines), lines)
+    return ""
+
+
+def last_lines(output: str, count: int) -> str:
+    """Return the end of `output` as plain text. Of a line that was redrawn, only the last version remains."""
+    plain = _ESCAPE_SEQUENCE.sub("", output[-8 * MAX_OUTPUT_BYTES :])
+    lines = [line.rstrip().rpartition("\r")[2] for line in plain.rstrip().split("\n")[-count:]]
+    return clean("\n".join(lines)).encode()[-MAX_OUTPUT_BYTES:].decode("utf-8", "ignore").lstrip("\n")
+
+
+async def _views(rows: Sequence[tuple[InboxRow, WallMs]], chars: int, executor: Executor) -> list[TaskView]:
+    stored = await executor.store.messages([row.key for row, _ in rows]) if rows else []
+    return [
+        TaskView(
+            msg_id=row.msg_id,
+            short=short_id(row.msg_id),
+            trace_id=row.trace_id,
+            sender=executor.gateway.roster.address(row.sender, row.from_host),
+            text=clean(message.body[: 4 * chars + 4])[:chars] if message else "",
+            since=since,
+        )
+        for (row, since), message in zip(rows, stored, strict=True)
+    ]
