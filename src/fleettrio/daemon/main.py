@@ -42,6 +42,7 @@ from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, Loop
 from fleettrio.core.notify import operator
 from fleettrio.core.state import clock_guard
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
+from fleettrio.daemon.api.activity.traffic import TrafficLog
 from fleettrio.daemon.api.admin.enrolment import Enrolment
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.relay import RelayAdmin
@@ -206,6 +207,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 hooks,
                 environments,
                 _start_metrics(local, Collector(executor, trust, relay), metrics_listeners),
+                _start_traffic_log(local, executor),
                 stopping.set,
                 token,
             )
@@ -245,6 +247,12 @@ def _start_launches(
 def _start_store_upkeep(nursery: trio.Nursery, store: Store, clock: SystemClock, config: Config) -> None:
     nursery.start_soon(run_pruning, store, clock, config)
     nursery.start_soon(run_indexing, store.history)
+
+
+def _start_traffic_log(nursery: trio.Nursery, executor: Executor) -> TrafficLog:
+    traffic = TrafficLog(executor)
+    nursery.start_soon(traffic.run)
+    return traffic
 
 
 def _apply_problems(identity: Identity, gateway: Gateway, store: Store) -> None:

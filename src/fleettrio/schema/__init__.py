@@ -10,6 +10,7 @@ generated from these docstrings.
 from __future__ import annotations
 
 from fleettrio.schema import (
+    activity,
     agents,
     asks,
     base,
@@ -179,6 +180,7 @@ METHODS: base.Methods = {
     **mcp.METHODS,
     **operator.METHODS,
     **overview.METHODS,
+    **activity.METHODS,
     **metrics.METHODS,
 }
 

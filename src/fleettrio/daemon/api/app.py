@@ -11,6 +11,8 @@ from fleettrio._util.processes import is_hidden_from
 from fleettrio.config.settings import Config
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.api.activity.methods import ActivityMethods
+from fleettrio.daemon.api.activity.traffic import TrafficLog
 from fleettrio.daemon.api.admin.dead_letters import DeadLetterMethods
 from fleettrio.daemon.api.admin.hosts import HostMethods, TrustReloader
 from fleettrio.daemon.api.admin.metrics import MetricsMethods
@@ -61,6 +63,7 @@ async def run_local_socket(
     hooks: HookMethods,
     environments: Environments,
     scrape: Callable[[], Awaitable[bytes]],
+    traffic: TrafficLog,
     stop: Callable[[], None],
     operator_token: str,
     *,
@@ -73,6 +76,7 @@ async def run_local_socket(
     uses = TokenUse()
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
     attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
+    activity = ActivityMethods(executor, traffic)
     handlers = (
         messages,
         files,
@@ -91,14 +95,17 @@ async def run_local_socket(
         DeadLetterMethods(executor, trust),
         PauseMethods(executor),
         OverviewMethods(executor),
+        activity,
         MetricsMethods(scrape),
         operator,
         hooks,
     )
     methods = {name: method for handler in handlers for name, method in handler.methods().items()}
     methods["pull"] = attach.reviving(methods["pull"])
+    methods["send_many"] = activity.noting_batches(methods["send_many"])
 
     async def on_disconnect(connection: Connection) -> None:
+        activity.on_disconnect(connection)
         await messages.waiting.on_disconnect(connection)
         await files.on_disconnect(connection)
 

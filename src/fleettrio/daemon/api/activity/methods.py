@@ -61,9 +61,8 @@ class ActivityMethods:
 
         async def handler(params: schema.SendMany, caller: Caller, connection: Connection) -> schema.SentMany:
             sent: schema.SentMany = await send_many(params, caller, connection)
-            if params.messages:
-                session = "" if caller.uses_tools else connection.session
-                self._batches.note(identity_of(caller), session, params.messages[0].key, sent.results)
+            session = "" if caller.uses_tools else connection.session
+            self._batches.note(identity_of(caller), session, params.messages[0].key, sent.results)
             return sent
 
         return handler
