@@ -21,7 +21,7 @@ class Progress(msgspec.Struct, kw_only=True):
 
     queued: int = 0
     running: int = 0
-    """Handed to a pool's member or fetched, or delivered and awaiting a reply."""
+    """Fetched, handed to a pool's member on another host, or delivered and awaiting a reply."""
     answered: int = 0
     delivered: int = 0
     """Delivered, and no reply is awaited."""

@@ -26,10 +26,11 @@ _STAGE = """CASE
     WHEN state IN ('injected', 'drained', 'unconfirmed') AND wants_reply AND expires_at > ?1 THEN 'running'
     WHEN state IN ('injected', 'drained') THEN 'delivered'
     WHEN state = 'unconfirmed' THEN 'failed'
-    WHEN state IN ('queued', 'held') THEN 'queued'
-    WHEN pool <> '' OR EXISTS (SELECT 1 FROM ledger
-        WHERE ledger.msg_id = outbox.msg_id AND ledger.gid = outbox.gid AND ledger.state = 'offered') THEN 'running'
-    ELSE 'queued' END"""
+    WHEN state = 'queued' THEN 'queued'
+    ELSE coalesce(
+        (SELECT iif(ledger.state = 'waiting', 'queued', 'running') FROM ledger
+            WHERE ledger.msg_id = outbox.msg_id AND ledger.gid = outbox.gid),
+        iif(pool <> '' AND reason = '', 'running', 'queued')) END"""
 _COUNT = (
     f"SELECT pool, gid, to_host, {_STAGE} AS stage, count(*), min(ts), max(max(ts, at)) FROM outbox"
     " WHERE {} AND reason <> 'claimed-by' GROUP BY pool, gid, stage"

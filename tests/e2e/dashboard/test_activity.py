@@ -1,0 +1,69 @@
+"""The charts and the progress of pools and batches in Chromium, against two real hosts."""
+
+import json
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import end_process
+from tests.support.e2e.calls import attach, call, send, take
+
+MARKUP = "<img src=x onerror=window.owned=1>"
+
+
+@pytest.fixture(scope="module")
+def fleet(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        yield fleet
+
+
+def expect_counts(row, **counts):
+    expect(row.locator("[data-stage]")).to_have_count(len(counts))
+    for stage, count in counts.items():
+        expect(row.locator(f"[data-stage={stage}]")).to_have_attribute("data-count", str(count))
+
+
+def test_charts_show_what_happened_before_the_page_was_opened(fleet, open_page, url):
+    token = attach(fleet["beta"], "reader", seen_from=fleet["alpha"])
+    for number in range(3):
+        send(fleet["beta"], "human@alpha", f"message {number}", token=token)
+    take(fleet["alpha"], None, 3)
+    send(fleet["alpha"], "reader@beta", "stays queued")
+    page = open_page(url)
+    for chart, series in (("traffic", "received"), ("queue-age", "age")):
+        expect(page.locator(f"[data-chart={chart}] rect.{series}").first).to_be_visible()
+        expect(page.locator(f"[data-chart={chart}] [role=img]")).to_have_attribute("aria-label", re.compile(r"\d"))
+    expect(page.locator(".legend.received")).to_contain_text("3")
+
+
+def test_batch_to_a_pool_shows_its_progress_and_links_its_members(fleet, page):
+    alpha, beta = fleet["alpha"], fleet["beta"]
+    token = attach(beta, "builder", role="build", seen_from=alpha)
+    lines = [{"to": "role:build", "text": f"task {number}", "any": True} for number in range(3)]
+    given = "".join(f"{json.dumps(line)}\n" for line in (*lines, {"to": "nobody", "text": "refused"}))
+    pool, batch = page.locator("[data-pool='role:build']"), page.locator("[data-batch]")
+    with alpha.popen("send", "--lines", "--wait") as sending:
+        try:
+            sending.stdin.write(given.encode())
+            sending.stdin.close()
+            expect_counts(pool, running=1, queued=2)
+            expect_counts(batch, running=1, queued=2, failed=1)
+            expect(pool.locator("[data-stage=running] a")).to_have_text("builder@beta")
+            for _ in lines:
+                [task] = take(beta, token)
+                call(beta, "reply", token, re=task.msg_id, body=b"built " + task.body)
+            expect_counts(pool, answered=3)
+            expect_counts(batch, answered=3, failed=1)
+        finally:
+            end_process(sending)
+    pool.locator(".about a").click()
+    expect(page.locator("#detail h2")).to_have_text("builder@beta")
+
+
+def test_pool_with_a_hostile_address_is_text(fleet, page):
+    attach(fleet["alpha"], "odd", role=MARKUP)
+    send(fleet["alpha"], f"role:{MARKUP}", any=True)
+    expect(page.locator("[data-pool] .route", has_text=MARKUP)).to_be_visible()
+    assert page.locator("main img").count() == 0
