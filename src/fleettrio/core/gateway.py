@@ -127,6 +127,7 @@ class Gateway:
             *self.components.failures.observe(records, effects),
             *self.components.alerts.observe(records, effects, now),
         ]
+        self.components.interrupt_warnings.observe(records, effects, now)
         notifications += self.components.nudges.observe(records, now)
         notifications += self.files.observe(records, now)
         if not notifications:
@@ -331,6 +332,7 @@ class Gateway:
             self.components.backlog.timer_handlers,
             self.components.alerts.timer_handlers,
             self.components.nudges.timer_handlers,
+            self.components.interrupt_warnings.timer_handlers,
             self.files.sender.timer_handlers,
             self.files.receiver.timer_handlers,
         )

@@ -66,6 +66,7 @@ from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
+from fleettrio.core.notify.interrupts import InterruptWarnings
 from fleettrio.core.notify.nudges import NUDGE, Nudges
 from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
 from fleettrio.core.outbound.backlog import Backlog
@@ -471,6 +472,9 @@ class Components:
             settings.me, self.roster, self.link, self.files.receiver, self.timers, settings.notify_on
         )
         self.failures = Failures(self.outbox, restored.unreported)
+        self.interrupt_warnings = InterruptWarnings(
+            self.roster, self.timers, is_own_interrupt=self.steering.is_own_interrupt, warn=self.scheduler.warn
+        )
         self.operator_activity = OperatorActivity(settings.operator_seen_at)
         jobs = [job for job in restored.jobs if job.what == NUDGE]
         self.nudges = Nudges(self.roster, self.ledger, self.inbox.gate, self.leads, self.timers, jobs)

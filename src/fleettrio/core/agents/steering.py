@@ -33,11 +33,11 @@ from fleettrio.core.model.events import Steered
 from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
 from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.requests import SteerRequested
-from fleettrio.core.model.rows import InboxRow
+from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.recent import Recent
 from fleettrio.errors import NO_BROKER
-from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId
+from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
@@ -92,6 +92,8 @@ class Steering:
         self._fleet = fleet
         self._sent: dict[MsgId, _Request] = {}
         self._served = Recent[HostId](1_024)
+        self._asked_at = Recent[WallMs](1_024)
+        """When each local caller last asked to interrupt a task or, without naming one, an agent."""
         self._job_ids = itertools.count(1)
         self._jobs: dict[int, _Request] = {}
         self._interrupting: dict[Gid, Turn] = {}
@@ -104,8 +106,15 @@ class Steering:
 
     # --- outgoing requests
 
+    def is_own_interrupt(self, row: SentRow, now: Now) -> bool:
+        """Return whether a task's sender has just asked for it to be interrupted."""
+        times = (self._asked_at.get((MsgId(subject), row.sender)) for subject in (row.msg_id, row.gid))
+        return any(at and max(row.ts, now.wall - 1_000 * (ACT_S + BRIDGE_S)) <= at for at in times)
+
     def _on_client_call(self, event: SteerRequested, now: Now) -> list[Action]:
         host, request = event.host, _Request(event.host, event.msg_id, event.trace_id, event.body, event.call)
+        if event.body.op == INTERRUPT:
+            self._asked_at.put((MsgId(event.body.task or event.body.agent), event.body.by), now.wall)
         if host == self._me.host:
             return self._serve(request, now)
         if refused := self._immediate.check_sendable(event.call, Kind.STEER, host, now):

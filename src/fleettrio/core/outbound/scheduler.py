@@ -259,17 +259,23 @@ class Scheduler:
 
     def _warn_sender(self, job: ScheduledJob, text: str, step: HopContext, now: Now) -> list[Action]:
         """Deliver a one-line warning from this gateway to the job's sender."""
-        if job.sender not in self._roster.entities:
+        step = HopContext(step.depth, step.trace_id or TraceId(job.id.replace("-", "")))
+        return self.warn(job.sender, f"{job.what} {job.id}", text, step, now)
+
+    def warn(self, to: Gid, cause: str, text: str, step: HopContext, now: Now) -> list[Action]:
+        """Deliver a one-line warning from this gateway, in the trace of `step`. `cause` makes its id unique."""
+        assert step.trace_id
+        if to not in self._roster.entities:
             return []
         gateway = Entity(gid=self._me.gid, name="gateway", salt=GATEWAY_SALT)
-        seed = hashlib.blake2b(f"{job.what} {job.id}".encode(), digest_size=10).digest()
+        seed = hashlib.blake2b(cause.encode(), digest_size=10).digest()
         envelope = message(
             self._me,
             Kind.SEND,
             gateway,
-            job.sender,
+            to,
             msg_id=new_msg_id(now.wall, seed),
-            trace_id=step.trace_id or TraceId(job.id.replace("-", "")),
+            trace_id=step.trace_id,
             expires_in_ms=default_lifetime_ms(Kind.SEND),
             now=now,
             depth=step.depth,
@@ -278,4 +284,4 @@ class Scheduler:
         )
         body = text.encode()
         header = encode_envelope(envelope)
-        return self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), job.sender, now)
+        return self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), to, now)

@@ -212,3 +212,17 @@ def test_refusals_of_requests_that_cannot_be_served():
     assert fleet.reason(fleet.alpha, "rewind") == "unknown-kind"
     calls = [fleet.request(fleet.alpha, "peek") for _ in range(MAX_JOBS + 1)]
     assert fleet.alpha.results[calls[-1]].reason == "busy"
+
+
+@pytest.mark.parametrize("where", ["alpha", "beta"])
+@pytest.mark.parametrize(("by", "waits", "expected"), [("human", False, 1), ("human", True, 0), ("sender", False, 0)])
+def test_a_sender_is_warned_of_an_interrupt_unless_it_already_knows(where, by, waits, expected):
+    fleet = Fleet(gamma=["interrupt"])
+    host = getattr(fleet, where)
+    task = fleet.start_task(host)
+    if waits:
+        host.run(ask.WaitRequested(host.call(), 1, host.gid("human"), (host.sent(task),), "answer"))
+    assert fleet.reason(host if by == "sender" else fleet.gamma, "interrupt", turn=fleet.turn()) == ""
+    host.wait(60)
+    warnings = list(host.gateway.ledger.queue(host.gid("human")))
+    assert [(row.trace_id, row.wants_reply) for row in warnings] == [(host.sent(task).trace_id, False)] * expected

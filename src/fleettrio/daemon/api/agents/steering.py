@@ -46,6 +46,9 @@ _HINTS = {
     "unknown-kind": "update fleettrio on {host}",
     "internal-error": "run `fleettrio logs` on {host}",
 }
+_TOOL_HINT = "if it must be stopped, ask the user"
+_TOOL_HINTS = {TURN_OVER: "fleet_trace shows its outcome", NOT_STARTED: _HINTS[NOT_STARTED], "busy": _HINTS["busy"]}
+"""For `fleet_cancel`, whose caller can neither peek nor run commands."""
 
 
 class _Turn(msgspec.Struct):
@@ -156,7 +159,7 @@ class SteeringMethods:
             me, hint = executor.gateway.settings.me.host, _HINTS.get(response.reason, "fleettrio peek {agent}")
             hint = hint.format(agent=address, host=host, me=me, grant=GRANTS[body.op])
             text = f"cannot {_ACTIONS[body.op]} {address}: {clean(response.detail)}"
-            raise CallError(FAILED, response.reason, text, hint)
+            raise CallError(FAILED, response.reason, text, hint, _TOOL_HINTS.get(response.reason, _TOOL_HINT))
         try:
             return msgspec.convert({**_cleaned(response.result or {}), **known, "agent": address}, result_type)
         except msgspec.ValidationError as error:

@@ -86,7 +86,8 @@ class InspectMethods:
             rows = [await self._lookup.refresh(row) for row in rows]
         interrupted = await self.steering.interrupt_tasks(rows, identity_of(caller)) if params.interrupt else []
         rows = [await self._lookup.refresh(row) for row in rows]
-        return schema.Shown(await self._viewer.sent(rows), await self._viewer.journal([rows[0].msg_id]), interrupted)
+        views = await self._viewer.sent(rows, tools=caller.uses_tools)
+        return schema.Shown(views, await self._viewer.journal([rows[0].msg_id]), interrupted)
 
     # --- queries
 

@@ -99,6 +99,7 @@ def test_automatic_reply_is_labelled(snapshot) -> None:
     snapshot("task_auto_reply", transcript(view))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "seconds", "hints"), [("working", 2, 0), ("working", 301, 1), ("blocked", 2, 1)])
 def test_a_blocked_or_long_turn_points_to_peek(status, seconds, hints):
     world, alpha, beta = pair()
@@ -107,8 +108,9 @@ def test_a_blocked_or_long_turn_points_to_peek(status, seconds, hints):
     beta.inject(task, "worker")
     beta.run(ev.AgentSeen(beta.gid("worker"), status, observed=True))
     queued = alpha.send("worker@beta", sender="lead")
-    for _ in range(0, seconds, 5):
-        beta.wait(min(5, seconds))
+    for _ in range(seconds):
+        beta.wait(1)
+        beta.run(ev.AgentSeen(beta.gid("worker"), status, observed=True), ev.HeartbeatDue())
         world.settle()
     for view in (sent(alpha, task), sent(alpha, queued)):
         assert view.sentence.count("fleettrio peek worker@beta") == hints, view.sentence
