@@ -194,6 +194,12 @@ class ClientsSection(msgspec.Struct, frozen=True):
 
     tools_wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 10.0
     """How long delivery to a newly started client waits for it to list the MCP tools, in seconds."""
+    approval_wait_s: Annotated[float, msgspec.Meta(ge=0, le=43_200)] = 0.0
+    """How long a permission request of Codex, `claude -p` or a Claude Code subagent waits for `approve` or `deny`, in
+    seconds.
+
+    Their terminal shows no dialog during that time, so set it on hosts whose agents are unattended.
+    """
 
 
 class TimersSection(msgspec.Struct, frozen=True):

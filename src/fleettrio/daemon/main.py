@@ -466,7 +466,8 @@ async def _run_sessions(
 async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, HookMethods]:
     """Start the tasks behind the hook methods, and apply the events that were saved while no daemon ran."""
     sessions, evidence = Sessions(executor), TranscriptWatcher(HookDeliverer(executor))
-    hooks = HookMethods(executor, sessions, evidence, Digests(executor), Spool(config.paths.socket.with_name("hooks")))
+    spool = Spool(config.paths.socket.with_name("hooks"))
+    hooks = HookMethods(executor, sessions, evidence, Digests(executor), spool, config.clients.approval_wait_s)
     await nursery.start(run_transcript_watcher, evidence)
     await nursery.start(hooks.run_replay)
     return sessions, hooks

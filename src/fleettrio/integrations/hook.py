@@ -13,6 +13,8 @@ Invariants:
 3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
+5. With `FLEETTRIO_HOOK_DECIDES` set, the daemon may ask the hook to wait for the decision on a permission request. The
+   hook then writes a newline to its standard error. It never reconnects: without the daemon there is no decision.
 """
 
 from __future__ import annotations
@@ -76,6 +78,8 @@ def _run(arguments: list[str]) -> int:
         response = b""
     if b'"result":' not in response:
         _spool(f"{stamp}.{names[0]}", payload)
+    elif wait_s := int(response.partition(b'"wait_s":')[2].partition(b"}")[0].partition(b",")[0] or 0):
+        response = _await_decision(_request("hook.decision", names[0], payload, stamp), wait_s)
     return _print_response(response)
 
 
@@ -118,6 +122,8 @@ def _request(method: str, harness: str, payload: bytes, stamp: str) -> bytes:
         if name in os.environ
     )
     env += b"\0STAMP=" + stamp.encode()
+    if os.environ.get("FLEETTRIO_HOOK_DECIDES"):
+        env += b"\0DECIDES=1\0HEADLESS=%d" % (harness == "claude" and _is_headless())
     hello = f'{{"jsonrpc":"2.0","id":1,"method":"hello","params":{{"token":"{safe_token}"}}}}\n'
     head = f'{{"jsonrpc":"2.0","id":2,"method":"{method}","params":{{"harness":"{harness}","input":"'
     return b"".join((hello.encode(), head.encode(), _base64(payload), b'","env":"', _base64(env), b'"}}\n'))
@@ -170,15 +176,26 @@ def _call_and_wait(request: bytes, is_agent: bool) -> bytes:
     return b""
 
 
-def _listen(connection: _socket.socket, parent: int) -> bytes | None:
-    """Return the second response line; None if the daemon disconnects first, or empty if the harness exits."""
+def _await_decision(request: bytes, wait_s: int) -> bytes:
+    """Return the response, or an empty one if the daemon or the harness is gone."""
+    connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
+    try:
+        _connect(connection, request, ANSWER_S)
+        os.write(2, b"\n")
+        return _listen(connection, os.getppid(), 1, monotonic() + wait_s + ANSWER_S) or b""
+    finally:
+        connection.close()
+
+
+def _listen(connection: _socket.socket, parent: int, output: int = 2, until: float = float("inf")) -> bytes | None:
+    """Return the second response line; None if the daemon disconnects, or empty if the harness exits or time is up."""
     buffer = b""
     connection.settimeout(PARENT_POLL_S)
     while buffer.count(b"\n") < 2 and len(buffer) < ANSWER_LIMIT:
         try:
             chunk = connection.recv(65_536)
         except TimeoutError:
-            if not _is_harness_alive(parent):
+            if not _is_harness_alive(parent, output) or monotonic() > until:
                 return b""
             continue
         if not chunk:
@@ -187,12 +204,12 @@ def _listen(connection: _socket.socket, parent: int) -> bytes | None:
     return buffer.split(b"\n")[1]
 
 
-def _is_harness_alive(parent: int) -> bool:
-    """Return whether the parent process is still running and standard error still has a reader."""
+def _is_harness_alive(parent: int, output: int = 2) -> bool:
+    """Return whether the parent process is still running and the file descriptor `output` still has a reader."""
     import select  # only the waiting hook needs it
 
     reader = select.poll()
-    reader.register(2, 0)
+    reader.register(output, 0)
     return os.getppid() == parent and not any(
         events & (select.POLLERR | select.POLLHUP) for _, events in reader.poll(0)
     )

@@ -17,6 +17,7 @@ class Hook(msgspec.Struct, forbid_unknown_fields=True):
 
     - `hook`: Process a hook event and return the hook's output.
     - `hook.wait`: Wait for a message that should wake the agent. A newer call for the agent ends an older one.
+    - `hook.decision`: Wait for the decision on the permission request that `hook` reported with the same parameters.
     """
 
     harness: Line
@@ -32,9 +33,12 @@ class HookAnswer(msgspec.Struct):
     stdout: bytes = b""
     stderr: bytes = b""
     code: int = 0
+    wait_s: int = 0
+    """If not 0, the hook calls `hook.decision` next, which responds within this many seconds."""
 
 
 METHODS: Methods = {
     "hook": (Hook, HookAnswer),
     "hook.wait": (Hook, HookAnswer),
+    "hook.decision": (Hook, HookAnswer),
 }

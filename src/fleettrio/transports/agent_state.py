@@ -7,6 +7,7 @@ Rules:
    idle composer for `QUIET_MS`. `idle` is stale if it is older than `SETTLED_MS` and the screen shows work, because the
    harness's built-in commands run no hooks.
 4. If the terminal is gone, so is the agent, regardless of earlier reports.
+5. While a hook waits for the decision on a permission request, the agent is blocked even if no dialog is open.
 """
 
 from __future__ import annotations
@@ -50,6 +51,7 @@ class _Agent:
     tools_due: float = 0.0
     has_waiting_hook: bool = False
     """Whether a hook has connected to wait for a wake-up."""
+    awaits_decision: bool = False
     interrupted: tuple[str, float] | None = None
     """The turn that fleettrio has interrupted and the monotonic time, until the next hook takes note."""
 
@@ -80,6 +82,13 @@ class AgentStateTracker:
     def record_waiting_hook(self, gid: Gid) -> None:
         """Record that a hook is waiting to wake the agent. This implies nothing about the agent's state."""
         self._agent(gid).has_waiting_hook = True
+
+    def set_awaits_decision(self, gid: Gid, *, awaits: bool) -> None:
+        """Record whether a hook is waiting for the decision on a permission request."""
+        self._agent(gid).awaits_decision = awaits
+
+    def awaits_decision(self, gid: Gid) -> bool:
+        return gid in self._agents and self._agents[gid].awaits_decision
 
     def has_hooks(self, gid: Gid) -> bool:
         """Return whether the agent's hooks have been seen to run, which hook delivery requires."""
@@ -129,8 +138,14 @@ class AgentStateTracker:
         if agent is not None and agent.path is not None:
             agent.file = read_report(agent.path, agent.session)
 
+    def file_report(self, gid: Gid) -> Report | None:
+        """Return what the session file said when it was last read."""
+        return self._agents[gid].file if gid in self._agents else None
+
     def reported_state(self, gid: Gid) -> AgentState | None:
         """Return the state that the harness last reported through a hook or its session file, if any."""
+        if self.awaits_decision(gid):
+            return AgentState.BLOCKED
         agent = self._agents.get(gid)
         report = _newest(agent) if agent else None
         return report.state if report else None
@@ -146,6 +161,8 @@ class AgentStateTracker:
             return seen
         age = now - report.at
         match report.state:
+            case _ if agent.awaits_decision:
+                return AgentState.BLOCKED
             case AgentState.BLOCKED:
                 return seen if seen is AgentState.WORKING and age > SETTLED_MS else AgentState.BLOCKED
             case _ if seen is AgentState.BLOCKED:

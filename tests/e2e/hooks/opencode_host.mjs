@@ -13,6 +13,10 @@ const store = (answer) =>
     parts: [{ type: "tool" }, { type: "text", text: "all is well" }],
   })
 const client = {
+  postSessionIdPermissionsPermissionId: async ({ path, body }) => {
+    const properties = { sessionID: path.id, requestID: path.permissionID, reply: body.response }
+    for (const hooks of plugins) hooks.event({ event: { type: "permission.replied", properties } })
+  },
   session: {
     get: async ({ path }) => ({ data: { id: path.id, ...sessions[path.id] } }),
     messages: async () => ({ data: history }),

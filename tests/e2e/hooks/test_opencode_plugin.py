@@ -107,13 +107,25 @@ def test_status_follows_permissions_and_interrupts_but_ignores_subagents(
     agent.feed(session="ses_2", prompt="begin")
     agent.emit("permission.asked", sessionID="ses_2", id="per_1")
     assert status(host, "oc-states") == "blocked"
-    agent.emit("permission.replied", sessionID="ses_2")
+    agent.emit("permission.replied", sessionID="ses_2", requestID="per_1", reply="once")
     assert status(host, "oc-states") == "working"
     agent.emit("session.idle", sessionID="child")
     assert status(host, "oc-states") == "working"
     agent.emit("session.error", sessionID="ses_2", error={"name": "MessageAbortedError"})
     agent.emit("session.idle", sessionID="ses_2")
     assert status(host, "oc-states") == "idle"
+
+
+@pytest.mark.parametrize(("verb", "session"), [("approve", ""), ("deny", "child")])
+def test_decision_reaches_opencode(host: Host, start: Callable[..., OpenCode], verb: str, session: str) -> None:
+    name = f"oc-{verb}"
+    agent = start(name)
+    agent.feed(session=f"ses_{verb}", prompt="begin")
+    edit = {"permission": "edit", "metadata": {"filepath": "/app/a.py", "diff": "-old\n+new"}}
+    agent.emit("permission.asked", sessionID=session or f"ses_{verb}", id="per_2", **edit)
+    assert "+new" in host.ok("peek", name, "--json").json()["dialog"]["text"]
+    host.ok(verb, name)
+    wait_until("it continues", lambda: status(host, name) == "working")
 
 
 def test_plugin_reports_server_url_and_session(host: Host, start: Callable[..., OpenCode]) -> None:

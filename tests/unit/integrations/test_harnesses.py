@@ -109,7 +109,8 @@ def test_claude_gets_hooks_a_waiting_hook_and_the_mcp_server() -> None:
     plain, waiting = (programs.hook_command("claude", waits=waits) for waits in (False, True))
     assert f"{HOOK} claude" in plain
     assert f"exec {HOOK} wait claude" in waiting
-    assert commands["StopFailure"] == commands["PermissionRequest"] == commands["SessionEnd"] == [plain]
+    assert commands["StopFailure"] == commands["SessionEnd"] == [plain]
+    assert commands["PermissionRequest"] == [programs.hook_command("claude", decides=True)]
     assert commands["Stop"] == commands["SessionStart"] == commands["UserPromptSubmit"] == [plain, waiting]
     (woken,) = [h for h in settings["hooks"]["Stop"][0]["hooks"] if h.get("asyncRewake")]
     assert woken["timeout"] >= 3600

@@ -304,3 +304,35 @@ def test_invalid_arguments_print_usage_and_exit_zero(home: Path) -> None:
 )
 def test_waiting_hook_of_an_unattached_or_headless_session_does_not_wait_for_a_daemon(home, env):
     assert run(home, "wait", "claude", **env)[:3] == (0, b"", b"")
+
+
+class DecidingDaemon(Daemon):
+    """Tells the hook to wait, and answers its second call with `decision`, or hangs up if that is empty."""
+
+    def __init__(self, home: Path, decision: bytes) -> None:
+        self._decision = decision
+        super().__init__(home, HELLO, answer().replace(b'"code":0', b'"code":0,"wait_s":60'))
+
+    def _answer(self, client: socket.socket) -> None:
+        super()._answer(client)
+        self._answers = (HELLO, self._decision) if self._decision else (HELLO,)
+        client.close()
+
+
+@pytest.mark.parametrize(
+    ("decision", "printed"), [(answer(b"allow"), b"allow"), (b"", b""), (b'{"id":2,"error":{"code":-32603}}', b"")]
+)
+def test_hook_prints_only_a_decision_that_the_daemon_sent(home: Path, decision: bytes, printed: bytes) -> None:
+    with contextlib.closing(DecidingDaemon(home, decision)) as daemon:
+        assert run(home, "claude", FLEETTRIO_HOOK_DECIDES="1")[:2] == (0, printed)
+    report, wait = (json.loads(line) for line in daemon.received[1::2])
+    assert (report["method"], wait["method"]) == ("hook", "hook.decision")
+    assert report["params"] == wait["params"]
+    assert b"DECIDES=1" in base64.b64decode(report["params"]["env"])
+
+
+def test_hook_that_may_decide_exits_without_a_daemon_or_with_an_older_one(home: Path) -> None:
+    assert run(home, "claude", FLEETTRIO_HOOK_DECIDES="1")[:3] == (0, b"", b"")
+    with contextlib.closing(Daemon(home, HELLO, answer())) as daemon:
+        assert run(home, "claude", FLEETTRIO_HOOK_DECIDES="1")[:3] == (0, b"", b"")
+    assert len(daemon.received) == 2

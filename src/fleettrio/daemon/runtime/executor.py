@@ -59,7 +59,7 @@ from fleettrio.daemon.clock import Clock, StallDetector
 from fleettrio.daemon.runtime.calls import PendingCalls
 from fleettrio.daemon.runtime.files.task import FileTask
 from fleettrio.daemon.runtime.outcomes import OutcomeStats
-from fleettrio.daemon.runtime.steering.permissions import PermissionRequests
+from fleettrio.daemon.runtime.permissions import PermissionRequests
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.daemon.store.crash_guard import InFlightSlot
 from fleettrio.daemon.store.store import Store
@@ -190,7 +190,7 @@ class Executor:
         self.echoes = PromptConfirmations()
         self.agent_states = agent_states or AgentStateTracker()
         self.tools = ToolRegistry()
-        self.permissions = PermissionRequests()
+        self.permissions = PermissionRequests(self.agent_states)
         self.outcomes = OutcomeStats()
         self.link_changed_at = WallMs(0)
         """When the broker link last changed state. Used only for display."""

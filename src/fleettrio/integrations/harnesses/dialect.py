@@ -8,13 +8,19 @@ from __future__ import annotations
 
 import abc
 import enum
+import hashlib
 import json
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
 import msgspec
 
+from fleettrio.integrations.harnesses.dialogs import describe
+
 __all__ = ("CommandDialect", "Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
+
+_DENIED = "The operator denied this request through fleettrio."
+_NO_INPUT = {"input": "[not shown: it is missing or too large]"}
 
 
 class EventType(enum.StrEnum):
@@ -58,6 +64,16 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the session is ending only to be replaced by a new one in the same process."""
     is_subagent: bool = False
     """Whether the event comes from a subagent rather than from the agent itself."""
+    subagent: str = ""
+    """The subagent's id, if it shares the agent's session."""
+    call: str = ""
+    """A key that a permission request shares with the event that reports its result."""
+    dialog: str = ""
+    """What the agent asks for."""
+    is_decidable: bool = False
+    """Whether the hook's output can approve or deny the request."""
+    is_allowed: bool | None = None
+    """The answer to a request, if the event reports one."""
 
 
 class Fields:
@@ -85,6 +101,11 @@ class Fields:
         value = self._values.get(name)
         return value.encode("utf-8", "replace").decode() if isinstance(value, str) else None
 
+    def mapping(self, name: str) -> dict[str, Any] | None:
+        """Return an object field, or None."""
+        value = self._values.get(name)
+        return value if isinstance(value, dict) else None
+
 
 class Dialect(abc.ABC):
     """The hook input and output formats of one harness."""
@@ -93,10 +114,15 @@ class Dialect(abc.ABC):
     """Whether the prompt hook also runs for a queued prompt, which the user may still withdraw."""
     begins_idle: ClassVar[bool]
     """Whether a session starts before its first prompt, rather than with it."""
+    confirms_decisions: ClassVar[bool] = False
+    """Whether an event reports each answer to a permission request."""
 
     def read(self, data: bytes) -> HookEvent:
         """Parse hook input. Raises `Unreadable` unless it is a JSON object."""
-        return self.event_of(Fields.parse(data))
+        try:
+            return self.event_of(Fields.parse(data))
+        except RecursionError as problem:
+            raise Unreadable(str(problem)) from None
 
     @abc.abstractmethod
     def event_of(self, fields: Fields) -> HookEvent:
@@ -113,6 +139,15 @@ class Dialect(abc.ABC):
     @abc.abstractmethod
     def context(self, event: HookEvent, text: str) -> bytes:
         """Encode the hook output that passes `text` to the agent. At the end of a turn, this continues the turn."""
+
+    def shows_dialog(self, event: HookEvent) -> bool:
+        """Return whether the user can answer this permission request while its hook is waiting."""
+        return False
+
+    def decision(self, *, allow: bool) -> bytes:
+        """Encode the hook output that decides a request whose event `is_decidable`."""
+        decision = {"behavior": "allow"} if allow else {"behavior": "deny", "message": _DENIED}
+        return msgspec.json.encode({"hookSpecificOutput": {"hookEventName": "PermissionRequest", "decision": decision}})
 
 
 class _Specific(msgspec.Struct, rename="camel", frozen=True):
@@ -133,9 +168,13 @@ class CommandDialect(Dialect):
     context_events: ClassVar[tuple[str, ...]]
     """The events whose output can add to the model's context."""
     turn_field: ClassVar[str]
+    questions: ClassVar[tuple[str, ...]] = ()
+    """The tools whose dialog needs an answer that a hook's approval cannot give."""
 
     def event_of(self, fields: Fields) -> HookEvent:
-        name = fields.text("hook_event_name")
+        name, tool, arguments = fields.text("hook_event_name"), fields.text("tool_name"), fields.mapping("tool_input")
+        is_request = name == "PermissionRequest" and bool(tool)
+        is_question = tool in self.questions
         return HookEvent(
             kind=self.event_types.get(name, EventType.OTHER),
             name=name,
@@ -145,6 +184,10 @@ class CommandDialect(Dialect):
             final_output=fields.text_or_none("last_assistant_message"),
             transcript=fields.text("transcript_path"),
             is_subagent=bool(fields.text("agent_id")),
+            subagent=fields.text("agent_id"),
+            call=_call_key(tool, None if is_question else arguments) if tool and name != "PreToolUse" else "",
+            dialog=describe(tool, _NO_INPUT if arguments is None else arguments) if is_request else "",
+            is_decidable=is_request and arguments is not None and not is_question,
         )
 
     def accepts_context(self, event: HookEvent) -> bool:
@@ -152,3 +195,9 @@ class CommandDialect(Dialect):
 
     def context(self, event: HookEvent, text: str) -> bytes:
         return msgspec.json.encode(_Output(_Specific(event.name, text)))
+
+
+def _call_key(tool: str, arguments: Mapping[str, Any] | None) -> str:
+    """Identify a call by its content, since a request has no id. Codex omits `description` from the result."""
+    content = {name: value for name, value in (arguments or {}).items() if name != "description"}
+    return hashlib.blake2b(json.dumps([tool, content], sort_keys=True).encode(), digest_size=16).hexdigest()

@@ -1,8 +1,8 @@
 """The command lines with which a harness runs fleettrio's hook and MCP server.
 
 Invariants:
-1. The lines that `setup` writes are the same on every machine and in every version. People share settings files between
-   machines, and Codex trusts a hook by a hash of its command line.
+1. The lines that `setup` writes are the same on every machine, and those of every release keep working. People share
+   settings files between machines, and Codex trusts a hook by a hash of its command line.
 2. A broken installation must not break a prompt: if the hook or its Python is missing, the command silently exits 0.
 3. A command line never contains a token, because Claude Code shows the model the command of a blocking hook.
 """
@@ -31,6 +31,7 @@ __all__ = (
     "hook_program",
     "launchers",
     "mcp_command",
+    "permission_handler",
 )
 
 MCP_NAME = "fleet"
@@ -52,6 +53,7 @@ _LAUNCHERS = ".local/state/fleettrio/launchers"
 """Relative to HOME, whatever the platform and the other variables, because it is part of the portable lines."""
 _MODULES = {"fleettrio": "fleettrio", "fleettrio-hook": "fleettrio.clients.hook"}
 _START_LIMIT_S = 30.0
+_DECIDE_S = 86_400
 
 
 class Style(enum.Enum):
@@ -63,21 +65,38 @@ class Style(enum.Enum):
     """Through this machine's launchers, then PATH, then the README's virtual environment."""
     RELEASED = enum.auto()
     """As release 0.1.0 wrote it into settings files. Used only to recognise those lines."""
+    REPORTING = enum.auto()
+    """`PORTABLE` as release 0.2 wrote it, with no hook that waits for a decision. Also used only to recognise it."""
+
+    @property
+    def is_portable(self) -> bool:
+        return self in (Style.PORTABLE, Style.REPORTING)
+
+    @property
+    def decides(self) -> bool:
+        """Whether the hook for a permission request may wait for an operator's decision."""
+        return self in (Style.DIRECT, Style.PORTABLE)
 
 
-def hook_command(harness: str, style: Style = Style.DIRECT, *, waits: bool = False) -> str:
+def hook_command(harness: str, style: Style = Style.DIRECT, *, waits: bool = False, decides: bool = False) -> str:
     """Return the shell command for a hook. With `waits`, return the long-running hook that wakes the agent."""
-    is_portable = style is Style.PORTABLE
-    hook = "fleettrio-hook" if is_portable else shlex.join(hook_argv())
+    hook = "fleettrio-hook" if style.is_portable else shlex.join(hook_argv())
     call = f"{hook} wait {harness}" if waits else f"{hook} {harness}"
     if style is Style.RELEASED:
         script = f"test -x {shlex.quote(hook_program())} && exec {call} || exit 0"
     elif waits:
         # This hook needs the harness's own standard error and a failed `exec` is fatal, so a trial run comes first.
         script = f"{hook} 2>/dev/null && exec {call} || exit 0"
+    elif decides:  # by a variable, because an older hook program would reject an argument
+        script = f"FLEETTRIO_HOOK_DECIDES=1 {call} 2>/dev/null || exit 0"
     else:
         script = f"{call} 2>/dev/null || exit 0"
-    return f"sh -c {shlex.quote(_with_search(harness, script) if is_portable else script)}"
+    return f"sh -c {shlex.quote(_with_search(harness, script) if style.is_portable else script)}"
+
+
+def permission_handler(harness: str, style: Style) -> dict[str, object]:
+    """Return the handler for permission requests. The daemon tells the hook whether to wait, and for how long."""
+    return {"type": "command", "command": hook_command(harness, style, decides=True), "timeout": _DECIDE_S}
 
 
 def hook_program() -> str:
@@ -97,7 +116,7 @@ def mcp_command(harness: str = "", style: Style = Style.DIRECT) -> list[str]:
 
 def forwarded_variables(style: Style = Style.DIRECT) -> list[str]:
     """Return the names of the variables that a harness must forward to the MCP server."""
-    may_be_module = style is Style.PORTABLE or "-m" in mcp_command()
+    may_be_module = style.is_portable or "-m" in mcp_command()
     return [*_FORWARDED, *(["PYTHONPATH"] if may_be_module else [])]
 
 
@@ -128,7 +147,7 @@ def can_run(argv: Sequence[str], env: Mapping[str, str]) -> bool:
 
 
 def _argv(script: str, harness: str, style: Style) -> list[str]:
-    if style is Style.PORTABLE:
+    if style.is_portable:
         return ["sh", "-c", _with_search(harness, f'exec {script} "$@"'), script]
     return _installed(script, _MODULES[script])
 

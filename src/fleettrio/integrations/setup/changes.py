@@ -52,6 +52,7 @@ class Setup:
         self._integration = integration_of(harness)
         self.plan = self._integration.plan(env, Style.PORTABLE)
         self._released = {edit.path: edit for edit in self._integration.plan(env, Style.RELEASED).edits}
+        self._reporting = {edit.path: edit for edit in self._integration.plan(env, Style.REPORTING).edits}
         self._launchers = [FileEdit(*script, b"fleettrio") for script in launchers(harness, home_of(env)).items()]
         self._env = env
         self._undo_log = undo_log
@@ -69,11 +70,15 @@ class Setup:
     def missing(self) -> list[Path]:
         """Return the files that setup must write before the harness works here. May raise `ConfigError`."""
         outdated = [edit.path for edit in self.plan.edits if not _is_complete(edit)]
-        missing = [path for path in outdated if not _is_complete(self._released[path])]
+        missing = [path for path in outdated if not self._has_earlier(path)]
         if all(map(_is_complete, self._released.values())):  # they need no launcher
             return missing
         scripts = [edit.path for edit in self._launchers if not _is_complete(edit)]
         return missing + scripts if scripts and not finds_programs(self.harness, self._env) else missing
+
+    def _has_earlier(self, path: Path) -> bool:
+        """Return whether the file has the complete entries of an earlier release, which still work."""
+        return _is_complete(self._released[path]) or _is_complete(self._reporting[path])
 
     def conflicts(self) -> list[Conflict]:
         """Return the settings that keep the integration from working. May raise `ConfigError`."""
@@ -88,7 +93,7 @@ class Setup:
 
     def _install_change(self, edit: Edit) -> Change | None:
         file = read_dotfile(edit.path)
-        if edit.is_complete(file) or (edit.path == self.plan.hashed and self._released[edit.path].is_complete(file)):
+        if edit.is_complete(file) or (edit.path == self.plan.hashed and self._has_earlier(edit.path)):
             return None
         written = self._record_of(edit.path)
         before = edit.revert(file, [] if written is None else written.made)

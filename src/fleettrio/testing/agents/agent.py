@@ -13,6 +13,7 @@ import shlex
 import subprocess
 import time
 import uuid
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -28,6 +29,7 @@ MAX_CONTINUATIONS = 8
 The real Codex has no limit, but the fake applies this one so that a turn always ends.
 """
 FOLDED_LINES, FOLDED_CHARS = 4, 800
+_ASKED = {"tool_name": "Bash", "tool_input": {"command": "rm -r build"}}
 
 
 class Agent(Composer):
@@ -44,6 +46,11 @@ class Agent(Composer):
         self._queued: list[tuple[str, Answer]] = []
         self._prompt_id = str(uuid.uuid4())
         self._stops = 0
+        self._request = 0
+        """Counts the permission requests that were opened and closed, so that a late answer is ignored."""
+        self._answers: collections.deque[tuple[int, Answer]] = collections.deque()
+        self._end_request_hooks: Callable[[], None] = lambda: None
+        self.is_held = False
         self._session_started = self._in_turn = False
         self.last_words = ""
         home = Path(os.environ.get("HOME", "/"))
@@ -190,7 +197,7 @@ class Agent(Composer):
         if self.mode == "dialog":
             self._allow()
             return
-        if self.mode != "working":
+        if self.mode != "working" or self.is_held:
             return
         self.ends_at = None
         self._transcript.assistant(self.last_words)
@@ -209,7 +216,11 @@ class Agent(Composer):
         self._end_turn("stopped")
 
     def _allow(self) -> None:
-        self.note("allowed")
+        self._close_request("allowed")
+
+    def _close_request(self, event: str) -> None:
+        self._request, self.is_held = self._request + 1, False
+        self.note(event)
         self._set_status("busy" if self._in_turn else "idle")
 
     def use_tool(self) -> None:
@@ -219,15 +230,33 @@ class Agent(Composer):
             self._add_context("PostToolUse", self._fire("PostToolUse", **tool, tool_response={"stdout": ""}))
 
     def ask(self) -> None:
-        """Open a permission prompt, whether or not a turn is running."""
-        self._set_status("waiting")
-        self._fire("PermissionRequest", tool_name="Bash", tool_input={"command": "rm -r build"})
+        """Ask for permission, whether or not a turn is running. Codex opens the prompt after its hooks have exited."""
+        self._request = request = self._request + 1
+        self.is_held = self.is_codex
+        self._set_status("busy" if self.is_held else "waiting")
+
+        def done(answer: Answer) -> None:
+            self._answers.append((request, answer))
+            self._wake_up()
+
+        self._end_request_hooks = self.hooks.ask(self._input("PermissionRequest", _ASKED), self._env(), self.cwd, done)
+
+    def _apply_answers(self) -> None:
+        while self._answers:
+            request, answer = self._answers.popleft()
+            if request == self._request and answer.allow is not None:
+                self._close_request("allowed" if answer.allow else "denied")
+            elif request == self._request and self.is_held:
+                self.is_held = False
+                self._set_status("waiting")
 
     def _interrupt(self) -> None:
         """Interrupt the turn. Codex fires an Interrupt hook, whereas Claude Code fires none."""
         if self.mode == "idle":
             return
         self.ends_at = None
+        self._request, self.is_held = self._request + 1, False
+        self._end_request_hooks()
         if self.is_codex:
             self._fire("Interrupt")
         self._transcript.user("[Request interrupted by user]")
@@ -253,6 +282,7 @@ class Agent(Composer):
             self._prompt(f"<task-notification>\n{text}\n</task-notification>", is_notice=True)
 
     def tick(self) -> None:
+        self._apply_answers()
         if self.ends_at is not None and time.monotonic() >= self.ends_at and self.mode == "working":
             self.finish()
 
@@ -260,6 +290,9 @@ class Agent(Composer):
 
     def _wake_later(self, text: str) -> None:
         self.woken.append(text)
+        self._wake_up()
+
+    def _wake_up(self) -> None:
         with contextlib.suppress(OSError):
             os.write(self._wake, b"\0")
 
@@ -270,6 +303,9 @@ class Agent(Composer):
             self.note("context", name=event, text=text, turn=self.turns)
 
     def _fire(self, event: str, **fields: object) -> Answer:
+        return self.hooks.fire(event, self._input(event, fields), self._env(), self.cwd)
+
+    def _input(self, event: str, fields: Mapping[str, object]) -> dict[str, Any]:
         payload: dict[str, Any] = {
             "session_id": self.session,
             "transcript_path": str(self._transcript.path),
@@ -282,7 +318,7 @@ class Agent(Composer):
             payload |= {} if event in ("SessionStart", "SessionEnd") else {"turn_id": self._prompt_id}
         elif event != "SessionStart":
             payload |= {"prompt_id": self._prompt_id, "permission_mode": "default"}
-        return self.hooks.fire(event, {**payload, **self.options.more}, self._env(), self.cwd)
+        return {**payload, **self.options.more}
 
     def _env(self) -> dict[str, str]:
         if self.is_codex:

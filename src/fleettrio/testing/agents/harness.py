@@ -11,6 +11,7 @@ The log has the events of `fleettrio.testing.agents.composer`, plus:
 - `hook`: the output of a hook.
 - `dropped`: hook output that the real harness would reject.
 - `context`: text passed to the model, with the hook event's name and the turn number.
+- `allowed`, `denied`: a permission request was answered, at the prompt or by a hook.
 - `goes-on`: a Stop hook extended the turn.
 - `said`: the final output of a turn.
 - `stopped`, `interrupted`: the turn ended.
@@ -48,7 +49,8 @@ def run(agent: Agent, wake: int) -> None:
     agent.begin()
     while True:
         paint(*screen(agent))
-        timeouts = [at - time.monotonic() for at in (agent.ends_at,) if at is not None and agent.mode == "working"]
+        is_working = agent.mode == "working" and not agent.is_held
+        timeouts = [at - time.monotonic() for at in (agent.ends_at,) if at is not None and is_working]
         timeouts += [ESCAPE_S] if agent.may_be_escape else []
         ready, _, _ = select.select([0, wake], [], [], max(0.0, min(timeouts)) if timeouts else None)
         if wake in ready:

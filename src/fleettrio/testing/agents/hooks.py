@@ -27,6 +27,7 @@ _PREVIEW = 2000
 _PLAIN_IS_CONTEXT = ("UserPromptSubmit", "SessionStart")
 _UNIVERSAL = {"continue", "stopReason", "suppressOutput", "systemMessage"}
 _SPECIFIC = {"hookEventName", "additionalContext"}
+_DECISION = {"hookEventName", "decision"}
 _CODEX_KEYS = {
     "UserPromptSubmit": {"decision", "reason", "hookSpecificOutput"},
     "PreToolUse": {"decision", "reason", "hookSpecificOutput"},
@@ -44,6 +45,8 @@ class Answer:
     contexts: list[str] = dataclasses.field(default_factory=list)
     blocks: list[str] = dataclasses.field(default_factory=list)
     """The reasons given for blocking a prompt or extending a turn."""
+    allow: bool | None = None
+    """The decision on a permission request."""
 
 
 Entry = dict[str, Any]
@@ -112,17 +115,42 @@ class Hooks:
                 if entry.get("asyncRewake"):
                     self._run_in_background(entry, stdin, env, cwd)
                 else:
-                    self._interpret(event, *self._run(event, entry, stdin, env, cwd), answer)
+                    self._interpret(event, *self._run(event, entry, stdin, _start(entry, env, cwd)), answer)
         return answer
+
+    def ask(
+        self, given: Mapping[str, Any], env: Mapping[str, str], cwd: str, done: Callable[[Answer], None]
+    ) -> Callable[[], None]:
+        """Start the PermissionRequest hooks, and call `done` from a thread. Return a function that kills them."""
+        event, answer = "PermissionRequest", Answer()
+        entries = [entry for entry in self.entries.get(event, ()) for _ in range(self._times)]
+        processes = [_start(entry, env, cwd) for entry in entries]
+        self._background += processes
+
+        def run(entry: Entry, process: subprocess.Popen[bytes]) -> None:
+            self._interpret(event, *self._run(event, entry, json.dumps(given).encode(), process), answer)
+
+        def run_all() -> None:
+            threads = [threading.Thread(target=run, args=hook) for hook in zip(entries, processes, strict=True)]
+            for step in (threading.Thread.start, threading.Thread.join):
+                for thread in threads:
+                    step(thread)
+            done(answer)
+
+        def kill() -> None:
+            for process in processes:
+                _kill(process)
+
+        threading.Thread(target=run_all, daemon=True).start()
+        return kill
 
     def end(self) -> None:
         """Kill all background hooks."""
         for process in self._background:
             _kill(process)
 
-    def _run(self, event: str, entry: Entry, stdin: bytes, env: Mapping[str, str], cwd: str) -> tuple[int, str, str]:
+    def _run(self, event: str, entry: Entry, stdin: bytes, process: subprocess.Popen[bytes]) -> tuple[int, str, str]:
         started = time.monotonic()
-        process = _start(entry, env, cwd)
         try:
             out, err = process.communicate(stdin, float(entry.get("timeout", 60)))
             code = process.returncode
@@ -167,6 +195,8 @@ class Hooks:
         specific = output.get("hookSpecificOutput")
         if isinstance(specific, dict) and specific.get("hookEventName") == event:
             answer.contexts += [_truncate(text) for text in _texts(specific.get("additionalContext"))]
+            if "decision" in specific:
+                answer.allow = specific["decision"]["behavior"] == "allow"
 
     def _parse_output(self, event: str, out: str) -> dict[str, Any]:
         """Parse a hook's JSON output. Return an empty dict if the real harness would reject it."""
@@ -187,7 +217,7 @@ def _codex_accepts(event: str, output: dict[str, Any]) -> bool:
     if not set(output) <= _UNIVERSAL | _CODEX_KEYS.get(event, set()):
         return False
     specific = output.get("hookSpecificOutput", {})
-    return isinstance(specific, dict) and set(specific) <= _SPECIFIC
+    return isinstance(specific, dict) and set(specific) <= (_DECISION if event == "PermissionRequest" else _SPECIFIC)
 
 
 def _texts(context: object) -> Iterator[str]:

@@ -43,9 +43,9 @@ class Machine:
         done = self._cli(*arguments, "--yes")
         assert done.code == 0, done.err
 
-    def set_up_as_released(self, harness):
+    def set_up_as_released(self, harness, style=programs.Style.RELEASED):
         self._enter()
-        for edit in integration_of(harness).plan(os.environ, programs.Style.RELEASED).edits:
+        for edit in integration_of(harness).plan(os.environ, style).edits:
             file = read_dotfile(edit.path)
             write_dotfile(file, edit.apply(file)[0])
 
@@ -132,6 +132,21 @@ def test_released_lines_pass_doctor_and_are_replaced_unless_trusted_by_hash(mach
     kept = {path.name for path, data in laptop.settings().items() if released[path] == data}
     assert kept == {"claude": {"SKILL.md"}, "codex": {"hooks.json"}, "opencode": set()}[harness]
     assert (laptop.works(harness), laptop.is_healthy(harness)) == (True, True)
+
+
+def test_hooks_that_only_report_requests_pass_doctor_and_are_upgraded_unless_trusted_by_hash(machine, harness):
+    def decides():
+        return any(b"FLEETTRIO_HOOK_DECIDES" in data for data in laptop.settings().values())
+
+    laptop = machine("laptop", ".fleettrio")
+    laptop.set_up_as_released(harness, programs.Style.REPORTING)
+    assert (laptop.is_healthy(harness), decides()) == (True, harness == "opencode")
+    laptop.ok("setup", harness)
+    assert (laptop.is_healthy(harness), decides()) == (True, harness != "codex")
+    laptop.ok("setup", harness, "--undo")
+    assert not any(b"fleettrio" in data for data in laptop.settings().values())
+    laptop.ok("setup", harness)
+    assert decides()
 
 
 def test_released_lines_of_another_machine_are_replaced_for_both(machine, harness):

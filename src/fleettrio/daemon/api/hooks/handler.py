@@ -10,12 +10,15 @@
    be lost with that prompt, so `api.hooks.transcript` verifies it. Saved events (`api.hooks.spool`) are applied before
    newer ones.
 7. Output never contains the hook's command line or a token, because the harness may show it to the model.
+8. A hook waits for the decision on a permission request only if the user can answer in the terminal meanwhile, or for
+   `approval_wait_s`.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import hashlib
+import math
 import time
 from collections import OrderedDict
 from pathlib import Path
@@ -37,6 +40,7 @@ from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.errors import FleetTrioError
@@ -61,6 +65,8 @@ MAX_CONTINUATIONS = 4
 REPLAY_S = 1.0
 APPLY_LIMIT_S = 30.0
 TOOLS_POLL_S, SCREEN_POLL_S = 0.1, 1.0
+DECISION_WAIT_S = 86_000.0
+"""How long a hook waits beside an open dialog: a little less than its timeout."""
 
 _WHENS = {
     EventType.PROMPT: ALL_WHENS,
@@ -136,7 +142,7 @@ class _Call:
 
 
 class HookMethods:
-    """Handlers for `hook` and `hook.wait`."""
+    """Handlers for `hook`, `hook.wait` and `hook.decision`."""
 
     def __init__(
         self,
@@ -145,6 +151,7 @@ class HookMethods:
         transcripts: TranscriptWatcher,
         digests: Digests,
         spool: Spool | None = None,
+        approval_wait_s: float = 0.0,
     ) -> None:
         self._executor = executor
         self._sessions = sessions
@@ -152,6 +159,7 @@ class HookMethods:
         self._transcripts = transcripts
         self._digests = digests
         self._spool = spool
+        self._approval_wait_s = approval_wait_s
         self._replaying = trio.Lock()
         self._agents: dict[Gid, _Agent] = {}
         self._duplicates = DuplicateFilter()
@@ -160,7 +168,7 @@ class HookMethods:
         """The time of each harness's latest hook call for an attached agent."""
 
     def methods(self) -> dict[str, Handler]:
-        return {"hook": self.hook, "hook.wait": self.wait}
+        return {"hook": self.hook, "hook.wait": self.wait, "hook.decision": self.decision}
 
     async def hook(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         await self._replay()
@@ -212,6 +220,21 @@ class HookMethods:
                 del self._waiting[gid]
         return schema.HookAnswer(stderr=_joined(messages).encode(), code=2) if messages else _NOTHING
 
+    async def decision(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
+        """Wait for an operator to decide the permission request that this hook has reported."""
+        call, permissions = self._identify(params, caller, connection), self._executor.permissions
+        if call is None or (request := permissions.find(call.entity.gid, call.at)) is None:
+            return _NOTHING
+        allow = await permissions.wait(call.entity.gid, request)
+        if allow is None:
+            if not request.closed.is_set():  # the dialog opens now
+                await self._report(call, EventType.NEEDS_INPUT)
+            return _NOTHING
+        if not call.dialect.confirms_decisions:
+            await self._report(call, EventType.TOOL_USE)
+            permissions.confirm(call.entity.gid, request)
+        return schema.HookAnswer(call.dialect.decision(allow=allow))
+
     async def _replay(self) -> None:
         async with self._replaying:
             for params in self._spool.drain() if self._spool else ():
@@ -253,11 +276,15 @@ class HookMethods:
             self._agents[entity.gid] = _Agent(TurnTracker(entity.gid, entity.session, turn), entity.session)
         agent = self._agents[entity.gid]
         async with agent.lock:
-            if self._duplicates.is_duplicate(entity.gid, params.input, call.at):
+            is_duplicate = self._duplicates.is_duplicate(entity.gid, params.input, call.at)
+            wait_s = 0.0
+            if call.event.dialog:  # an identical request may follow at once
+                is_duplicate, wait_s = await self._open_request(call, params.env)
+            if is_duplicate:
                 COUNTERS.count("hook-repeated", harness)
                 if connection is _SAVED:
                     agent.turns.output_lost()
-                return _NOTHING
+                return schema.HookAnswer(wait_s=math.ceil(wait_s))
             self.last_seen[harness] = self._executor.clock.now().wall
             text = ""
             # The event counts as applied from here on, even if the hook hangs up.
@@ -267,17 +294,35 @@ class HookMethods:
                 except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", harness)
-        return schema.HookAnswer(call.dialect.context(call.event, text)) if text else _NOTHING
+        return schema.HookAnswer(call.dialect.context(call.event, text) if text else b"", wait_s=math.ceil(wait_s))
+
+    async def _open_request(self, call: _Call, env: bytes) -> tuple[bool, float]:
+        """Record a permission request. Return whether it was known, and how long this hook may wait for a decision."""
+        gid, event, permissions = call.entity.gid, call.event, self._executor.permissions
+        await permissions.refresh(gid)
+        twin = permissions.find_twin(gid, event, call.at)
+        request = twin or Request(event, call.at)
+        if twin is None:
+            permissions.open(gid, request)
+        if request.wait_s or not event.is_decidable or not _number(env, b"DECIDES"):
+            return twin is not None, 0.0
+        request.at = call.at
+        request.is_held = not call.dialect.shows_dialog(event) or bool(_number(env, b"HEADLESS"))
+        request.wait_s = self._approval_wait_s if request.is_held else DECISION_WAIT_S
+        return twin is not None, request.wait_s
 
     # --- events
 
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
         gid, event = call.entity.gid, call.event
+        is_result = self._executor.permissions.observe(gid, event, call.at)
         if event.is_subagent:
-            if event.kind is EventType.NEEDS_INPUT:  # a subagent's dialog blocks the whole agent
-                await self._report(call, EventType.NEEDS_INPUT)
+            if event.kind is EventType.NEEDS_INPUT or (is_result and event.is_allowed is not None):
+                await self._report(call, event.kind)  # a subagent's dialog blocks the whole agent
             return ""
+        if interrupted := self._executor.agent_states.take_interrupt(gid):
+            agent.turns.interrupted(*interrupted)
         ids = self._messages_in(event.prompt, gid)
         step = agent.turns.observe(
             event, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids)
@@ -407,6 +452,8 @@ class HookMethods:
         gid, state = call.entity.gid, _STATES[kind]
         age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
         self._executor.agent_states.record_hook(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
+        if self._executor.agent_states.awaits_decision(gid):
+            state = AgentState.BLOCKED
         status = "away" if state is AgentState.GONE else str(state)
         await self._executor.handle(AgentSeen(gid, status, observed=True))
 

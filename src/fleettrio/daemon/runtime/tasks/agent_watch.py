@@ -97,7 +97,7 @@ async def _check_session_file(gid: Gid, executor: Executor) -> None:
     if gid not in entities:
         states.forget(gid)
         return
-    await states.refresh_file(gid)
+    await executor.permissions.refresh(gid)  # rereads the file
     state = states.reported_state(gid)
     if end := states.ended_silently(gid, executor.clock.now().wall):
         turn = end.turn or executor.gateway.current_turn(gid)

@@ -32,11 +32,14 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     """Return the fields of `Peeked` for the operator of `host`, without those that are null."""
     gateway, me = executor.gateway, executor.gateway.settings.me.host
     output = await _output(gid, min(lines, MAX_LINES), executor)
+    await executor.permissions.refresh(gid)
     if (entity := gateway.roster.entities.get(gid)) is None:
         raise SteeringError("recipient-gone", "there is no such agent")
     turn, queue = gateway.turns.current(gid, executor.clock.now()), gateway.ledger.queue(gid)
     task = next(iter(turn.messages.values() if turn and turn.messages else gateway.tasks_without_turn(gid)), None)
     dialog = executor.permissions.current(gid)
+    if dialog is not None and not dialog.request and entity.status == "working":  # it was answered in the terminal
+        dialog = None
     if dialog is None and entity.status == "blocked":
         dialog = DialogView(request="", text="")
     may = [grant for grant in ("interrupt", "approve") if gateway.fleet.may_steer(host, me, grant)]

@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from fleettrio.integrations.harnesses.programs import DOWNLOAD_PREFIX, MCP_NAME, Style, hook_command, mcp_command
+from fleettrio.integrations.harnesses.programs import (
+    DOWNLOAD_PREFIX,
+    MCP_NAME,
+    Style,
+    hook_command,
+    mcp_command,
+    permission_handler,
+)
 
 __all__ = ("EVENTS", "PERMISSIONS", "READ_DOWNLOADS", "hooks", "mcp_entry", "settings")
 
@@ -39,6 +46,8 @@ def hooks(style: Style = Style.DIRECT) -> dict[str, list[dict[str, Any]]]:
 
 
 def _handlers(event: str, style: Style) -> list[dict[str, Any]]:
+    if event == "PermissionRequest" and style.decides:
+        return [permission_handler("claude", style)]
     # Claude Code kills a SessionEnd hook after 1.5 s.
     limit = _END_S if event == "SessionEnd" else _HOOK_S
     handlers: list[dict[str, Any]] = [{"type": "command", "command": hook_command("claude", style), "timeout": limit}]

@@ -34,6 +34,11 @@ class Claude(CommandDialect):
     event_types = _EVENT_TYPES
     context_events = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop")
     turn_field = "prompt_id"
+    questions = ("AskUserQuestion", "ExitPlanMode")
+
+    def shows_dialog(self, event: HookEvent) -> bool:
+        """A subagent's dialog opens only after its hooks have exited."""
+        return not event.is_subagent
 
     def event_of(self, fields: Fields) -> HookEvent:
         event = super().event_of(fields)

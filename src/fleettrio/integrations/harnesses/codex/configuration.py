@@ -13,7 +13,14 @@ from collections.abc import Mapping
 from typing import Any
 
 from fleettrio.integrations.edits.toml_edit import toml
-from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, forwarded_variables, hook_command, mcp_command
+from fleettrio.integrations.harnesses.programs import (
+    MCP_NAME,
+    Style,
+    forwarded_variables,
+    hook_command,
+    mcp_command,
+    permission_handler,
+)
 
 __all__ = ("EVENTS", "hooks", "mcp_entry", "overrides", "trusted_hash")
 
@@ -40,6 +47,8 @@ def hooks(style: Style = Style.DIRECT) -> dict[str, list[dict[str, Any]]]:
 
 
 def _handler(event: str, style: Style = Style.DIRECT) -> dict[str, Any]:
+    if event == "PermissionRequest" and style.decides:
+        return permission_handler("codex", style)
     limit = _SHORT_S if event in _SHORT else _HOOK_S
     return {"type": "command", "command": hook_command("codex", style), "timeout": limit}
 

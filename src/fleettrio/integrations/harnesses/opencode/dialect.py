@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
+from fleettrio.integrations.harnesses.dialogs import describe
 
 __all__ = ("OpenCode",)
 
@@ -15,6 +16,8 @@ _EVENT_TYPES = {
     "tool.execute.after": EventType.TOOL_USE,
     "permission.asked": EventType.NEEDS_INPUT,
     "permission.replied": EventType.TOOL_USE,
+    "question.asked": EventType.NEEDS_INPUT,
+    "question.replied": EventType.TOOL_USE,
     "session.idle": EventType.TURN_ENDED,
     "session.interrupted": EventType.INTERRUPTED,
     "session.error": EventType.FAILED,
@@ -33,9 +36,10 @@ class OpenCode(Dialect):
 
     queues = False
     begins_idle = False
+    confirms_decisions = True
 
     def event_of(self, fields: Fields) -> HookEvent:
-        event = fields.text("event")
+        event, reply, details = fields.text("event"), fields.text("reply"), fields.mapping("details")
         return HookEvent(
             kind=_EVENT_TYPES.get(event, EventType.OTHER),
             name=event,
@@ -45,6 +49,10 @@ class OpenCode(Dialect):
             final_output=fields.text_or_none("words"),
             api="" if fields.text("api") == _NO_SERVER else fields.text("api"),
             is_subagent=bool(fields.text("parent")),
+            call=fields.text("id"),
+            dialog="" if details is None else describe(fields.text("title"), details),
+            is_decidable=event == "permission.asked" and details is not None,
+            is_allowed=reply != "reject" if reply else None,
         )
 
     def accepts_context(self, event: HookEvent) -> bool:
@@ -52,3 +60,9 @@ class OpenCode(Dialect):
 
     def context(self, event: HookEvent, text: str) -> bytes:
         return msgspec.json.encode(_Output(text))
+
+    def shows_dialog(self, event: HookEvent) -> bool:
+        return True
+
+    def decision(self, *, allow: bool) -> bytes:
+        return msgspec.json.encode({"response": "once" if allow else "reject"})

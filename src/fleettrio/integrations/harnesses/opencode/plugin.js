@@ -1,5 +1,6 @@
 // The fleettrio plugin for opencode. It reports session events to the daemon through the same hook program that other
-// harnesses run, and appends the agent's queued messages to each prompt.
+// harnesses run, and appends the agent's queued messages to each prompt. It also passes on an operator's answer to a
+// permission request.
 //
 // Without a daemon it does nothing. opencode never waits for it longer than LIMIT_MS, and loading it twice is harmless.
 // Events are reported one at a time, in order. A turn lasts from a prompt until the session is idle, and is identified by
@@ -19,6 +20,7 @@ const shared = (globalThis[Symbol.for("fleettrio.state")] ??= {
 })
 globalThis[Symbol.for("fleettrio.plugin")] = true // disables an installed copy from release 0.1.0
 const { parents, turns } = shared
+const calls = (shared.calls ??= new Map()) // id of a running tool call → { turn, tool, args }
 const inOrder = (step) => (shared.queue = shared.queue.then(step).catch(() => {}))
 
 export const Fleettrio = async ({ client, serverUrl }) => {
@@ -32,10 +34,11 @@ export const Fleettrio = async ({ client, serverUrl }) => {
     return parents.get(session)
   }
 
-  const tell = async (event, session, more = {}) => {
+  const tell = async (event, session, more = {}, onReported = undefined) => {
     const parent = session ? await parentOf(session) : ""
     const message = turns.get(session)?.id
-    const { stdout } = await run(["opencode"], { event, session, parent, api, message, ...more }, LIMIT_MS)
+    const input = { event, session, parent, api, message, ...more }
+    const { stdout } = await run(["opencode"], input, onReported ? 0 : LIMIT_MS, onReported)
     return stdout ? JSON.parse(stdout) : undefined
   }
 
@@ -57,6 +60,19 @@ export const Fleettrio = async ({ client, serverUrl }) => {
     })
   }
 
+  // The hook reports the request and then waits for a decision, while the dialog stays open and later events go ahead.
+  const awaitDecision = async ({ sessionID, id, permission, patterns, metadata, tool }, onReported) => {
+    const call = calls.get(tool?.callID)
+    const title = call && call.tool !== permission ? `${call.tool} (${permission})` : permission
+    // A diff shows an edit better than the tool's arguments do.
+    const { diff, filepath } = metadata ?? {}
+    const details = diff ? { filepath, diff } : { ...metadata, ...(call?.args ?? { patterns }) }
+    const answer = await tell("permission.asked", sessionID, { id, title, details }, onReported)
+    if (!answer?.response) return
+    await client.postSessionIdPermissionsPermissionId({ path: { id: sessionID, permissionID: id }, body: answer })
+  }
+  const questionClosed = ({ sessionID, requestID }) => tell("question.replied", sessionID, { id: requestID })
+
   const happened = {
     "session.idle": async ({ sessionID }) => {
       const turn = turns.get(sessionID)
@@ -69,6 +85,7 @@ export const Fleettrio = async ({ client, serverUrl }) => {
       const isStopped = error ? error.name === "MessageAbortedError" : answer.info.finish === "tool-calls"
       const event = isStopped ? "session.interrupted" : error ? "session.error" : "session.idle"
       turns.delete(sessionID)
+      for (const [id, call] of calls) if (call.turn === turn) calls.delete(id)
       await tell(event, sessionID, { message: turn.id, words: text(answer?.parts) })
       if (!(await parentOf(sessionID))) awaitMessage(sessionID, turn.prompt).catch(() => {})
     },
@@ -80,8 +97,17 @@ export const Fleettrio = async ({ client, serverUrl }) => {
       await tell("session.created", info.id)
     },
     "session.deleted": ({ info }) => tell("session.deleted", info.id),
-    "permission.asked": ({ sessionID, id }) => tell("permission.asked", sessionID, { id }),
-    "permission.replied": ({ sessionID, requestID }) => tell("permission.replied", sessionID, { id: requestID }),
+    "permission.asked": (request) =>
+      new Promise((reported) => {
+        setTimeout(reported, LIMIT_MS).unref?.()
+        awaitDecision(request, reported).then(reported, reported)
+      }),
+    "permission.replied": ({ sessionID, requestID, reply }) =>
+      tell("permission.replied", sessionID, { id: requestID, reply }),
+    "question.asked": ({ sessionID, id, questions }) =>
+      tell("question.asked", sessionID, { id, title: "question", details: { questions } }),
+    "question.replied": questionClosed,
+    "question.rejected": questionClosed,
   }
 
   await inOrder(() => tell("plugin.started", ""))
@@ -96,7 +122,11 @@ export const Fleettrio = async ({ client, serverUrl }) => {
         const answer = await tell("chat.message", sessionID, { prompt: text(output.parts) })
         if (answer?.context) output.parts.push(behind(output, sessionID, answer.context))
       }),
+    "tool.execute.before": async ({ tool, sessionID, callID }, { args }) => {
+      calls.set(callID, { turn: turns.get(sessionID), tool, args })
+    },
     "tool.execute.after": async ({ tool, sessionID, callID }) => {
+      calls.delete(callID)
       if (tool.startsWith("fleet_")) await inOrder(() => tell("tool.execute.after", sessionID, { tool_use_id: callID }))
     },
   }
@@ -125,9 +155,12 @@ const text = (parts) =>
     .slice(0, MAX_CHARS)
 
 // Run the hook and collect its output. Never rejects. Without a limit, it does not keep opencode from exiting.
-const run = (words, input, limitMs) =>
+// With `onReported` it may wait for a decision, which it announces on its standard error.
+const run = (words, input, limitMs, onReported) =>
   new Promise((resolve) => {
-    const child = spawn(HOOK[0], [...HOOK.slice(1), ...words])
+    const env = onReported ? { ...process.env, FLEETTRIO_HOOK_DECIDES: "1" } : process.env
+    const child = spawn(HOOK[0], [...HOOK.slice(1), ...words], { env })
+    if (onReported) child.stderr.once("data", onReported)
     const output = { stdout: "", stderr: "" }
     const timer = limitMs && setTimeout(() => child.kill("SIGKILL"), limitMs)
     const done = (code) => {

@@ -1,1 +1,0 @@
-"""Seeing agents, interrupting their turns and deciding their permission requests."""

@@ -1,0 +1,172 @@
+"""Approving and denying each real client's permission requests from another host."""
+
+import contextlib
+import shlex
+import subprocess
+
+import pytest
+
+from fleettrio.testing.waiting import wait_until
+from tests.real.clients import PROMPTS, Client, Request, fleet, word
+from tests.real.model import Model
+
+AGENT = "real@laptop"
+DIALOGS = "Do you want to proceed|Would you like to run|Permission required"
+SESSIONS = [f"{harness}-{mode}" for harness in PROMPTS for mode in ("launch", "setup")]
+
+
+class Operator:
+    """The operator of the host that has no agent."""
+
+    def __init__(self, host):
+        self.host = host
+
+    def send(self, text):
+        wait_until("the agent is listed", lambda: self.host.agent(AGENT))
+        return Request(self.host, AGENT, text)
+
+    def peek(self):
+        return self.host.ok("peek", AGENT, "--json").json()
+
+    def wait_dialog(self, text):
+        """Return the id of the request that contains `text`."""
+        return wait_until(
+            f"a dialog shows {text}", lambda: (one := self.peek().get("dialog")) and str(text) in one["text"] and one
+        )["request"]
+
+    def decide(self, verb, request):
+        return self.host.cli(verb, AGENT, "--request", request).code
+
+
+@contextlib.contextmanager
+def two_hosts(broker, approval_wait_s):
+    hosts = fleet(broker, "desk", "laptop")
+    hosts["laptop"].env["FLEETTRIO_CLIENTS_APPROVAL_WAIT_S"] = str(approval_wait_s)
+    with hosts, Model() as model:
+        hosts["desk"].ok("host", "grant", "desk", "peek", "approve", "interrupt")
+        hosts.carry(hosts["laptop"])
+        yield Operator(hosts["desk"]), hosts["laptop"], model
+
+
+@pytest.fixture(scope="class", params=SESSIONS)
+def session(request, broker):
+    harness, mode = request.param.split("-")
+    with (
+        two_hosts(broker, 600 if harness == "codex" else 0) as (operator, laptop, model),
+        Client(harness, laptop, model).running(mode) as client,
+    ):
+        yield operator, client
+
+
+class TestEachClient:
+    @pytest.fixture
+    def asked(self, session):
+        """Delegate a task that needs permission, and wait until `peek` shows the request."""
+        operator, client = session
+        client.wait_status("idle")
+        path = client.work / word()
+        task = operator.send(client.touch(path))
+        request = operator.wait_dialog(f"touch {path}")
+        assert operator.peek()["status"] == "blocked"
+        yield operator, client, path, task, request
+        print(client.screen(), client.host.last_words())
+        assert "Traceback" not in client.host.log
+
+    def test_approved_tool_runs(self, asked):
+        operator, _, path, task, request = asked
+        operator.host.ok("approve", AGENT)
+        assert task.result() == (0, [("done", True)])
+        assert path.exists()
+        assert operator.decide("approve", request) == 3
+
+    def test_denied_tool_does_not_run(self, asked):
+        operator, client, path, task, request = asked
+        assert operator.decide("deny", request) == 0
+        assert task.result() == ((3, []) if client.harness == "opencode" else (0, [("done", True)]))
+        assert not path.exists()
+
+    def test_late_decision_does_not_apply_to_the_next_request(self, asked):
+        operator, client, path, task, first = asked
+        if client.harness != "codex":
+            client.wait_screen(DIALOGS)
+        client.keys("Escape")
+        assert task.result() == (3, [])
+        assert operator.decide("approve", first) == 3
+        task = operator.send(client.touch(path))
+        second = operator.wait_dialog(path)
+        assert (operator.decide("approve", first), path.exists()) == (3, False)
+        assert operator.decide("approve", second) == 0
+        assert task.result() == (0, [("done", True)])
+
+    def test_interrupt_closes_the_request(self, asked):
+        operator, client, path, task, request = asked
+        operator.host.ok("interrupt", AGENT)
+        assert task.result() == (3, [])
+        assert (operator.decide("approve", request), path.exists()) == (3, False)
+        client.assert_answers()
+
+
+@pytest.mark.parametrize("harness", PROMPTS)
+def test_user_can_answer_at_once_and_a_later_denial_is_refused(broker, harness):
+    with two_hosts(broker, 0) as (operator, laptop, model), Client(harness, laptop, model).running("launch") as client:
+        started, may_end = client.work / word(), client.work / word()
+        script = client.touch(started)
+        arguments = model.calls[script.split()[1]][1]
+        arguments["cmd" if harness == "codex" else "command"] += f"; until test -e {may_end}; do sleep 0.1; done"
+        task = operator.send(script)
+        request = operator.wait_dialog(started)
+        assert bool(request) == (harness != "codex")
+        client.wait_screen(DIALOGS)
+        client.keys("Enter")
+        wait_until("the tool runs", started.exists)
+        wait_until("no dialog is shown", lambda: not operator.peek().get("dialog"))
+        assert operator.decide("deny", request or "none") == 3
+        may_end.touch()
+        assert task.result() == (0, [("done", True)])
+
+
+@pytest.mark.parametrize(("harness", "tool"), [("claude", "Agent"), ("opencode", "task")])
+def test_request_of_a_subagent_is_approved(broker, harness, tool):
+    with (
+        two_hosts(broker, 600) as (operator, laptop, model),
+        Client(harness, laptop, model).running("launch") as client,
+    ):
+        path, kind = client.work / word(), "general-purpose" if harness == "claude" else "general"
+        client.prompt(client.call(tool, description="test", prompt=client.touch(path), subagent_type=kind))
+        assert operator.decide("approve", operator.wait_dialog(path)) == 0
+        wait_until("the tool runs", path.exists)
+        client.wait_status("idle")
+        client.assert_answers()
+
+
+@pytest.mark.parametrize(("harness", "tool"), [("claude", "AskUserQuestion"), ("opencode", "question")])
+def test_question_is_shown_but_left_to_the_terminal(broker, harness, tool):
+    with (
+        two_hosts(broker, 600) as (operator, laptop, model),
+        Client(harness, laptop, model).running("launch") as client,
+    ):
+        text, options = word(), [{"label": label, "description": label} for label in ("red", "blue")]
+        question = {"question": text, "header": "Colour", "options": options}
+        task = operator.send(client.call(tool, questions=[question | {"multiSelect": False}]))
+        assert operator.wait_dialog(text) == ""
+        client.wait_screen("blue")
+        client.keys("Enter")
+        assert task.result() == (0, [("done", True)])
+
+
+def test_request_of_a_stream_agent_is_approved(broker):
+    with two_hosts(broker, 600) as (operator, laptop, model):
+        client = Client("claude", laptop, model)
+        env = ["env", *(f"{name}={value}" for name, value in client.env.items())]
+        setup = ["fleettrio", "setup", "claude", "--yes"]
+        subprocess.run([*env, *setup], check=True)
+        options = "-p --input-format stream-json --output-format stream-json --verbose --permission-mode default"
+        command = shlex.join([*env, "claude", *options.split()])
+        laptop.ok("attach", "--name", "real", "--command", command, "--stream", "--harness", "claude", cwd=client.work)
+        try:
+            path = client.work / word()
+            task = operator.send(client.touch(path))
+            assert operator.decide("approve", operator.wait_dialog(path)) == 0
+            assert (task.result(), path.exists()) == ((0, [("done", True)]), True)
+        finally:
+            laptop.ok("detach", "real")
