@@ -29,7 +29,7 @@ FLEET = FleetId("demo")
 VHOST = "fleet"
 LEAD, WORKER, CODER = "lead@alpha", "worker@beta", "coder@beta"
 PROJECT_FILE = "retry.py"
-_GRANTS = "send,ask,reply,broadcast,report,stop,spawn:coder"
+_GRANTS = "send,ask,reply,broadcast,report,stop,peek,interrupt,spawn:coder"
 _PROFILE = """
 [[profile]]
 name = "coder"

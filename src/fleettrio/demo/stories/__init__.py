@@ -14,6 +14,7 @@ from fleettrio.demo.stories.dead_letters import dead_letter
 from fleettrio.demo.stories.delegation import beta_killed, broker_killed, delegate_and_reply, late_reply
 from fleettrio.demo.stories.flows import broadcast, claimed, traced
 from fleettrio.demo.stories.pool import pooled
+from fleettrio.demo.stories.steering import steered
 from fleettrio.demo.stories.trust import fleet_file, forged_message, misaddressed_message, roster
 
 __all__ = ("STORIES", "Story")
@@ -27,6 +28,7 @@ STORIES: tuple[Story, ...] = (
     broadcast,
     claimed,
     pooled,
+    steered,
     drift,
     traced,
     stopped,
