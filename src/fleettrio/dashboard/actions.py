@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 
 import msgspec
@@ -17,8 +16,6 @@ from fleettrio.schema.dead_letters import RetryLetter, ShowLetter
 from fleettrio.schema.pauses import Pause
 
 __all__ = ("REQUESTS", "Action")
-
-_EXCERPT_LEAD, _EXCERPT_LENGTH = 20, 200
 
 
 class Action(msgspec.Struct, forbid_unknown_fields=True):
@@ -90,16 +87,6 @@ def _body(client: Client, action: Action) -> object:
     return {"text": client.call("body", schema.BodyOf(action.target)).text}
 
 
-def _search(client: Client, action: Action) -> object:
-    """Return the newest matches, each with an excerpt around the first word instead of its text."""
-    found: schema.HistoryResult = client.call("history", schema.History(search=action.target))
-    word = re.compile(re.escape(next(iter(action.target.split()), "")), re.IGNORECASE)
-    for message in found.messages:
-        start = max(0, match.start() - _EXCERPT_LEAD) if (match := word.search(message.text)) else 0
-        message.text = "…" * bool(start) + message.text[start : start + _EXCERPT_LENGTH]
-    return found
-
-
 def _dead_letter(client: Client, action: Action) -> object:
     shown = client.call("dlq_show", ShowLetter(action.target))
     return {"text": shown.text, "sentence": shown.sentence, "withheld_text": shown.withheld_text}
@@ -112,7 +99,6 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "whole-body": lambda client, action: format_body(client, action.target, fold=False),
         "source": lambda client, action: read_source(client, action.target),
         "files": lambda client, action: unavailable_files(client, action.target),
-        "search": _search,
         "dead-letter": _dead_letter,
     },
     "POST": {

@@ -15,6 +15,7 @@ from starlette.types import ASGIApp
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed
 from fleettrio.client.link import CALL_TIMEOUT_S
 from fleettrio.dashboard.actions import REQUESTS, Action
+from fleettrio.dashboard.conversations import filters_of, search
 from fleettrio.dashboard.daemon import Daemon, Problem
 from fleettrio.dashboard.downloads import download
 from fleettrio.dashboard.events import EventStream
@@ -54,10 +55,18 @@ def make_app(daemon: Daemon, token: str) -> ASGIApp:
         except FleetTrioError as error:
             return _failure(error)
 
+    async def find(request: Request) -> Response:
+        words, filters = request.query_params.get("target", ""), filters_of(request.query_params)
+        try:
+            return json_response(await daemon.run(lambda client: search(client, words, filters), CALL_TIMEOUT_S))
+        except FleetTrioError as error:
+            return _failure(error)
+
     routes = [
         Route("/states.js", _state_words),
         Route("/api/events", events),
         Route("/api/download", attachment),
+        Route("/api/search", find),
         Route("/api/{name}", act, methods=[*REQUESTS]),
         Mount("/", StaticFiles(directory=Path(__file__).with_name("static"), html=True)),
     ]

@@ -7,6 +7,7 @@ and the second could restore characters that the sanitiser has removed.
 
 from __future__ import annotations
 
+import itertools
 import re
 import time
 from collections.abc import Iterable, Iterator
@@ -26,6 +27,7 @@ MAX_ELEMENTS = 20_000
 MAX_DEPTH = 40
 """A text that exceeds one of these limits is not formatted."""
 
+_WRAPPED_LINE = 60
 _SAFE_LINK = re.compile(r"https?://[^/]|mailto:", re.IGNORECASE)
 _JSON_OR_SCRIPT = re.compile(r'#!/|\s*(?:\{\s*"|\[\s*[{"\[])')
 _DIFF_START = re.compile(r"diff --git |--- .*\n\+\+\+ |@@ -\d")
@@ -148,7 +150,7 @@ _PARSER.inline.ruler.before("text", "limits", _check_limits)
 
 def _tree(tokens: Iterable[Token]) -> list[Node]:
     stack, size = [Element("")], 0
-    for token in (each for block in tokens for each in block.children or [block]):
+    for token in (each for block in tokens for each in _unwrapped(block)):
         siblings = stack[-1].children
         if token.markup == "__" and token.nesting:  # far more often `__init__.py` than bold text
             siblings.append(token.markup)
@@ -167,6 +169,16 @@ def _tree(tokens: Iterable[Token]) -> list[Node]:
         if size > MAX_ELEMENTS or len(stack) > MAX_DEPTH:
             raise _TooComplex
     return stack[0].children
+
+
+def _unwrapped(block: Token) -> list[Token]:
+    """Return a block's tokens. A line break is kept, unless it follows a long line in the middle of a sentence."""
+    tokens, length = block.children or [block], 0
+    for index, (token, following) in enumerate(itertools.pairwise(tokens)):
+        if token.type == "softbreak" and length >= _WRAPPED_LINE and following.content[:1].islower():
+            tokens[index] = Token("text", "", 0, content=" ")
+        length = 0 if token.tag == "br" else length + len(token.content)
+    return tokens
 
 
 def _leaf(token: Token) -> Node:

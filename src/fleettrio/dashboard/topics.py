@@ -10,11 +10,11 @@ import msgspec
 
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.dashboard.agents import read_history, read_peek
+from fleettrio.dashboard.conversations import filters_of, read_overview
 from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Inbox, Status, Trace
 from fleettrio.schema.activity import ShowActivity
 from fleettrio.schema.dead_letters import DeadLetters, ListLetters
-from fleettrio.schema.overview import ShowOverview
 from fleettrio.schema.regions import Regions, ShowRegions
 
 __all__ = ("Topic", "Values", "topics_of")
@@ -41,7 +41,7 @@ def topics_of(query: Mapping[str, str]) -> list[Topic]:
     """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
     view, trace_id, agent = (query.get(name, "") for name in ("view", "trace", "agent"))
     topics = [
-        Topic("fleet", _read_fleet, 1.0),
+        Topic("fleet", lambda client: _read_fleet(client, filters_of(query)), 1.0),
         Topic("dead_letters", _list_dead_letters if view == "dead-letters" else _DeadLetterCount(), 5.0, 30.0),
     ]
     if view in ("fleet", "conversations"):
@@ -57,7 +57,7 @@ def topics_of(query: Mapping[str, str]) -> list[Topic]:
     return topics
 
 
-def _read_fleet(client: Client) -> Values:
+def _read_fleet(client: Client, filters: Mapping[str, object]) -> Values:
     """Split the fleet's state into several values, so that a large part that has not changed is not sent again."""
     status: Status = client.call("status", Empty())
     return {
@@ -66,7 +66,7 @@ def _read_fleet(client: Client) -> Values:
         "hosts": status.fleet.hosts,
         "agents": status.fleet.agents,
         "unread": client.call("inbox", Inbox()),
-        **msgspec.structs.asdict(client.call("overview", ShowOverview())),
+        **read_overview(client, filters),
     }
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
@@ -10,10 +10,11 @@ from msgspec import Meta
 from fleettrio.schema.base import Line, Methods
 from fleettrio.schema.files import FileView
 
-__all__ = ("MAX_LIMIT", "History", "HistoryMessage", "HistoryResult")
+__all__ = ("MAX_LIMIT", "History", "HistoryMessage", "HistoryResult", "OutcomeFilter")
 
 MAX_LIMIT = 1000
 _Number = Annotated[int, Meta(ge=0, le=2**62)]
+OutcomeFilter = Literal["", "pending", "unanswered", "answered", "failed", "cancelled"]
 
 
 class History(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
@@ -37,6 +38,10 @@ class History(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
     """The `before` of the previous result, to continue with older messages."""
     framed: bool = False
     """If the caller is an agent, fill in `framed` on the messages that others sent."""
+    outcome: OutcomeFilter = ""
+    """Only messages with this outcome, as for `overview`."""
+    fold: bool = False
+    """For the operator: return at most 10 messages of the bulk traffic that `overview` folds."""
 
 
 class HistoryMessage(msgspec.Struct, kw_only=True):
@@ -77,6 +82,8 @@ class HistoryResult(msgspec.Struct):
     """Whether older messages match too."""
     before: int = 0
     """If `more` is true, pass this in the next request to get them."""
+    folded: bool = False
+    """Whether `fold` left out a match."""
 
 
 METHODS: Methods = {"history": (History, HistoryResult)}

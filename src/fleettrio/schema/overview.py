@@ -7,17 +7,31 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from fleettrio.schema.base import Methods
+from fleettrio.schema.base import Line, Methods
+from fleettrio.schema.history import OutcomeFilter
 from fleettrio.schema.messages import MessageView
 
 __all__ = ("Overview", "PauseView", "QueueView", "ShowOverview")
 
 
-class ShowOverview(msgspec.Struct, forbid_unknown_fields=True):
+class ShowOverview(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Return this host's queues, pauses and recent conversations. Operator only."""
 
     conversations: Annotated[int, Meta(ge=1, le=200)] = 50
     """The maximum number of conversations to list."""
+    agent: Line = ""
+    """Only conversations with a message from or to this agent."""
+    outcome: OutcomeFilter = ""
+    """Only conversations with a message that has this outcome. With `agent`, one message must meet both.
+
+    `pending` is not delivered yet, and `unanswered` is delivered and awaits a reply. `failed` includes messages that
+    expired, were not confirmed, or whose turn ended without a reply.
+    """
+    fold: bool = False
+    """List only the newest 3 conversations of each requester's bulk traffic.
+
+    That is more than 20 conversations with one agent, or more than 50 with others, among those searched.
+    """
 
 
 class QueueView(msgspec.Struct):
@@ -57,7 +71,14 @@ class Overview(msgspec.Struct, kw_only=True):
     loops: list[str]
     """The ids of the traces in which the loop guard holds messages."""
     conversations: list[MessageView]
-    """The latest message of each trace, newest first, among the last 5,000 sent and 5,000 received records."""
+    """The latest matching message of each trace, newest first, among the last 250,000 sent and received records each.
+
+    Beyond the last 2,000 records, a trace that starts to match can take 30 seconds to appear.
+    """
+    folded: list[str] = []
+    """The requesters whose conversations `fold` left out."""
+    scheduled: list[MessageView] = []
+    """The matching scheduled sends, earliest first. They have no trace yet."""
 
 
 METHODS: Methods = {

@@ -97,3 +97,62 @@ def test_push_agent_cannot_pull_by_id(host, operator):
     with host.client(token) as client, pytest.raises(CallFailed) as caught:
         client.call("pull", schema.Pull(id="anything"))
     assert caught.value.reason == "usage"
+
+
+def listed(operator, **filters):
+    operator.call("history", {"limit": 1})  # commits deferred writes
+    return [view.msg_id for view in operator.call("overview", filters).conversations]
+
+
+def test_each_outcome_selects_its_conversations_and_search_results(operator, worker):
+    answered, unanswered = send(operator, "worker", b"job 1"), send(operator, "worker", b"job 2")
+    worker.call("confirm", schema.Confirm(worker.call("pull", schema.Pull()).cursor))
+    reply = worker.call("reply", schema.Reply(re=answered.msg_id, body=b"done")).messages[0]
+    operator.call("pull", schema.Pull())
+    pending, cancelled = send(operator, "worker", b"job 3"), send(operator, "worker", b"job 4")
+    operator.call("cancel", schema.Cancel(cancelled.msg_id))
+    operator.call("attach", schema.Attach(name="leaver"))
+    failed = send(operator, "leaver", b"job 5")
+    operator.call("detach", {"name": "leaver", "forget": True})
+    for outcome, message in {"unanswered": unanswered, "cancelled": cancelled, "failed": failed}.items():
+        assert listed(operator, outcome=outcome) == [message.msg_id]
+    assert listed(operator, outcome="answered") == [reply.msg_id]
+    assert listed(operator, outcome="pending", agent="worker")[0] == pending.msg_id
+    assert listed(operator, outcome="pending", agent="leaver") == []
+    assert listed(operator, agent="leaver") == [failed.msg_id]
+    found = operator.call("history", {"search": "job", "outcome": "answered"}).messages
+    assert [message.msg_id for message in found] == [answered.msg_id]
+
+
+def test_scheduled_send_is_listed_once_and_filtered(operator, worker):
+    operator.call("attach", schema.Attach(name="other"))
+    first, _ = operator.call("send", schema.Send(to=["worker", "other"], body=b"x", after_s=3600)).messages
+    for filters, expected in (
+        ({}, 1),
+        ({"agent": "other"}, 1),
+        ({"outcome": "pending"}, 1),
+        ({"outcome": "failed"}, 0),
+    ):
+        assert [view.msg_id for view in operator.call("overview", filters).scheduled] == [first.msg_id] * expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("recipients", [4, 300])
+def test_thousands_of_requests_do_not_crowd_out_an_older_conversation(operator, worker, recipients):
+    real = send(operator, "worker", b"job: review")
+    script = operator if recipients == 4 else worker
+    for number in range(recipients):
+        operator.call("attach", schema.Attach(name=f"w{number}"))
+    for first in range(0, 3_000, 250):
+        batch = [schema.Send(to=[f"w{n % recipients}"], body=b"job %d" % n) for n in range(first, first + 250)]
+        script.call("send_many", schema.SendMany(batch))
+
+    assert real.msg_id not in listed(operator)
+    assert listed(operator, fold=True)[3:] == [real.msg_id]
+    assert operator.call("overview", {"fold": True}).folded == ["human@alpha" if script is operator else "worker@alpha"]
+    found = operator.call("history", {"search": "job", "fold": True})
+    assert (len(found.messages), found.messages[0].msg_id, found.folded) == (11, real.msg_id, True)
+
+    assert real.msg_id in listed(operator, fold=True, outcome="pending")
+    operator.call("cancel", schema.Cancel(real.msg_id))
+    assert real.msg_id not in listed(operator, fold=True, outcome="pending")

@@ -15,7 +15,6 @@ from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import delete_queue, replace_queue
-from tests.support.e2e.calls import send
 from tests.support.hostile_corpus import HOSTILE, leaks
 
 MARKUP = (
@@ -112,7 +111,7 @@ def test_conversation_across_hosts_appears_live(fleet, page):
     report = "done " * 50 + "the end"
     [answer] = worker.call("reply", schema.Reply(re=task.msg_id, body=report.encode())).messages
     first, second = (page.locator(f"[data-message='{message.msg_id}']") for message in (task, answer))
-    expect(second.locator("pre")).to_have_text(report)
+    expect(second.locator(".markdown")).to_have_text(report)
     expect(badge(first, "answered")).to_be_visible()
     expect(first.locator("[data-host]")).to_have_text(["alpha", "beta"])
     expect(second.locator("[data-host]")).to_have_text(["beta", "alpha"])
@@ -177,17 +176,6 @@ def test_agent_is_paused_and_resumed(fleet, page, host):
     press(row, "resume")
     assert [message.body for message in worker.take()] == [b"later"]
     expect(badge(row, "paused")).to_have_count(0)
-
-
-def test_conversation_lists_attachments_as_text(fleet, page):
-    with fleet["alpha"].client() as client:
-        handle = client.call("upload", {"size": len(MARKUP[0]), "data": MARKUP[0].encode()}).handle
-    message = send(fleet["alpha"], Agent(fleet, "beta").address, files=[{"handle": handle, "name": "page.html"}])
-    open_conversation(page, message)
-    listed = page.locator(f"[data-message='{message.msg_id}'] .attachments")
-    expect(listed).to_contain_text(f"page.html ({len(MARKUP[0])} bytes)")
-    expect(listed.locator("code")).to_have_text(f"fleettrio files {message.short}")
-    expect(listed.locator("a, img")).to_have_count(0)
 
 
 def test_host_conversation_and_fleet_are_paused_and_resumed(fleet, page):
@@ -279,9 +267,9 @@ def test_hostile_bodies_and_names_are_rendered_as_text(fleet, page):
         for body in (*(text.encode() for text in MARKUP), corpus)
     ]
     open_conversation(page, replies[0])
-    bodies = [page.locator(f"[data-message='{reply.msg_id}'] pre") for reply in replies]
+    bodies = [page.locator(f"[data-message='{reply.msg_id}'] .markdown") for reply in replies]
     for body, text in zip(bodies, MARKUP, strict=False):
-        expect(body).to_have_text(text)
+        expect(body).to_have_text(text, use_inner_text=True)
     expect(bodies[-1]).to_contain_text("rm -rf")
     assert leaks(bodies[-1].text_content()) == []
 
@@ -298,23 +286,15 @@ def test_search_finds_outgoing_text_and_opens_it_in_full(fleet, page):
     word = f"w{secrets.token_hex(4)}"
     text = f"{'filler ' * 40}{word} {MARKUP[0]} the end"
     message = Agent(fleet, "alpha").send(Agent(fleet, "beta").address, text.encode())
-    page.fill("#search input", f"{word.upper()} <img")
+    page.fill("#search [name=words]", f"{word.upper()} <img")
     page.keyboard.press("Enter")
     expect(page.locator("[data-result]")).to_have_attribute("data-result", message.msg_id)
     expect(page.locator("[data-result] .preview")).to_contain_text(f"{word} {MARKUP[0]}")
     page.click("[data-result] a")
-    expect(page.locator(f"[data-message='{message.msg_id}'] pre")).to_have_text(text)
+    expect(page.locator(f"[data-message='{message.msg_id}'] .markdown")).to_have_text(text)
     page.go_back()
-    page.fill("#search input", "")
+    page.fill("#search [name=words]", "")
     expect(page.locator(f"#conversations [data-key='{message.trace_id}']")).to_be_visible()
-
-
-def test_large_body_is_loaded_on_request(fleet, page):
-    body = "x" * 100_000 + "end"
-    message = Agent(fleet, "beta").send(Agent(fleet, "alpha").address, body.encode())
-    open_conversation(page, message)
-    press(page.locator(".timeline .body"), "toggle")
-    expect(page.locator(".timeline pre")).to_have_text(body)
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
@@ -325,7 +305,7 @@ def test_every_view_fits_a_phone(fleet, open_page, url, scheme):
     for link, content in (
         (".tab-fleet", f"[data-key='unread {message.msg_id}']"),
         (".tab-conversations", ".conversations"),
-        (f"#conversations [data-key='{message.trace_id}'] a", ".timeline pre"),
+        (f"#conversations [data-key='{message.trace_id}'] a", ".timeline .markdown"),
         (".tab-dead-letters", "#detail .card"),
         (".tab-regions", "#detail .card"),
     ):

@@ -91,6 +91,12 @@ def test_unsafe_link_stays_text(template, target):
     assert [node.tag for node in elements(parse(template.format(target)))] == ["p"]
 
 
+def test_line_break_is_kept_unless_it_wraps_a_sentence():
+    long = "word " * 15
+    texts = ("one\ntwo", f"{long}end.\nNext", f"{long}and\nmore")
+    assert [len([*elements(parse(text))]) - 1 for text in texts] == [1, 1, 0]
+
+
 def test_link_keeps_only_its_target():
     [paragraph] = parse('[a](https://example.org/\u00e4 "title")')
     assert [*elements(paragraph.children)] == [Element("a", ["a"], "https://example.org/%C3%A4")]

@@ -7,7 +7,6 @@ Each function takes a connection, and most return rows from `core.model.rows`. `
 
 from __future__ import annotations
 
-import contextlib
 import json
 import sqlite3
 from collections import Counter
@@ -23,7 +22,6 @@ from fleettrio.daemon.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMes
 from fleettrio.ids import Gid, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_msg_id
-from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = (
     "BODIES_WITH_LEAVES",
@@ -38,7 +36,6 @@ __all__ = (
     "key",
     "last_delivered",
     "last_sent",
-    "latest_per_trace",
     "max_msg_id",
     "messages",
     "received",
@@ -164,30 +161,6 @@ def sent_rows(connection: sqlite3.Connection, sender: Gid | None, limit: int) ->
     """Return sent messages, newest first."""
     found = connection.execute(_SENT_ALL, (limit,)) if sender is None else connection.execute(_SENT_BY, (sender, limit))
     return [*map(OUTBOX.row, found)]
-
-
-_MAX_RECENT_ROWS = 5_000
-
-
-def latest_per_trace(connection: sqlite3.Connection, limit: int) -> tuple[list[InboxRow], list[SentRow]]:
-    """Return the last received and the last sent message in each of the `limit` newest traces of either table.
-
-    Only the newest rows are searched, so that one very long trace cannot cause a table scan.
-    """
-
-    def keys(table: str, order: str) -> list[Key]:
-        newest = f"SELECT trace_id, msg_id, gid, kind FROM {table} ORDER BY {order} DESC LIMIT {_MAX_RECENT_ROWS}"
-        found: dict[str, Key] = {}
-        with contextlib.closing(connection.execute(newest)) as rows:
-            for trace_id, msg_id, gid, kind in rows:
-                if kind in MESSAGE_KINDS and (trace_id not in found or msg_id > found[trace_id][0]):
-                    if trace_id not in found and len(found) == limit:
-                        break
-                    found[trace_id] = msg_id, gid
-        return [*found.values()]
-
-    inbox, outbox = received(connection, keys("ledger", "seq")), sent(connection, keys("outbox", "ts"))
-    return [*filter(None, inbox)], [*filter(None, outbox)]
 
 
 def last_sent(connection: sqlite3.Connection, sender: Gid) -> SentRow | None:

@@ -207,10 +207,6 @@ class Store:
         """Return the messages sent by `sender`, or by all entities if it is None, newest first."""
         return await self._read(partial(queries.sent_rows, sender=sender, limit=limit))
 
-    async def latest_per_trace(self, limit: int) -> tuple[list[InboxRow], list[SentRow]]:
-        """Return the last received and sent message of the newest traces. Deferred writes may be missing."""
-        return await self._read(partial(queries.latest_per_trace, limit=limit), allow_stale=True)
-
     async def find(self, part: str, *, allow_stale: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
         """Return up to 1,000 received and 1,000 sent rows whose id ends with `part`, or failing that starts with it.
 

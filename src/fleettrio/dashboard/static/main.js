@@ -5,14 +5,16 @@ import { activity } from "./activity.js";
 import { agentPage } from "./agent.js";
 import { follow, takeToken } from "./api.js";
 import { attention } from "./attention.js";
-import { conversations, timeline } from "./conversations.js";
+import { conversations } from "./conversations.js";
 import { deadLetters } from "./dead_letters.js";
 import { patch } from "./dom.js";
+import { filterQuery, filters, takeFilters } from "./filters.js";
 import { banner, header, outage } from "./header.js";
 import { hosts } from "./hosts.js";
 import { regions } from "./regions.js";
 import { searchResults } from "./search.js";
 import { changed, forgetLoaded, state } from "./state.js";
+import { timeline } from "./timeline.js";
 import { conversationUrl } from "./widgets.js";
 
 const DETAIL_VIEWS = new Map([["agent", agentPage], ["dead-letters", deadLetters], ["regions", regions]]);
@@ -27,7 +29,7 @@ function render() {
     patch(element("attention"), nodes);
     patch(element("activity"), activity());
     patch(element("hosts"), hosts());
-    patch(element("conversations"), state.trace ? timeline() : state.search ? searchResults() : conversations());
+    patch(element("conversations"), state.trace ? timeline() : filters.words ? searchResults() : conversations());
     patch(element("detail"), DETAIL_VIEWS.get(state.view)?.());
   }
   element("conversations-heading").hidden = element("search").hidden = Boolean(state.trace);
@@ -42,7 +44,7 @@ let stopFollowing;
 function subscribe() {
   stopFollowing?.();
   if (document.hidden) return;
-  stopFollowing = follow({ view: state.view, trace: state.trace, agent: state.agent }, (update) => {
+  stopFollowing = follow({ view: state.view, trace: state.trace, agent: state.agent, ...filterQuery() }, (update) => {
     const wasOut = outage();
     Object.assign(state, update);
     if (wasOut && !outage()) forgetLoaded();
@@ -52,6 +54,7 @@ function subscribe() {
 
 function navigate() {
   takeToken();
+  takeFilters();
   const [, view, id = ""] = location.hash.split("/");
   // URLSearchParams decodes without throwing on a malformed escape.
   const decoded = new URLSearchParams(`id=${id}`).get("id");
@@ -72,22 +75,13 @@ document.addEventListener("statechange", () => {
 });
 document.addEventListener("click", onClick);
 document.addEventListener("visibilitychange", subscribe);
+document.addEventListener("filterchange", subscribe);
 window.addEventListener("hashchange", () => {
   navigate();
   window.scrollTo(0, 0);
 });
 element("filter").addEventListener("input", (event) => {
   state.filter = event.target.value;
-  changed();
-});
-element("search").addEventListener("submit", (event) => {
-  event.preventDefault();
-  state.search = new FormData(event.target).get("words").trim();
-  forgetLoaded();
-  changed();
-});
-element("search").addEventListener("input", (event) => {
-  if (!event.target.value.trim()) state.search = "";
   changed();
 });
 element("find").addEventListener("submit", (event) => {

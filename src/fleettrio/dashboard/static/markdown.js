@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 
-const INLINE = new Set(["em", "strong", "s", "code", "br", "hr", "thead", "tbody", "tr", "li"]);
+const PLAIN = new Set(["em", "strong", "s", "code", "br", "hr", "thead", "tbody", "tr"]);
 const DIRECTED = new Set(["p", "ul", "blockquote"]);
 const ALIGNMENTS = ["left", "center", "right"];
 const LINE_STYLES = ["added", "removed", "hunk", "file"];
@@ -25,18 +25,21 @@ function link(target, label) {
   return isBare || !label.length ? address : [label, " (", address, ")"];
 }
 
+const checkbox = (text) => text.replace(/^\[ \] /, "☐ ").replace(/^\[x\] /i, "☑ ");
+
 function build(node) {
   if (typeof node === "string") return node;
   const { tag, value = "" } = node;
   const children = markdown(node.children);
   const oneOf = (allowed) => allowed.includes(value) && value;
-  if (INLINE.has(tag)) return h(tag, {}, children);
+  if (PLAIN.has(tag)) return h(tag, {}, children);
   if (DIRECTED.has(tag)) return h(tag, { dir: "auto" }, children);
   if (/^h[1-6]$/.test(tag)) return h(tag === "h1" ? "h4" : tag === "h2" ? "h5" : "h6", { dir: "auto" }, children);
   switch (tag) {
     case "a": return link(value, children);
     case "image": return [h("span", { class: "hint" }, "Image, not loaded: "), link(value, children.filter(Boolean))];
     case "ol": return h("ol", { dir: "auto", start: /^\d+$/.test(value) && value }, children);
+    case "li": return h("li", {}, children.map((child, index) => (index || typeof child !== "string" ? child : checkbox(child))));
     case "table": return h("div", { class: "scrolls" }, h("table", {}, children));
     case "th": case "td": return h(tag, { class: oneOf(ALIGNMENTS) }, children);
     case "pre": return h("pre", {}, children);

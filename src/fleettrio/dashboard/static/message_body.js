@@ -73,10 +73,10 @@ function content(id, request, loaded, preview) {
     const problem = loaded?.problem;
     const isComplete = problem?.reason === "not-kept" && preview && !preview.endsWith("…");
     const note = problem?.reason === "not-kept" ? h("div", { class: "hint" }, "This host did not keep the full text.") : problem && problemText(problem);
-    return [h("div", { class: "text pending" }, h("p", { dir: "auto" }, preview)), !isComplete && note];
+    return [h("div", { class: "prose pending" }, h("p", { dir: "auto" }, preview)), !isComplete && note];
   }
   if (request === "source") return source(id, loaded);
-  return h("div", { class: `text markdown${loaded.omitted_chars ? " folded" : ""}` }, markdown(loaded.nodes));
+  return h("div", { class: `prose markdown${loaded.omitted_chars ? " folded" : ""}` }, markdown(loaded.nodes));
 }
 
 function current(id) {

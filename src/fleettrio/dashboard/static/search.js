@@ -1,19 +1,20 @@
-// The messages whose text contains the words in the search box.
+// The messages that match the filters, and whose text contains the words in the search box.
 
+import { conversationRow, nothingFound } from "./conversations.js";
 import { h } from "./dom.js";
-import { load, state } from "./state.js";
-import { age, conversationUrl, count, empty, messageBadge, name, problemText, route } from "./widgets.js";
+import { filterQuery, filters, isFiltered } from "./filters.js";
+import { load } from "./state.js";
+import { button, count, empty, problemText } from "./widgets.js";
 
 export function searchResults() {
-  const found = load("search", state.search);
-  if (!found?.messages?.length) {
-    return h("div", { class: "card" }, found?.problem ? problemText(found.problem) : empty(found ? "No message contains these words." : "Searching…"));
-  }
+  const found = load("search", filters.words, filterQuery());
+  if (!found || found.problem) return h("div", { class: "card" }, found ? problemText(found.problem) : empty("Searching…"));
+  if (!found.messages.length) return nothingFound(`No message ${isFiltered() ? "that matches the filters " : ""}contains these words.`);
   return [
-    h("ul", { class: "card conversations results" }, [...found.messages].reverse().map((message) =>
-      h("li", { "data-result": message.msg_id }, h("a", { class: "plain", href: conversationUrl(message.trace_id) },
-        h("div", { class: "title" }, route({ sender: message.from, recipient: message.to }), h("span", { class: "hint end" }, age(message.ts))),
-        h("div", { class: "title" }, h("span", { class: "preview" }, name(message.text)), messageBadge(message)))))),
-    found.more && h("p", { class: "hint" }, `Showing the newest ${count(found.messages.length, "message")}. Add a word to narrow the search.`),
+    h("ul", { class: "card conversations results" },
+      found.folded && h("li", { class: "folded-note" }, h("span", { class: "hint" }, "More matches in bulk requests are folded."), button("Show", "unfold")),
+      [...found.messages].reverse().map((message) =>
+        conversationRow({ "data-result": message.msg_id }, { ...message, sender: message.from, recipient: message.to, preview: message.text }))),
+    found.more && h("p", { class: "hint" }, `Showing the newest ${count(found.messages.length, "message")}. Add a word or a filter to narrow the search.`),
   ];
 }

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 
-export const state = { view: "fleet", trace: "", filter: "", search: "", expanded: new Set(), busy: new Set() };
+export const state = { view: "fleet", trace: "", filter: "", expanded: new Set(), busy: new Set() };
 
 /** Redraw the page before the next frame. */
 export function changed() {
@@ -12,11 +12,11 @@ export function changed() {
 const loaded = new Map();
 
 /** Return the result of a GET request, `{problem}` if it failed, or null until it is known. It is requested once. */
-export function load(name, target) {
-  const key = `${name} ${target}`;
+export function load(name, target, more = {}) {
+  const key = JSON.stringify([name, target, more]);
   if (!loaded.has(key)) {
     loaded.set(key, null);
-    get(name, target)
+    get(name, target, more)
       .catch((problem) => ({ problem }))
       .then((result) => {
         loaded.set(key, result);

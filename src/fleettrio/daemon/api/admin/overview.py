@@ -6,18 +6,17 @@ import functools
 from collections.abc import Iterator
 
 from fleettrio.core.control.pause import ALL, Pause
-from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.daemon.api.admin.hosts import require_operator
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import Connection, Handler
-from fleettrio.daemon.api.views.lookup import Lookup
-from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.api.views.addresses import agents_named
+from fleettrio.daemon.api.views.conversations import Conversations
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.store.history.conversations import ConversationFilter
 from fleettrio.ids import Gid, HostId, WallMs
-from fleettrio.schema import MessageView
 from fleettrio.schema.overview import Overview, PauseView, QueueView, ShowOverview
 from fleettrio.wire.gids import is_gid, is_trace_id
-from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
+from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = ("OverviewMethods",)
 
@@ -27,22 +26,26 @@ class OverviewMethods:
 
     def __init__(self, executor: Executor) -> None:
         self._gateway = executor.gateway
-        self._store = executor.store
-        self._lookup = Lookup(executor)
-        self._viewer = Viewer(executor, self._lookup)
+        self._executor = executor
+        self._conversations = Conversations(executor)
 
     def methods(self) -> dict[str, Handler]:
         return {"overview": self.overview}
 
     async def overview(self, params: ShowOverview, caller: Caller, _connection: Connection) -> Overview:
         require_operator(caller, "see the messages of all agents")
-        conversations = await self._conversations(params.conversations)
+        agents = await agents_named(self._executor, params.agent)
+        wanted = ConversationFilter(limit=params.conversations, agents=agents, outcome=params.outcome, fold=params.fold)
+        found = await self._conversations.find(wanted)
+        conversations = await self._conversations.views(found, wanted.limit)
         return Overview(
             queues=[*self._local_queues(), *self._remote_queues()],
             pauses=[self._pause_view(pause, self._gateway.settings.me.host) for pause in self._gateway.pauses],
             remote_pauses=[*self._remote_pauses()],
             loops=[*self._gateway.components.loop_guard.held_traces()],
             conversations=conversations,
+            folded=self._conversations.folded(found),
+            scheduled=self._conversations.scheduled(wanted),
         )
 
     def _local_queues(self) -> Iterator[QueueView]:
@@ -84,23 +87,3 @@ class OverviewMethods:
         if is_trace_id(target):
             return view(scope="trace", target=target)
         return view(scope="host", target=f"@{target}", incoming_only=target != host)  # an agent may have the same name
-
-    async def _conversations(self, limit: int) -> list[MessageView]:
-        received, sent = await self._store.latest_per_trace(limit)
-        rows: list[InboxRow | SentRow] = [*received, *sent]
-        rows.sort(key=self._recency)
-        latest = sorted({row.trace_id: row for row in rows}.values(), key=self._recency, reverse=True)[:limit]
-        views = await self._viewer.received([row for row in latest if isinstance(row, InboxRow)])
-        for row in latest:
-            if isinstance(row, SentRow):
-                is_broadcast = row.kind == Kind.BROADCAST
-                current = self._lookup.sent(row.msg_id, row.sender) if is_broadcast else self._lookup.refresh(row)
-                views += await self._viewer.sent([await current])
-        by_trace = {view.trace_id: view for view in views}
-        return [by_trace[row.trace_id] for row in latest]
-
-    def _recency(self, row: InboxRow | SentRow) -> tuple[int, str, bool]:
-        """Order rows by this host's clock. Of a local message's rows, the sender's comes last: it knows of replies."""
-        if isinstance(row, SentRow):
-            return row.ts, row.msg_id, True
-        return row.ts if row.from_host == self._gateway.settings.me.host else row.arrived_at, row.msg_id, False

@@ -5,23 +5,22 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from fleettrio import schema
-from fleettrio.core.fleet.roster import UnknownRecipient
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.views.addresses import agents_named
 from fleettrio.daemon.api.views.broadcast import group_name
+from fleettrio.daemon.api.views.conversations import Conversations
 from fleettrio.daemon.api.views.encryption import is_ciphertext
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import inbox_view, sent_view
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.history.search import Entry, Filter
-from fleettrio.errors import FAILED
 from fleettrio.ids import Gid
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import quote
 from fleettrio.transports.text.sanitise import clean
-from fleettrio.wire.gids import is_gid
 from fleettrio.wire.kinds import Kind
 
 __all__ = ("HistoryMethods",)
@@ -35,6 +34,7 @@ class HistoryMethods:
         self._gateway = executor.gateway
         self._archive = executor.store.history
         self._lookup = Lookup(executor)
+        self._conversations = Conversations(executor)
 
     def methods(self) -> dict[str, Handler]:
         return {"history": self.history}
@@ -44,29 +44,20 @@ class HistoryMethods:
         viewer = None if gid == self._gateway.settings.me.human else gid
         wanted = Filter(
             viewer=viewer,
-            agents=await self._agents(params.agent) if params.agent else frozenset(),
+            agents=await agents_named(self._executor, params.agent),
             words=params.search,
             trace_id=await self._lookup.trace_id(params.trace, gid) if params.trace else "",
             since=params.since,
             before=params.before,
+            outcome=params.outcome,
+            host=self._gateway.settings.me.host,
+            bulk=await self._conversations.bulk_routes() if params.fold and viewer is None else frozenset(),
         )
         page = await self._archive.search(wanted, params.limit)
         parties = {party for entry in page.entries for party in (entry.row.sender, entry.row.gid)}
         former = await self._archive.former_names([gid for gid in parties if not self._gateway.roster.knows(gid)])
         messages = [self._message(entry, former, viewer if params.framed else None) for entry in page.entries]
-        return schema.HistoryResult(messages, bool(page.before), page.before)
-
-    async def _agents(self, address: str) -> frozenset[Gid]:
-        """Return the agents that have or had this address. Raises `CallError` if there is none."""
-        if is_gid(address):
-            return frozenset({Gid(address)})
-        roster, (name, _, host) = self._gateway.roster, address.partition("@")
-        gids = await self._archive.former_agents(name, host, is_local=host == self._gateway.settings.me.host)
-        gids += [target.gid for target in roster.matching(address)]
-        gids += [entity.gid for entity in roster.remote_entities.named(name) if host in ("", entity.host)]
-        if not gids and isinstance(unknown := roster.resolve(address), UnknownRecipient):
-            raise CallError(FAILED, "no-such-recipient", unknown.message, unknown.hint, unknown.tool_hint)
-        return frozenset(gids)
+        return schema.HistoryResult(messages, bool(page.before), page.before, page.folded)
 
     def _message(self, entry: Entry, former: Mapping[Gid, str], reader: Gid | None) -> schema.HistoryMessage:
         """Build the result for one message. It is quoted for the agent `reader`, unless that is its sender."""

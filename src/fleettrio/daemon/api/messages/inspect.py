@@ -10,7 +10,6 @@ from fleettrio.core.model.kinds import RECALLABLE_KINDS
 from fleettrio.core.model.rows import InboxRow, ScheduledJob, SentRow
 from fleettrio.daemon.api.agents.steering import SteeringMethods
 from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.messages.scheduled import ScheduledSends
 from fleettrio.daemon.api.messages.send import SendMethods
 from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
@@ -19,6 +18,7 @@ from fleettrio.daemon.api.server.results import result_of
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext
 from fleettrio.daemon.api.views.lookup import FIND_RECEIVED_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_view
+from fleettrio.daemon.api.views.scheduled import ScheduledSends
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import frame_for_display
 from fleettrio.errors import FAILED

@@ -25,7 +25,6 @@ from fleettrio.daemon.api.agents.claims import check_key
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import Attachments, body_for
 from fleettrio.daemon.api.messages.causal import WorktreeSnapshots
-from fleettrio.daemon.api.messages.scheduled import ScheduledSends
 from fleettrio.daemon.api.server.jsonrpc import failure
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
@@ -33,6 +32,7 @@ from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of
 from fleettrio.daemon.api.views.encryption import unencrypted_warning
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
+from fleettrio.daemon.api.views.scheduled import ScheduledSends
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE, FleetTrioError

@@ -15,6 +15,7 @@ import msgspec
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.daemon.store import queries
 from fleettrio.daemon.store.history import index
+from fleettrio.daemon.store.history.conversations import ids_with_outcome, is_bulk
 from fleettrio.daemon.store.history.texts import Text, fold, read_texts
 from fleettrio.daemon.store.schema import SENT_TEXT
 from fleettrio.daemon.store.tables import OUTBOX
@@ -24,6 +25,7 @@ __all__ = ("Entry", "Filter", "Page", "former_agents", "former_names", "search")
 
 MAX_PAGE_BYTES = 2 * 1024 * 1024
 """A page ends once its bodies have reached this size."""
+MAX_BULK_MATCHES = 10
 
 _BLOCKS = index.BLOCKS_BEFORE.format("tags, iif(?3, words, x'')") + " AND coalesce(newest >= ?2, true)"
 _HAS_FILES = "EXISTS (SELECT 1 FROM {0} INDEXED BY {0}_files WHERE {0}.msg_id = bus.msg_id AND files <> x'')"
@@ -54,6 +56,11 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
     since: int = 0
     before: int = 0
     """Only messages below this position."""
+    outcome: str = ""
+    host: str = ""
+    """This host's name, which `outcome` needs."""
+    bulk: frozenset[str] = frozenset()
+    """The routes from which at most `MAX_BULK_MATCHES` messages are returned (`history.conversations`)."""
 
 
 class Entry(NamedTuple):
@@ -73,6 +80,8 @@ class Page(NamedTuple):
     """The `Filter.before` that selects the older matches, or 0 if there is none."""
     damaged: list[MsgId]
     """Matches that were left out because they no longer have their hash."""
+    folded: bool = False
+    """Whether matches on bulk routes were left out."""
 
 
 def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
@@ -80,11 +89,19 @@ def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
     words = sorted(set(fold(wanted.words.encode()).split()), key=len, reverse=True)  # long words are rare
     found: dict[tuple[MsgId, Gid], Entry] = {}
     size, before, damaged = 0, 0, []
+    with_outcome = ids_with_outcome(connection, wanted.outcome, wanted.host) if wanted.outcome else None
+    bulk_matches = 0
     with contextlib.closing(_candidates(connection, wanted, words)) as candidates:
         for text in candidates:
             key = text.msg_id, text.sender
             if key in found or not _is_match(text, wanted, words):
                 continue
+            if with_outcome is not None and text.msg_id not in with_outcome:
+                continue
+            if wanted.bulk and _is_on_route(text, wanted.bulk):
+                bulk_matches += 1
+                if bulk_matches > MAX_BULK_MATCHES:
+                    continue
             if any(_is_match(copy, wanted, words) for copy in _copies_from(connection, text, wanted.before)):
                 continue  # it was on an earlier page
             if len(found) == limit or size >= MAX_PAGE_BYTES:
@@ -97,7 +114,13 @@ def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
                 damaged.append(text.msg_id)
     replied = _replied_to(connection, [entry.row for entry in found.values() if isinstance(entry.row, InboxRow)])
     entries = [entry._replace(is_answered=entry.row.key in replied) for entry in reversed(found.values())]
-    return Page(entries, before, damaged)
+    return Page(entries, before, damaged, bulk_matches > MAX_BULK_MATCHES)
+
+
+def _is_on_route(text: Text, routes: Collection[str]) -> bool:
+    if text.is_reply:
+        return is_bulk(routes, text.recipients, text.sender)
+    return any(is_bulk(routes, text.sender, gid) for gid in text.recipients.split())
 
 
 def _replied_to(connection: sqlite3.Connection, rows: Sequence[InboxRow]) -> set[Key]:

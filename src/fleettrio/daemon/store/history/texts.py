@@ -37,6 +37,7 @@ class Text(NamedTuple):
     may_move: int
     """Whether more recipients may follow, as for a broadcast or an undelivered task for a pool."""
     files: bytes
+    is_reply: int
 
     def folded(self) -> bytes:
         """Return the text that a search looks at: the body and the names of the attachments."""
@@ -46,8 +47,8 @@ class Text(NamedTuple):
 
 
 _KINDS = ", ".join(f"'{kind}'" for kind in sorted(MESSAGE_KINDS))
-_ROWS = "SELECT bus.rowid, bus.msg_id, bus.gid, body, sender, trace_id, ts, {}, files FROM json_each(?1) AS asked"
-_ROWS += " CROSS JOIN bus ON bus.rowid = asked.value"
+_ROWS = "SELECT bus.rowid, bus.msg_id, bus.gid, body, sender, trace_id, ts, {}, files, re IS NOT NULL"
+_ROWS += " FROM json_each(?1) AS asked CROSS JOIN bus ON bus.rowid = asked.value"
 _RECEIVED = (
     _ROWS.format("bus.gid, 0") + " CROSS JOIN ledger ON ledger.msg_id = bus.msg_id AND ledger.gid = bus.gid"
     f" WHERE length(header) AND kind IN ({_KINDS})"
