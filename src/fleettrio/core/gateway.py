@@ -393,6 +393,7 @@ class Gateway:
         return []
 
     def _injected(self, event: ev.Injected, now: Now) -> list[Action]:
+        self.turns.on_write(event.gid, now)
         actions = [
             *self.components.inbox.push_delivery.injected(event, now),
             *self.components.stops.on_write_finished(event.gid, now),

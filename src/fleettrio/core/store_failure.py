@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from fleettrio.core.agents.replies import ReplyTracker
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.push import UNAVAILABLE_STATUSES
@@ -48,6 +49,7 @@ class StoreFailureHandler:
     def __init__(
         self,
         inbox: Inbox,
+        replies: ReplyTracker,
         outbox: Outbox,
         outbound: Sender,
         loader: RowLoader,
@@ -61,13 +63,14 @@ class StoreFailureHandler:
         self.error = ""
         """The reason why the store is not writable; empty if it is."""
         self._inbox = inbox
+        self._replies = replies
         self._outbound = outbound
         self._loader = loader
         self._roster = roster
         self._timers = timers
         self._undo: dict[type, Undo] = {
             StoreMessage: lambda action, now: inbox.undo(action.row, None, now),
-            RecordInbox: lambda action, now: inbox.undo(action.row, action.before, now),
+            RecordInbox: self._undo_inbox,
             RecordSent: lambda action, now: outbox.undo(action.row, action.before, now),
             **undo,
         }
@@ -80,6 +83,10 @@ class StoreFailureHandler:
             LoadFailed: self._load_failed,
         }
         self.timer_handlers: TimerHandlers = {"probe": self._probe}
+
+    def _undo_inbox(self, action: RecordInbox, now: Now) -> None:
+        self._inbox.undo(action.row, action.before, now)
+        self._replies.undo(action.row, action.before)
 
     def _suspend(self, reason: str, now: Now) -> list[Action]:
         is_first, self.error = not self.error, reason
@@ -117,7 +124,7 @@ class StoreFailureHandler:
         for entity in self._roster.entities.values():
             agents += [RecordEntity(entity), WatchEntity(entity, present=entity.status not in UNAVAILABLE_STATUSES)]
         resumed = [action for recovered in self._on_recovered for action in recovered(now)]
-        return [*agents, *resumed, *self._inbox.on_store_recovered(now)]
+        return [*agents, *resumed, *self._inbox.on_store_recovered(now), *self._replies.on_store_recovered(now)]
 
     def _probe(self, _: tuple[str, ...], now: Now) -> list[Action]:
         if not self.error:

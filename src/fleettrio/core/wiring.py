@@ -492,6 +492,7 @@ class Components:
     def _store_failure_handler(self) -> StoreFailureHandler:
         return StoreFailureHandler(
             self.inbox,
+            self.replies,
             self.outbox,
             self.outbound,
             self.loader,

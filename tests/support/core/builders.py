@@ -309,7 +309,9 @@ class Host:
 
     def _not_recorded(self, actions: Sequence[do.Action]) -> list[do.Action]:
         records = [a for a in actions if isinstance(a, _RECORDED)]
-        calls = tuple(a.call for a in actions if isinstance(a, do.Resolve | do.Fail))
+        kept = [a for a in actions if isinstance(a, do.Resolve) and not a.needs_commit]
+        self.perform(kept)
+        calls = tuple(a.call for a in actions if isinstance(a, do.Resolve | do.Fail) and a not in kept)
         failed = ev.StoreFailed(FULL, tuple(reversed(records)), calls)
         return self.run(failed, *(event for action in actions for event in _skipped_events(action)))
 

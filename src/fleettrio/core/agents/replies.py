@@ -16,6 +16,7 @@ Rules:
    An agent without hooks must have been seen working first, since many programs never show that they work; it then has
    to stay idle for `SETTLED_S`.
 4. `ended` is a delivery receipt, resent until the broker confirms it (`core.state.receipt_queue`).
+5. If the end of a task cannot be stored, the task ends when the store recovers, without an automatic reply.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnEnded, TurnSeen
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ReplyReminderRequested
-from fleettrio.core.model.rows import ANSWERED, AUTO, ENDED, Entity, InboxRow, InboxState, SentState
+from fleettrio.core.model.rows import ANSWERED, AUTO, ENDED, Entity, InboxRow, InboxState, Key, SentState
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.state.ledger import Ledger
@@ -114,6 +115,8 @@ class ReplyTracker:
         self._agents = defaultdict[Gid, _Agent](_Agent)
         self._settled_early = Recent[tuple[str, str]](MAX_OPEN_TASKS)
         """Answer and reason of tasks that were settled before their transport reported the delivery."""
+        self._rolled_back: dict[Key, InboxRow] = {}
+        """The rows that may have an outcome in `_settled_early` when the store recovers."""
         self._reply_mode = reply_mode
         self._confirm_polled = confirm_polled
         self._auto_reply = auto_reply
@@ -164,7 +167,7 @@ class ReplyTracker:
 
     def on_delivered(self, row: InboxRow, now: Now, turn: str = "") -> list[Action]:
         """Track a message after its delivery, or after evidence that `turn` received it."""
-        self._turns.on_delivered(row, turn, now)
+        self._turns.on_delivered(row, turn)
         agent = self._agents[row.gid]
         lapsed = [] if agent.has_hooks else [task for task in agent.tasks.values() if task.is_ending]
         actions = self._end(lapsed, _DONE, now)
@@ -300,6 +303,29 @@ class ReplyTracker:
         """Record that the agent sent a reply itself."""
         row = self._ledger.get(row.key) or row
         return [] if row.answer == ANSWERED else self._settle(row, ANSWERED, "", now)
+
+    def undo(self, row: InboxRow, before: InboxRow | None) -> None:
+        """Keep the end of a task after a failed store write, because its turn will not end again."""
+        if before is None:
+            return
+        if row.state is InboxState.INJECTING:
+            self._turns.on_delivered(before, "")
+        has_ended = row.answer in (ENDED, AUTO) and not before.answer
+        if has_ended:
+            self._settled_early.put(row.key, (ENDED, row.detail if row.answer == ENDED else END_DETAILS[_DONE]))
+        if has_ended or before.state is InboxState.INJECTING:
+            self._rolled_back[row.key] = before
+
+    def on_store_recovered(self, now: Now) -> list[Action]:
+        """Record the tasks that ended while the store was failing. Call this after the inbox has recovered."""
+        rows = [self._ledger.get(key) or row for key, row in self._rolled_back.items()]
+        self._rolled_back.clear()
+        actions: list[Action] = []
+        for row in rows:
+            if not row.answer and (early := self._settled_early.get(row.key)):
+                self._settled_early.drop(row.key)
+                actions += self._settle(row, *early, now)
+        return actions
 
     def _end(self, tasks: list[_Task], how: str, now: Now) -> list[Action]:
         return [

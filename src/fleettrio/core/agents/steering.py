@@ -8,6 +8,7 @@ Rules:
 2. An interrupt names a turn, or a message that it received, and a decision names a permission request. A request that
    is late or repeated therefore finds nothing to act on, and neither requests nor responses need to be stored.
 3. Nothing is delivered to an agent while it is being interrupted, so no later turn can take the place of the named one.
+   For the same reason, an interrupt is refused while a message is being typed into it.
 4. The tasks of an interrupted turn end as soon as its transport has seen it end.
 5. A request for a local agent follows the same rules, without the broker.
 """
@@ -133,7 +134,7 @@ class Steering:
             return []
         del self._sent[request.msg_id]
         self._timers.cancel(("steer", request.msg_id))
-        return [Resolve(request.call, body)]
+        return [Resolve(request.call, body, needs_commit=False)]
 
     def _on_timeout(self, msg_id: MsgId) -> list[Action]:
         request = self._sent.pop(msg_id)
@@ -202,6 +203,8 @@ class Steering:
             raise Refused("not-yours", text)
         if turn is None:
             raise Refused("no-turn", "it is not running a turn")
+        if self._turns.is_receiving(self._roster.entities[body.agent]):
+            raise Refused(NOT_STARTED, "a message is still being delivered to it")
         if body.op == INTERRUPT and body.agent in self._interrupting:
             raise Refused("busy", "it is already being interrupted")
         return turn
@@ -236,7 +239,7 @@ class Steering:
 
     def _respond(self, request: _Request, response: SteeredBody, now: Now) -> list[Action]:
         if request.call is not None:
-            return [Resolve(request.call, response)]
+            return [Resolve(request.call, response, needs_commit=False)]
         if not self._links.link_for(request.host, Kind.STEERED).is_open:
             return []
         envelope = control(self._me, Kind.STEERED, request.host, trace_id=request.trace_id, now=now, re=request.msg_id)

@@ -3,7 +3,10 @@
 Rules:
 1. A turn's id is never used again, even after a restart, or if the harness continues a turn under its own name for it.
 2. When in doubt, a turn counts as a new one. An interrupt may then be refused, but never reaches a later turn.
-3. If the agent has hooks, a message belongs to the turn that reported it. Otherwise each delivery starts a turn.
+3. If the agent has hooks, a message belongs to the turn that reported it. Otherwise each message that its transport
+   writes starts a turn. A message that it polls belongs to none, since the confirmation may come in a later turn.
+4. A message that waited for the agent to be idle starts a turn, whatever its hooks have reported. Until they report
+   that message, any other that they report may be from an earlier turn.
 """
 
 from __future__ import annotations
@@ -40,6 +43,10 @@ class Turns:
         self._being_injected = being_injected
         self._running: dict[Gid, Turn] = {}
         self._has_hooks: set[Gid] = set()
+        self._written: dict[Gid, tuple[MsgId, WallMs]] = {}
+        """The latest write that has been applied."""
+        self._unreported: dict[Gid, MsgId] = {}
+        """The message that started the running turn, until a hook reports it."""
 
     def start(self, tasks: Iterable[InboxRow], entities: Iterable[Entity]) -> None:
         """Restore the turns that were running. `tasks` are the open tasks, oldest first."""
@@ -50,30 +57,56 @@ class Turns:
             if row.gid in busy and (row.turn_id or busy[row.gid].transport in _ONE_AT_A_TIME):
                 if row.turn_id:
                     self._name(row.gid, row.turn_id, row.at)
-                self._receive(row, row.turn_id, row.at)
+                    self._receive(row, row.turn_id)
+                elif row.gid not in self._has_hooks:
+                    self._begin(row.gid, row.at).messages[row.msg_id] = row
 
     def current(self, gid: Gid, now: Now) -> Turn | None:
         """Return the running turn. A command's turn runs before its delivery is reported."""
-        if row := self._being_injected(gid):
-            self._receive(row, "", now.wall)
+        self.on_write(gid, now)
         return self._running.get(gid)
+
+    def is_receiving(self, entity: Entity) -> bool:
+        """Return whether a message is being written that may yet join the running turn or start another."""
+        row, turn = self._being_injected(entity.gid), self._running.get(entity.gid)
+        if row is None or entity.transport in _ONE_AT_A_TIME:
+            return False
+        return not (turn and turn.name and row.msg_id in turn.messages)
+
+    def on_write(self, gid: Gid, now: Now) -> None:
+        """Apply the write that is in progress, if there is one. Call this before its result is recorded."""
+        row, turn = self._being_injected(gid), self._running.get(gid)
+        if row is None or self._written.get(gid) == (row.msg_id, row.at):
+            return
+        self._written[gid] = row.msg_id, row.at
+        if turn and row.msg_id in turn.messages:
+            return
+        if row.when != "now":
+            self._unreported[gid] = row.msg_id
+        if gid not in self._has_hooks:
+            self._begin(gid, now.wall).messages[row.msg_id] = row
+        elif row.when != "now":
+            self._begin(gid, now.wall)
 
     def on_seen(self, gid: Gid, name: str, now: Now) -> None:
         """Record that a hook of the turn `name` has run."""
         self._name(gid, name, now.wall)
 
-    def on_delivered(self, row: InboxRow, name: str, now: Now) -> None:
+    def on_delivered(self, row: InboxRow, name: str) -> None:
         """Record the result of a delivery, or evidence that the turn `name` received the message."""
         if row.state is not InboxState.WAITING:
-            self._receive(row, name, now.wall)
-        elif (turn := self._running.get(row.gid)) and row.msg_id in turn.messages:
+            self._receive(row, name)
+        elif (turn := self._running.get(row.gid)) and row.msg_id in (*turn.messages, self._unreported.get(row.gid)):
             self.end(row.gid)
+            self._unreported.pop(row.gid, None)
 
     def on_status(self, gid: Gid, status: str, now: Now) -> None:
         if status not in _BUSY:
             self.end(gid)
+            self._unreported.pop(gid, None)
             if status != "idle":  # another program may take its place
                 self._has_hooks.discard(gid)
+                self._written.pop(gid, None)
         elif gid not in self._running:
             self._begin(gid, now.wall)
 
@@ -87,13 +120,12 @@ class Turns:
         if (turn := self._running.get(gid)) is None or turn.name != name:
             self._begin(gid, at).name = name
 
-    def _receive(self, row: InboxRow, name: str, at: WallMs) -> None:
+    def _receive(self, row: InboxRow, name: str) -> None:
         turn = self._running.get(row.gid)
-        if row.gid not in self._has_hooks:
-            if turn is None or row.msg_id not in turn.messages:
-                self._begin(row.gid, at).messages[row.msg_id] = row
-        elif turn and name and name == turn.name and len(turn.messages) < MAX_MESSAGES:
-            turn.messages.setdefault(row.msg_id, row)
+        if turn and name and name == turn.name and self._unreported.get(row.gid, row.msg_id) == row.msg_id:
+            self._unreported.pop(row.gid, None)
+            if len(turn.messages) < MAX_MESSAGES:
+                turn.messages.setdefault(row.msg_id, row)
 
     def _begin(self, gid: Gid, at: WallMs) -> Turn:
         self._running[gid] = turn = Turn(next(self._ids), at)

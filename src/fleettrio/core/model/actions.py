@@ -385,6 +385,8 @@ class Resolve(msgspec.Struct, frozen=True):
 
     call: int
     result: object
+    needs_commit: bool = True
+    """False if the result is true even when the store writes of its list fail."""
 
 
 class Fail(msgspec.Struct, frozen=True):

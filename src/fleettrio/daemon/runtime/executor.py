@@ -9,7 +9,8 @@ Invariants:
 2. Side effects are dispatched after the commit. They never block, and never raise because a link is down.
 3. A list that has started runs to completion even if the caller is cancelled: the wait for the disk is shielded and has
    a timeout.
-4. A failed write is reported to the core as `StoreFailed`, and the list's side effects are skipped.
+4. A failed write is reported to the core as `StoreFailed`, and the list's side effects are skipped, except for
+   results that do not depend on it.
 5. A commit that neither succeeds nor fails within 30 s stops the daemon, because its outcome is unknown.
 6. An incoming message that makes the core raise is logged, reported to its sender and rejected as `internal-error`. The
    daemon keeps running.
@@ -396,8 +397,13 @@ class Executor:
         log.error("store write failed", reason=str(error), actions=len(actions))
         COUNTERS.count("store-failed")
         records, _ = do.split_actions(actions)
-        calls = tuple(action.call for action in actions if isinstance(action, do.Resolve | do.Fail))
-        failed = StoreFailed(str(error), tuple(reversed(records)), calls)
+        calls: list[int] = []
+        for action in actions:
+            if isinstance(action, do.Resolve) and not action.needs_commit:
+                self.dispatch(action)
+            elif isinstance(action, do.Resolve | do.Fail):
+                calls.append(action.call)
+        failed = StoreFailed(str(error), tuple(reversed(records)), tuple(calls))
         await self.handle(failed, *(event for action in actions if (event := _skipped(action, str(error)))))
 
     def _wake_sweeper(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.core.agents.steering import MAX_JOBS
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
@@ -11,7 +12,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import control
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.steering import SteerBody, SteeredBody
-from tests.support.core.builders import TRACE, World, fleet_of, gid_of
+from tests.support.core.builders import TRACE, World, agent, fleet_of, gid_of
 
 WORKER = gid_of("worker", "beta")
 DONE = SteeredBody(result={})
@@ -20,9 +21,11 @@ DONE = SteeredBody(result={})
 class Fleet:
     """`worker` on beta, with alpha and gamma as other hosts."""
 
-    def __init__(self, **grants):
+    def __init__(self, transport="tmux", **grants):
         self.world = World("alpha", "beta", "gamma")
         self.alpha, self.beta, self.gamma = self.world.hosts
+        self.beta.entities[WORKER] = agent("worker", "beta", transport=transport)
+        self.beta.start()
         for host in self.world.hosts:
             host.trust(fleet_of(("alpha", "beta", "gamma"), rev=2, grants=grants))
         self.world.open()
@@ -57,6 +60,17 @@ class Fleet:
             self.beta.run(ev.TurnSeen(WORKER, turn), ev.HookDeliveryObserved(WORKER, (task,), turn))
         self.world.settle()
         return task
+
+    def begin_write(self, host, when="idle"):
+        task = host.send("worker@beta", wants_reply=True, when=when)
+        self.world.settle()
+        self.beta.ready(task, "worker")
+        return task
+
+    def recover_store(self):
+        self.beta.store_broken = False
+        self.beta.run(ev.StoreRecovered())
+        self.world.settle()
 
     def end_turn(self, turn=""):
         self.beta.run(ev.TurnEnded(WORKER, None, "done", turn=turn), ev.AgentSeen(WORKER, "idle", observed=True))
@@ -172,7 +186,7 @@ def test_nothing_is_delivered_until_the_interrupt_has_finished(response):
 
 
 def test_command_is_interrupted_before_its_delivery_is_reported():
-    fleet = Fleet()
+    fleet = Fleet("process")
     task = fleet.alpha.send("worker@beta", wants_reply=True)
     fleet.world.settle()
     fleet.beta.ready(task, "worker")
@@ -183,6 +197,106 @@ def test_command_is_interrupted_before_its_delivery_is_reported():
     fleet.beta.finish_write(task, "worker")
     fleet.world.settle()
     assert fleet.alpha.sent(task).answer == "ended"
+
+
+@pytest.mark.parametrize("turn", ["", "t1"])
+def test_interrupt_is_refused_while_a_message_is_being_typed(turn):
+    fleet = Fleet()
+    fleet.start_task(fleet.alpha, turn=turn)
+    task = fleet.begin_write(fleet.gamma, "now")
+    assert fleet.reason(fleet.beta, "turn") == "not-started"
+    assert fleet.reason(fleet.gamma, "interrupt", task=task) == "not-started"
+    fleet.beta.finish_write(task, "worker")
+    assert fleet.reason(fleet.beta, "interrupt", turn=fleet.turn()) == ""
+
+
+def test_message_for_an_idle_agent_starts_a_turn_even_if_the_end_of_the_last_was_not_reported():
+    fleet = Fleet()
+    first, turn = fleet.start_task(fleet.alpha, turn="t1"), fleet.turn()
+    second = fleet.start_task(fleet.gamma)
+    assert fleet.reason(fleet.beta, "interrupt", turn=turn) == "turn-over"
+    fleet.beta.run(ev.TurnSeen(WORKER, "t1"), ev.HookDeliveryObserved(WORKER, (first,), "t1"))  # a late hook
+    assert fleet.reason(fleet.alpha, "interrupt", task=first) == "turn-over"
+    fleet.beta.run(ev.TurnSeen(WORKER, "t2"), ev.HookDeliveryObserved(WORKER, (second,), "t2"))
+    assert fleet.reason(fleet.gamma, "interrupt", task=second) == ""
+
+
+def test_turn_keeps_a_message_that_a_hook_reported_before_the_transport():
+    fleet = Fleet()
+    task = fleet.begin_write(fleet.alpha)
+    fleet.beta.run(ev.TurnSeen(WORKER, "t1"), ev.HookDeliveryObserved(WORKER, (task,), "t1"))
+    turn = fleet.turn()
+    fleet.beta.finish_write(task, "worker")
+    assert fleet.turn() == turn
+    assert fleet.reason(fleet.alpha, "interrupt", task=task) == ""
+
+
+def test_late_confirmation_of_a_polled_message_gives_no_right_to_the_running_turn():
+    fleet = Fleet()
+    task = fleet.alpha.send("worker@beta", wants_reply=True)
+    fleet.world.settle()
+    offered = fleet.beta.pull("worker")
+    fleet.beta.run(ev.AgentSeen(WORKER, "working", observed=True))
+    fleet.beta.confirm(offered.cursor)
+    assert fleet.beta.state(task, "worker") == "injected"
+    assert fleet.reason(fleet.alpha, "interrupt", task=task) == "turn-over"
+
+
+def test_write_that_was_rolled_back_leaves_no_turn():
+    fleet = Fleet("process")
+    task = fleet.alpha.send("worker@beta", wants_reply=True)
+    fleet.world.settle()
+    fleet.beta.store_broken = True
+    commit = fleet.beta.gateway.decide(ev.AgentReserved(WORKER, task), fleet.world.clock.now)
+    assert fleet.turn()
+    fleet.beta.perform(commit)
+    assert fleet.reason(fleet.beta, "turn") == "no-turn"
+
+
+@pytest.mark.parametrize("is_reported", [True, False])
+def test_interrupt_during_a_store_failure_succeeds_and_its_task_ends_after_recovery(is_reported):
+    fleet = Fleet("process")
+    task = fleet.begin_write(fleet.alpha)
+    if is_reported:
+        fleet.beta.finish_write(task, "worker")
+    fleet.beta.store_broken = True
+    assert fleet.reason(fleet.beta, "interrupt", task=task) == ""
+    if not is_reported:
+        fleet.beta.finish_write(task, "worker")
+    assert fleet.beta.row(task, "worker").answer == ""
+    fleet.recover_store()
+    assert (fleet.alpha.sent(task).answer, fleet.alpha.sent(task).detail) == ("ended", END_DETAILS["interrupt"])
+
+
+def test_decision_is_reported_even_if_it_cannot_be_journaled():
+    fleet = Fleet()
+    fleet.beta.store_broken = True
+    call = fleet.request(fleet.beta, "approve", request="r1")
+    fleet.finish()
+    assert (fleet.beta.results[call], fleet.beta.resolved[call]) == (DONE, 1)
+
+
+@pytest.mark.parametrize("response", [DONE, SteeredBody(reason="turn-over")])
+def test_agent_that_restarts_during_an_interrupt_gets_its_next_task(response):
+    fleet = Fleet()
+    task = fleet.start_task(fleet.alpha)
+    fleet.request(fleet.alpha, "interrupt", task=task)
+    fleet.beta.run(ev.AgentSeen(WORKER, "away"), ev.AgentSeen(WORKER, "idle"))
+    later = fleet.beta.send("worker", wants_reply=True)
+    fleet.finish(response)
+    fleet.beta.inject(later, "worker")
+    assert fleet.alpha.sent(task).detail == END_DETAILS["session"]
+    assert (fleet.beta.state(later, "worker"), fleet.beta.row(later, "worker").answer) == ("injected", "")
+
+
+def test_interrupt_of_an_agent_that_is_removed_meanwhile_completes():
+    fleet = Fleet()
+    task = fleet.start_task(fleet.alpha)
+    call = fleet.request(fleet.alpha, "interrupt", task=task)
+    fleet.beta.run(ask.DetachRequested(fleet.beta.call(), WORKER, forget=True))
+    fleet.finish()
+    assert (fleet.alpha.results[call].reason, fleet.alpha.sent(task).answer) == ("", "ended")
+    assert fleet.reason(fleet.alpha, "interrupt", task=task) == "recipient-gone"
 
 
 def test_duplicate_request_is_carried_out_once():

@@ -28,7 +28,7 @@ __all__ = ("SteeringMethods",)
 R = TypeVar("R")
 
 START_S, START_POLL_S = 5.0, 0.2
-"""How long `cancel` waits for a delivered message to start its turn."""
+"""How long an interrupt waits for a delivered message to start its turn."""
 RECEIPT_S = 1.0
 """How long it waits for the receipt that ends an interrupted task."""
 _NOT_RECEIVED = (SentState.RECALLED, SentState.EXPIRED, SentState.FAILED, SentState.SUPERSEDED)
@@ -82,8 +82,11 @@ class SteeringMethods:
 
     async def interrupt(self, params: schema.Interrupt, caller: Caller, _: Connection) -> schema.Interrupted:
         (gid, host), by = self._agent(params.agent), identity_of(caller)
-        turn = _checked_id(params.turn) or (await self._ask(host, SteerBody(op=TURN, agent=gid, by=by), _Turn)).turn
-        return await self._ask(host, SteerBody(op=INTERRUPT, agent=gid, by=by, turn=turn), schema.Interrupted)
+        if not (turn := _checked_id(params.turn)):
+            turn = (await self._ask_once_started(host, SteerBody(op=TURN, agent=gid, by=by), _Turn)).turn
+        return await self._ask_once_started(
+            host, SteerBody(op=INTERRUPT, agent=gid, by=by, turn=turn), schema.Interrupted
+        )
 
     async def interrupt_tasks(self, rows: Sequence[SentRow], by: Gid) -> list[str]:
         """Interrupt each recipient that has received its copy of a message, and return their addresses.
@@ -95,7 +98,8 @@ class SteeringMethods:
         async def interrupt(row: SentRow) -> None:
             try:
                 async with limiter:
-                    await self._interrupt_task(row, by)
+                    body = SteerBody(op=INTERRUPT, agent=row.gid, by=by, task=row.msg_id)
+                    await self._ask_once_started(row.to_host, body, schema.Interrupted)
                 interrupted.append(row)
             except (CallError, CallFailed) as error:
                 if outbox.latest(row).state not in _NOT_RECEIVED:  # the recall may have succeeded meanwhile
@@ -113,13 +117,12 @@ class SteeringMethods:
             await self._executor.wait_until(lambda: not any(_is_open_task(outbox.latest(row)) for row in interrupted))
         return sorted(self._roster.address(row.gid, row.to_host) for row in interrupted)
 
-    async def _interrupt_task(self, row: SentRow, by: Gid) -> schema.Interrupted:
-        """Interrupt the turn that received a message, waiting briefly if it has yet to start."""
-        body = SteerBody(op=INTERRUPT, agent=row.gid, by=by, task=row.msg_id)
+    async def _ask_once_started(self, host: HostId, body: SteerBody, result_type: type[R]) -> R:
+        """Send a request about a turn, waiting briefly if a message has yet to start or join it."""
         deadline = trio.current_time() + START_S
         while True:
             try:
-                return await self._ask(row.to_host, body, schema.Interrupted)
+                return await self._ask(host, body, result_type)
             except CallError as error:
                 if error.reason != NOT_STARTED or trio.current_time() > deadline:
                     raise
