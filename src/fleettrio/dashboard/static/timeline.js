@@ -60,10 +60,11 @@ function entryContent({ id, records, steps }) {
     return [h("div", { class: "title" }, h("span", { class: "hint" }, id ? `Message ${id.slice(-8)}` : "Events"),
       h("span", { class: "hint end" }, time(steps[0].at))), stepTable(steps, steps[0].at)];
   }
-  // The recipient's record is authoritative, but only the sender's knows about a reply, a pause or a broadcast's totals.
+  // The recipient's record is authoritative, but only the sender's knows about a reply, an ended turn, a pause or a broadcast's totals.
   const word = (one) => stateWord(one.state, one.reason);
   const isQueued = records.some((one) => one.direction === "in" && word(one) === "queued");
-  const main = records.find((one) => one.is_head || one.answered_by || (isQueued && word(one) === "held")) ?? records.find((one) => one.direction === "in") ?? records[0];
+  const main = records.find((one) => one.is_head || one.answered_by || one.state === "ended" || (isQueued && word(one) === "held"))
+    ?? records.find((one) => one.direction === "in") ?? records[0];
   // While both agree on the state, the sender's text is that of `show`, and says what the recipient is doing.
   const { sentence } = records.find((one) => one.direction === "out" && one.gid === main.gid && word(one) === word(main)) ?? main;
   const mine = records.find((one) => one.direction === "in" && one.recipient === state.unread.owner);
