@@ -16,9 +16,9 @@ const card = (key, title, ...content) =>
 const heading = (text) => h("h3", {}, text);
 const explanation = (reason, ...text) => h("p", { class: "hint explanation", "data-key": reason, "data-reason": reason }, text);
 
+const grantHint = (grant) => `On the fleet owner's host, run \`fleettrio host grant ${state.daemon.host} ${grant}\`.`;
 const missingGrant = (grant, purpose) =>
-  explanation(`no-${grant}-grant`, withCode(
-    `To ${purpose}, this host needs a grant. On the fleet owner's host, run \`fleettrio host grant ${state.daemon.host} ${grant}\`.`));
+  explanation(`no-${grant}-grant`, withCode(`To ${purpose}, this host needs a grant. ${grantHint(grant)}`));
 
 function summary(agent, peek, isLive) {
   const { status, since, paused } = isLive ? peek : agent;
@@ -41,12 +41,12 @@ function summary(agent, peek, isLive) {
 /** Say why the page has no current view of the agent. The banner already reports a lost daemon. */
 function peekProblem(peek, problem) {
   if (outage() || (!peek && !problem)) return null;
-  const isOutdated = problem?.reason === "no-such-method";
+  const hints = new Map([["no-such-method", "Run `fleettrio restart` to update the daemon."], ["not-granted", grantHint("peek")]]);
   return h("article", { class: "card", "data-key": "problem", role: "status" },
-    problem && problemText(isOutdated ? { ...problem, hint: "run `fleettrio restart` to update the daemon" } : problem),
-    h("p", { class: "note" }, peek
-      ? `Out of date: the task, output and queue below are from ${age(state.peeked_at)} ago.`
-      : "Its task, output and dialogs cannot be shown. You can still send it messages and read your history with it."));
+    problem && problemText({ ...problem, hint: hints.get(problem.reason) ?? problem.hint }),
+    peek
+      ? h("p", { class: "note" }, `Out of date: the task, output and queue below are from ${age(state.peeked_at)} ago.`)
+      : explanation("no-peek", "Its task, output and dialogs cannot be shown. You can still send it messages and read your history with it."));
 }
 
 function dialog(agent, peek, isLive) {

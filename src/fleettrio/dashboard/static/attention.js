@@ -22,7 +22,7 @@ const loop = (id) =>
 
 const unread = (message) =>
   item(`unread ${message.msg_id}`, badge("working", "unread"),
-    [h("strong", {}, agentLink(message.sender)), " ", h("a", { class: "text", href: conversationUrl(message.trace_id) }, name(message.preview || "(no text)"))],
+    [h("strong", {}, agentLink(message.sender)), " ", h("a", { class: "excerpt", href: conversationUrl(message.trace_id) }, name(message.preview || "(no text)"))],
     canReply(message) && button("Reply", "compose-reply", message.msg_id, `to ${message.sender}`),
     canReply(message) && button("Mark read", "mark-read", message.msg_id));
 

@@ -92,5 +92,5 @@ const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 export const problemText = (problem) =>
   h("div", { class: "problem", "data-reason": problem.reason },
-    h("strong", {}, sentence(problem.message)),
+    h("strong", {}, withCode(sentence(problem.message))),
     problem.hint && h("div", { class: "hint" }, withCode(problem.hint)));
