@@ -79,7 +79,7 @@ def test_dead_letters_are_counted_only_where_they_can_be_read(fleet, page):
     assert fleet["beta"].cli("stop", "near@alpha").code == 3
     wait_until("it is reported", lambda: call(fleet["alpha"], "dlq_list", limit=0).reported)
     expect(page.locator(".tab-dead-letters .badge")).to_be_visible()
-    [count] = [topic for topic in topics_of("fleet", "") if topic.name == "dead_letters"]
+    [count] = [topic for topic in topics_of({"view": "fleet"}) if topic.name == "dead_letters"]
     with fleet["beta"].client() as client:
         for _ in range(2):
             with pytest.raises(CallFailed) as refused:
