@@ -3,12 +3,13 @@ import sys
 
 import pytest
 
-from fleettrio.bench.benchmarks import metrics_cost
+from fleettrio.bench.benchmarks import metrics_cost, peek_time
 from fleettrio.bench.benchmarks.first_view import time_first_views
 from fleettrio.bench.benchmarks.monitoring import measure_large_host
 from fleettrio.bench.context import Context
 from fleettrio.bench.patches import SWITCHED_METRICS
 from fleettrio.bench.processes import MeasurementFailed
+from fleettrio.testing.costs import Cost
 
 
 @pytest.fixture
@@ -31,6 +32,19 @@ def test_cost_of_metrics_is_a_ratio_with_a_margin(context):
     cost, margin = metrics_cost.measure_metrics_cost(context, rounds=2, pairs=1)
     assert cost.ratio > 0, cost
     assert margin.measured > 0
+
+
+@pytest.mark.slow
+def test_peek_is_compared_with_ping(context):
+    row = peek_time.measure_peek(context)
+    assert (row.ratio > 0, row.met is None) == (True, False), row
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("peek_ms", "met"), [(290, True), (310, False)])
+def test_peek_may_take_three_times_as_long_as_ping(context, monkeypatch, peek_ms, met):
+    monkeypatch.setattr(peek_time, "beside", lambda *_, **__: (Cost(100, 0), Cost(peek_ms, 0)))
+    assert peek_time.measure_peek(context).met is met
 
 
 @pytest.mark.slow

@@ -4,8 +4,8 @@ Most measurements alternate with a *peer*: another library or client that does c
 is one message sent between two hosts through the broker. `benchmarks/README.md` describes the methods.
 
 - `benchmarks`: `headline` and the modules in `BENCHMARKS`. `scale` combines `many_agents`, `many_hosts`, `recovery`
-  and `growth`; `wire` includes `single_message`; `micro` runs `cases`; `monitoring` includes `first_view` and
-  `metrics_cost`.
+  and `growth`; `wire` includes `single_message`; `micro` runs `cases`; `monitoring` includes `first_view`,
+  `metrics_cost` and `peek_time`.
 - Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data`,
   `scraper` and `tap`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.

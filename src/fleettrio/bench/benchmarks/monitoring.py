@@ -1,4 +1,4 @@
-"""Scrape time and the dashboard's first view on a large host, and the CPU that metrics add to a hop."""
+"""Scrape time and the dashboard's first view on a large host, the CPU that metrics add to a hop, and `peek`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from fleettrio.bench.benchmarks.first_view import time_first_views
 from fleettrio.bench.benchmarks.many_agents import are_open
 from fleettrio.bench.benchmarks.metrics_cost import measure_metrics_cost
+from fleettrio.bench.benchmarks.peek_time import measure_peek
 from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.bench.results import Row, at_most, failed_row, row
@@ -33,6 +34,7 @@ _TIMEOUT_S = 120.0
 def measure(context: Context) -> Iterator[Row]:
     yield from measure_large_host(context)
     yield from measure_metrics_cost(context)
+    yield measure_peek(context)
 
 
 def measure_large_host(context: Context, agents: int = 1_000, messages: int = 100_000) -> Iterator[Row]:
