@@ -29,7 +29,7 @@ import trio
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.transports.process import TAIL_BYTES, open_output
-from fleettrio.transports.steering import read_tail
+from fleettrio.transports.session_files import read_tail
 
 __all__ = ("ChildProcess", "OutputOverflow")
 

@@ -31,7 +31,8 @@ from fleettrio.errors import ConfigError
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.steering import SteeringError, read_tail
+from fleettrio.transports.session_files import read_tail
+from fleettrio.transports.steering import SteeringError
 
 __all__ = ("ProcessTransport", "find_program", "limit_output", "open_output")
 

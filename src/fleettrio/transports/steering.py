@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
-from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-__all__ = ("INTERRUPT_S", "Interruptible", "Observable", "SteeringError", "read_tail")
+__all__ = ("INTERRUPT_S", "Interruptible", "Observable", "SteeringError")
 
 INTERRUPT_S = 10.0
 """How long `Interruptible.interrupt` may take before it is cancelled and reported as `not-interrupted`."""
@@ -43,13 +41,3 @@ class Interruptible(Protocol):
         on the agent. No delivery starts during this call. Raises `SteeringError`: `turn-over` if the turn ended by
         itself, and `not-interruptible` if this agent cannot be interrupted.
         """
-
-
-def read_tail(path: Path, size: int) -> bytes:
-    """Return the last `size` bytes of a file, or nothing if it cannot be read. Blocks."""
-    try:
-        with open(path, "rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - size))
-            return file.read(size)
-    except OSError:
-        return b""
