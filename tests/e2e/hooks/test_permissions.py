@@ -4,6 +4,7 @@ import pytest
 
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach
 from tests.support.e2e.hooked_agent import HookedAgent
 
 both = pytest.mark.parametrize("kind", ["claude", "codex"])
@@ -63,3 +64,22 @@ def test_daemon_restart_leaves_the_dialog_to_the_terminal(room, host, kind):
     agent.wait_screen("rm -r build")
     assert host.cli("approve", agent.name, "--request", request).code == 3
     assert not agent.events("allowed")
+
+
+def test_detaching_an_agent_releases_its_hook_and_leaves_no_request_to_its_successor(room, host):
+    agent, request = blocked(room, host, "detached", "codex")
+    host.ok("detach", agent.name)
+    (hook,) = wait_until("the hook exits", lambda: agent.hooks("PermissionRequest"))
+    assert hook["out"] == ""
+    host.ok("attach", "--name", agent.name, "--command", "true")
+    assert dialog_of(agent) is None
+    assert host.cli("approve", agent.name, "--request", request).code == 3
+
+
+def test_an_agent_can_neither_see_nor_end_the_request_of_another(room, host):
+    (agent, request), token = blocked(room, host, "guarded"), attach(host, "bystander")
+    named = ("--request", request)
+    for verb, *options in (("peek",), ("peek", "-f"), ("interrupt",), ("approve", *named), ("deny", *named)):
+        refused = host.cli(verb, agent.name, *options, token=token)
+        assert (refused.code, refused.text) == (3, "")
+    assert dialog_of(agent)["request"] == request

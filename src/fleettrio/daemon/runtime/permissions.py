@@ -180,6 +180,13 @@ class PermissionRequests:
             if now - request.since > DIALOG_S or (request.wait_s and reported_at > request.at):
                 self._remove(gid, request)
 
+    def forget(self, gid: Gid) -> None:
+        """Close the requests of a program that is no longer this agent, which releases their hooks."""
+        for request in [*self._requests.get(gid, ())]:
+            self._remove(gid, request)
+        self._requests.pop(gid, None)
+        self._ended_at.pop(gid, None)
+
     def _open(self, gid: Gid) -> list[Request]:
         return [one for one in self._requests.get(gid, ()) if not one.settled.is_set()]
 

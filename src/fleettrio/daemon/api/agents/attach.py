@@ -109,6 +109,7 @@ class AttachMethods:
         call = self._executor.calls.new()
         await self._executor.handle(DetachRequested(call, entity.gid, params.forget))
         await self._executor.calls.result(call)
+        self._executor.permissions.forget(entity.gid)
         self._environments.save(entity.gid, b"")
         if params.forget:
             return schema.Done(
@@ -142,6 +143,7 @@ class AttachMethods:
 
     async def _register(self, entity: Entity, known: Entity | None) -> None:
         if known is not None and (known.target, known.pid) != (entity.target, entity.pid):
+            self._executor.permissions.forget(entity.gid)
             self._executor.agent_states.forget(entity.gid)  # those reports came from its previous session
         call = self._executor.calls.new()
         await self._executor.handle(AttachRequested(call, entity))

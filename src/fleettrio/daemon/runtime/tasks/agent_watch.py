@@ -54,6 +54,7 @@ async def watch_program(
             call = executor.calls.new()
             await executor.handle(DetachRequested(call, entity.gid, forget=False))
             await executor.calls.result(call)
+            executor.permissions.forget(entity.gid)
     if not is_alive:
         task_status.started(False)
 
@@ -95,6 +96,7 @@ async def watch_session_files(
 async def _check_session_file(gid: Gid, executor: Executor) -> None:
     states, entities = executor.agent_states, executor.gateway.roster.entities
     if gid not in entities:
+        executor.permissions.forget(gid)
         states.forget(gid)
         return
     await executor.permissions.refresh(gid)  # rereads the file
