@@ -14,6 +14,7 @@ from tests.sim.pools import run_pool_seed
 from tests.sim.regions.run import run_regions
 from tests.sim.run import Run, run_seed
 from tests.sim.seeds import Tally, add_regression_seeds, regression_seeds
+from tests.sim.steering.run import run_steering
 
 PROGRESS_EVERY = 100
 SEEDS_PER_SCENARIO_SEED = 20
@@ -23,6 +24,7 @@ SCENARIOS = {
     "pools and queued sends": run_pool_seed,
     "attachments": run_files,
     "missing key": run_missing_key,
+    "steering": run_steering,
 }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
+from fleettrio.core.model.events import AgentSeen
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.text.frame import unframe
 from tests.sim.history import Party, message_number
@@ -25,8 +26,12 @@ class Agent:
         self.lines: list[str] = []
         self.state = AgentState.IDLE
         self.has_draft = False
+        self.polls = True
         self.reply: Callable[[Party, int], Awaitable[None]]
         """Sends a reply to the message with this number."""
+
+    def transport(self, process: Process) -> AgentTransport:
+        return AgentTransport(self, process)
 
     def receive(self, text: str) -> None:
         """Accept a complete message and start a turn."""
@@ -68,6 +73,9 @@ class AgentTransport:
 
     async def state(self) -> AgentState:
         return self._agent.state
+
+    async def report_state(self) -> None:
+        await self._process.executor.handle(AgentSeen(self._agent.party.gid, str(self._agent.state)))
 
     async def reserve(self, when: str) -> Reserved | NotReady:
         agent = self._agent

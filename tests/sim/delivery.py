@@ -5,12 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.executor import DeliveryAction
 from fleettrio.daemon.runtime.tasks.deliver import reserve, write
 from fleettrio.transports.base import Reserved
-from tests.sim.agent import Agent, AgentTransport
+from tests.sim.agent import Agent
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
@@ -24,8 +23,7 @@ class DeliveryWorker:
     def __init__(self, process: Process, entity: Entity, agent: Agent) -> None:
         self._process = process
         self._entity = entity
-        self._agent = agent
-        self._transport = AgentTransport(agent, process)
+        self.transport = agent.transport(process)
         self._reserved: Reserved | None = None
         self._work: list[do.Reserve | do.Inject] = []
         self._is_busy = False
@@ -38,7 +36,7 @@ class DeliveryWorker:
     def check_ready_nowait(self) -> bool:
         if self._is_busy or self._work:
             return False
-        found = self._transport.glance()
+        found = self.transport.glance()
         self._reserved = found or self._reserved
         return found is not None
 
@@ -55,10 +53,10 @@ class DeliveryWorker:
         self._is_busy = True
         request = self._work.pop(0)
         if isinstance(request, do.Reserve):
-            self._reserved = await reserve(request.row, self._transport, self._process.executor)
+            self._reserved = await reserve(request.row, self.transport, self._process.executor)
         else:
             assert self._reserved is not None
-            await write(request.row, self._reserved, self._transport, self._process.executor)
+            await write(request.row, self._reserved, self.transport, self._process.executor)
         self._is_busy = False
         if self._work:
             self._process.schedule(self._process.world.short_delay(), self._serve)
@@ -68,9 +66,7 @@ class DeliveryWorker:
         if self._is_closed:
             return
         if not self._is_busy:
-            state = await self._transport.state()
-            status = {"gone": "away", "unknown": "idle"}.get(str(state), str(state))
-            await self._process.executor.handle(AgentSeen(self._entity.gid, status))
+            await self.transport.report_state()
         current = self._process.executor.gateway.roster.entities.get(self._entity.gid)
         is_quiet = current is None or current.status not in ("working", "blocked", "away")
         self._process.schedule(20.0 if is_quiet else 1.0, self._poll_state)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
-__all__ = ("FILE_FAULTS", "KINDS", "Faults")
+__all__ = ("FILE_FAULTS", "KINDS", "STEERING_CHANCES", "Faults")
 
 CHANCES = {
     "crash": 1 / 120,
@@ -47,11 +47,13 @@ FILE_CHANCES = {
 """The same for attachments. A *transfer* is a CHUNK, a WANT or a NO_FILES."""
 FILE_FAULTS = frozenset((*FILE_CHANCES, "full-disk"))
 """The faults of runs with attachments. `tests.sim.files.workload` schedules the full disks."""
+STEERING_CHANCES = {"late-hook": 1 / 4, "lost-hook": 1 / 6}
+"""The faults of hook events, which only `tests.sim.steering` enables."""
 SHARE = 0.33
 """The fraction of runs that enable each kind."""
 RARE = {"cloned-state": 0.12}
 """Lower fractions for faults that disable most of the checks."""
-_CHANCES = CHANCES | FILE_CHANCES
+_CHANCES = CHANCES | FILE_CHANCES | STEERING_CHANCES
 
 
 class Faults:

@@ -29,6 +29,7 @@ __all__ = (
     "PulledMessage",
     "Question",
     "Status",
+    "is_warning",
     "message_number",
 )
 
@@ -232,11 +233,15 @@ class History:
         self.note("told", status.state, status.reason, status.source)
 
     def record_injection(self, text: str, agent: Party, store: int, is_polled: bool = False) -> None:
+        if is_warning(text):
+            return
         self.injections.append(Injection(self._world.now, message_number(text), agent, store, is_polled))
         self.note("typed", text, agent.address)
         self._check_files(message_number(text), agent, store)
 
     def record_pull(self, text: str, client: Party, store: int, is_repeat: bool, session: str, cursor: int) -> None:
+        if is_warning(text):
+            return
         self.pulls.append(
             PulledMessage(self._world.now, message_number(text), client, store, is_repeat, session, cursor)
         )
@@ -264,6 +269,11 @@ class History:
         """Record that a client confirmed everything delivered to `session` up to `cursor`."""
         self.confirmed |= {(h.number, h.client.gid) for h in self.pulls if h.session == session and h.cursor <= cursor}
         self.note("confirmed", session, cursor)
+
+
+def is_warning(text: str) -> bool:
+    """Return whether this is a gateway's warning of an interrupted task, which starts with the agent's address."""
+    return "@" in text.partition(" ")[0]
 
 
 def message_number(text: str) -> int:

@@ -59,7 +59,7 @@ class Hooks:
             await process.enter(lambda: self._fetch(process))
 
     async def _fetch(self, process: Process) -> None:
-        via = self._rng.choice(("hook", "hook", REWAKE, POLL))
+        via = self._rng.choice(("hook", "hook", REWAKE, POLL if self._agent.polls else "hook"))
         if via == REWAKE and self._waiting and self._waiting[0] is process:
             if self._rng.random() < 0.3:
                 await self._abandon_wait(process)

@@ -63,7 +63,7 @@ class Host:
             *(agent(worker, name) for worker in WORKERS),
         ]
         self.parties = [Party(e.gid, e.name, name, e.takes == "push") for e in self.entities]
-        self.agents: dict[Gid, Agent] = {p.gid: Agent(world, p) for p in self.parties if p.is_push}
+        self.agents: dict[Gid, Agent] = {p.gid: self.new_agent(p) for p in self.parties if p.is_push}
         self.hooks = (
             [Hooks(self, worker_agent, world.hooks_rng) for worker_agent in self.agents.values()]
             if world.has_hooks
@@ -112,6 +112,9 @@ class Host:
         self._processes += 1
         process = self.process = self.new_process(self._processes)
         await process.enter(process.start)
+
+    def new_agent(self, party: Party) -> Agent:
+        return Agent(self.world, party)
 
     def new_process(self, number: int) -> Process:
         return Process(self, number)

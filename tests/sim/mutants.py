@@ -18,6 +18,8 @@ from unittest import mock
 import msgspec
 
 from fleettrio.core import coordinator
+from fleettrio.core.agents.replies import ReplyTracker
+from fleettrio.core.agents.steering import Steering
 from fleettrio.core.control.cancels import Cancels
 from fleettrio.core.coordinator import CoordinatorReceiptQueue
 from fleettrio.core.files.receiving import FileReceiver
@@ -45,12 +47,14 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer
 from fleettrio.daemon.store.files import blobs
 from fleettrio.wire import fleetfile, sealing
+from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
 from tests.sim.pools import run_pool_seed
 from tests.sim.run import Run, run_seed
+from tests.sim.steering.run import run_steering
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
 
@@ -337,8 +341,8 @@ def _ignore_recent_chunks(take: Any) -> Any:
     return lambda self, *arguments: self._sent_at.clear() or take(self, *arguments)
 
 
-def _plaintext_chunks(readers: Any) -> Any:
-    return lambda self, publish: None if publish.envelope.kind == "CHUNK" else readers(self, publish)
+def _plaintext(kind: str) -> Callable[[Any], Any]:
+    return lambda readers: lambda self, publish: None if publish.envelope.kind == kind else readers(self, publish)
 
 
 def _blame_the_sender(write: Any) -> Any:
@@ -347,6 +351,26 @@ def _blame_the_sender(write: Any) -> Any:
             return bool(write(*arguments))
         except OSError:
             return False
+
+    return broken
+
+
+def _interrupt_any_turn(select: Any) -> Any:
+    def broken(self: Steering, request: Any, now: Any, **rights: bool) -> Any:
+        if request.body.turn and (turn := self._turns.current(request.body.agent, now)):
+            request = msgspec.structs.replace(request, body=msgspec.structs.replace(request.body, turn=turn.id))
+        return select(self, request, now, **rights)
+
+    return broken
+
+
+def _hold_after_failure(on_steered: Any) -> Any:
+    def broken(self: Steering, event: Any, now: Any) -> Any:
+        held = dict(self._interrupting)
+        actions = on_steered(self, event, now)
+        if event.response.reason:
+            self._interrupting.update(held)
+        return actions
 
     return broken
 
@@ -430,7 +454,18 @@ MUTANTS = (
     ),
     Mutant("files: partial file not deleted", ((blobs.Blobs, "discard", _returning(None)),), run_files, seed=6),
     Mutant("files: transfer not ended with its message", ((FileSender, "_end", _returning(None)),), run_files),
-    Mutant("files: chunks published as plaintext", ((Encryption, "readers", _plaintext_chunks),), run_files),
+    Mutant("files: chunks published as plaintext", ((Encryption, "readers", _plaintext("CHUNK")),), run_files),
+    Mutant(
+        "steering: any turn interrupted", ((Steering, "_turn_to_interrupt", _interrupt_any_turn),), run_steering, seed=7
+    ),
+    Mutant("steering: grants not checked", ((Fleet, "may_steer", _returning(True)),), run_steering),
+    Mutant("steering: delivery during an interrupt", ((Steering, "check", _returning(None)),), run_steering, seed=6),
+    Mutant("steering: held after a failed interrupt", ((Steering, "_on_steered", _hold_after_failure),), run_steering),
+    Mutant(
+        "steering: interrupted task left open", ((ReplyTracker, "interrupted", _returning([])),), run_steering, seed=1
+    ),
+    Mutant("steering: request never times out", ((Steering, "_on_timeout", _returning([])),), run_steering, seed=1),
+    Mutant("steering: output published as plaintext", ((Encryption, "readers", _plaintext("STEERED")),), run_steering),
 )
 
 

@@ -32,7 +32,16 @@ from tests.sim.world import VirtualClock, World
 from tests.support.core.builders import FLEET, fleet_of, seed_of
 from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
 
-__all__ = ("HEALING_S", "Run", "heal", "run_seed", "run_world", "skip_past_expiry", "start_workload")
+__all__ = (
+    "HEALING_S",
+    "Run",
+    "heal",
+    "run_seed",
+    "run_world",
+    "skip_past_expiry",
+    "start_workload",
+    "wait_for_recovery",
+)
 
 NAMES = ("alpha", "beta", "gamma")
 DISCOVERY_S = 8.0
@@ -107,13 +116,7 @@ async def _simulate(world: World) -> list[str]:
     schedule_host_faults(world, hosts, 0.0, BUSY_S)
     await world.run_until(DISCOVERY_S + BUSY_S)
     await heal(world, hosts)
-    await world.pass_time(HEALING_S)
-    if stopped := [host for host in hosts if host.has_clone_error]:
-        # A delayed heartbeat from when the clock was ahead looked like a clone. Clear the error and wait again.
-        for host in stopped:
-            await _clear_clone_error(host)
-        await world.pass_time(HEALING_S)
-    await settle(world)
+    await wait_for_recovery(world, hosts)
     violations = claimant.violations()
     await skip_past_expiry(world, hosts)
     return violations
@@ -169,6 +172,17 @@ async def heal(world: World, hosts: list[Host]) -> None:
         if host.has_clone_error:
             await _clear_clone_error(host)
     world.history.healed_at = world.now
+
+
+async def wait_for_recovery(world: World, hosts: list[Host]) -> None:
+    """Let the hosts finish their work after `heal`."""
+    await world.pass_time(HEALING_S)
+    if stopped := [host for host in hosts if host.has_clone_error]:
+        # A delayed heartbeat from when the clock was ahead looked like a clone. Clear the error and wait again.
+        for host in stopped:
+            await _clear_clone_error(host)
+        await world.pass_time(HEALING_S)
+    await settle(world)
 
 
 async def _clear_clone_error(host: Host) -> None:

@@ -63,12 +63,13 @@ class Sender:
         older = self._supersede_previous(message) if rng.random() < 0.08 else None
         await self._request(process, message, lifetime_s, older)
 
-    async def send(self, sender: Party, to: Party, lifetime_s: int) -> None:
-        """Send one message, unless the sender's daemon is down."""
-        if process := self._hosts[sender.host].process:
-            await process.enter(
-                lambda: self._request(process, self._record(sender, to, "SEND", "idle", lifetime_s), lifetime_s, None)
-            )
+    async def send(self, sender: Party, to: Party, lifetime_s: int, when: str = "idle") -> Message | None:
+        """Send one message and return it, unless the sender's daemon is down."""
+        if (process := self._hosts[sender.host].process) is None:
+            return None
+        message = self._record(sender, to, "SEND", when, lifetime_s)
+        await process.enter(lambda: self._request(process, message, lifetime_s, None))
+        return message
 
     async def send_queued(self, sender: Party, to: Party, lifetime_s: int) -> None:
         """Send a message that waits for the link if necessary."""

@@ -22,7 +22,7 @@ TEXT = re.compile(rb"[#?!][\d.]+ (?:[A-Z]+ )?(?:of|by) \w+@[a-z]+")
 FILE_TEXT = b"attached-"
 """Occurs in the name and in every full chunk of each attached file."""
 TRANSFER_KINDS = ("CHUNK", "WANT", "NO_FILES")
-ALWAYS_SEALED = (*sealed.MESSAGE_KINDS, *TRANSFER_KINDS, "INJECTED", "RPC", "TRACED")
+ALWAYS_SEALED = (*sealed.MESSAGE_KINDS, *TRANSFER_KINDS, "INJECTED", "RPC", "TRACED", "STEER", "STEERED")
 
 
 class Wiretap:

@@ -89,7 +89,7 @@ def _fill_disk(host):
     world.after(world.files_rng.uniform(1.0, 20.0), free)
 
 
-def _fail_store(host):
+def fail_store(host):
     """Make the database reject writes for a while."""
     host.disk.execute("PRAGMA query_only = ON")
 
@@ -99,4 +99,4 @@ def _fail_store(host):
     host.world.after(host.world.files_rng.uniform(0.5, 8.0), repair)
 
 
-_FAULTS = {"full-disk": _fill_disk, "store-failure": _fail_store}
+_FAULTS = {"full-disk": _fill_disk, "store-failure": fail_store}
