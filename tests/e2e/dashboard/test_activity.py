@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import end_process
-from tests.support.e2e.calls import attach, call, send, take
+from tests.support.e2e.calls import attach, call, send, take, wait_state
 
 MARKUP = "<img src=x onerror=window.owned=1>"
 
@@ -67,3 +67,13 @@ def test_pool_with_a_hostile_address_is_text(fleet, page):
     send(fleet["alpha"], f"role:{MARKUP}", any=True)
     expect(page.locator("[data-pool] .route", has_text=MARKUP)).to_be_visible()
     assert page.locator("main img").count() == 0
+
+
+def test_interrupted_task_that_waited_for_a_local_pool_is_listed_as_ended(fleet, page):
+    alpha = fleet["alpha"]
+    attach(alpha, "sleeper", role="sleep", command=["sh", "-c", "cat >/dev/null; exec sleep 600"])
+    tasks = [send(alpha, "role:sleep", any=True, wants_reply=True) for _ in range(2)]
+    for task in tasks:
+        wait_state(alpha, task.msg_id, "injected")
+        call(alpha, "interrupt", agent="sleeper")
+        expect(page.locator(f"#conversations [data-key='{task.trace_id}'] .badge")).to_have_text("ended")

@@ -42,7 +42,10 @@ class Conversations:
 
     async def views(self, found: Found, limit: int) -> list[MessageView]:
         """Return one view for each conversation, newest first."""
-        rows = sorted(found.rows, key=self._recency)
+        # Of a local message's rows, only the sender's has the outcome. The recipient's is newer for a pool's task.
+        sent = {row.msg_id for row in found.rows if isinstance(row, SentRow)}
+        rows = [row for row in found.rows if isinstance(row, SentRow) or row.msg_id not in sent]
+        rows.sort(key=self._recency)
         latest = sorted({row.trace_id: row for row in rows}.values(), key=self._recency, reverse=True)[:limit]
         views = await self._viewer.received([row for row in latest if isinstance(row, InboxRow)])
         for row in latest:
@@ -70,8 +73,8 @@ class Conversations:
         scheduled = ScheduledSends(self._executor)
         return [*itertools.islice(matches(), wanted.limit)] if wanted.outcome in ("", "pending") else []
 
-    def _recency(self, row: InboxRow | SentRow) -> tuple[int, str, bool]:
-        """Order rows by this host's clock. Of a local message's rows, the sender's comes last: it knows of replies."""
+    def _recency(self, row: InboxRow | SentRow) -> tuple[int, str]:
+        """Order rows by this host's clock."""
         if isinstance(row, SentRow):
-            return row.ts, row.msg_id, True
-        return row.ts if row.from_host == self._gateway.settings.me.host else row.arrived_at, row.msg_id, False
+            return row.ts, row.msg_id
+        return row.ts if row.from_host == self._gateway.settings.me.host else row.arrived_at, row.msg_id
