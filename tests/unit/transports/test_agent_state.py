@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from fleettrio.ids import Gid, WallMs
+from fleettrio.testing.agents.records import Transcript
 from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
 
@@ -178,3 +179,29 @@ def test_delivery_waits_for_the_tools_for_a_limited_time(listed_at):
     tracker = AgentStateTracker(tools_wait_s=10)
     waited = [now for now in range(20) if tracker.awaits_tools(GID, now >= (listed_at or 99), now)]
     assert waited == list(range(4 if listed_at else 10))
+
+
+def test_interrupt_is_read_from_the_transcript_while_the_session_stays_busy(tmp_path: Path) -> None:
+    (tmp_path / "sessions").mkdir()
+    agent, transcript = Agent(tmp_path / "sessions"), Transcript(tmp_path / "projects", "s1", "/work")
+    agent.file("busy", 1_000)
+    transcript.user("[Request interrupted by user]")
+    has_ended = agent.tracker.watch_turn_end(GID)
+    transcript.assistant("[Request interrupted by user]")
+    transcript.user("[Request interrupted by user] is a line that I would like to have explained. " * 2)
+    assert not has_ended()
+    transcript.user("[Request interrupted by user for tool use]")
+    assert has_ended()
+    agent.tracker.record_interrupt(GID, "t1", IDLE, at(2_000))
+    assert agent.judge(IDLE, 2_000) is WORKING
+
+
+def test_idle_session_file_ends_only_a_turn_that_has_begun(tmp_path: Path) -> None:
+    agent = Agent(tmp_path)
+    agent.file("idle", 1_000)
+    has_ended = agent.tracker.watch_turn_end(GID)
+    assert not has_ended()
+    agent.hook(WORKING, 2_000)
+    assert not has_ended()
+    agent.file("idle", 3_000)
+    assert has_ended()

@@ -28,6 +28,8 @@ MAX_CONTINUATIONS = 8
 
 The real Codex has no limit, but the fake applies this one so that a turn always ends.
 """
+MAX_WAKES = 8
+"""How many turns background hooks may start in Claude Code between two typed prompts."""
 FOLDED_LINES, FOLDED_CHARS = 4, 800
 _ASKED = {"tool_name": "Bash", "tool_input": {"command": "rm -r build"}}
 
@@ -45,7 +47,10 @@ class Agent(Composer):
         self._wake = wake
         self._queued: list[tuple[str, Answer]] = []
         self._prompt_id = str(uuid.uuid4())
-        self._stops = 0
+        self._stops = self._wakes = 0
+        self._restorable = ""
+        """The typed prompt of a turn that has no output yet."""
+        self.runs_command = False
         self._request = 0
         """Counts the permission requests that were opened and closed, so that a late answer is ignored."""
         self._answers: collections.deque[tuple[int, Answer]] = collections.deque()
@@ -104,16 +109,6 @@ class Agent(Composer):
 
     # Keyboard input
 
-    def lone_escape(self) -> None:
-        """Treat a pending escape byte as the Escape key. Call this when no further input has followed it."""
-        if self._pending == b"\x1b":
-            self._pending = b""
-            self._interrupt()
-
-    @property
-    def may_be_escape(self) -> bool:
-        return self._pending == b"\x1b"
-
     def _key(self, key: bytes) -> None:
         if key == b"\x1b[A" and self._queued:
             text, _ = self._queued.pop()
@@ -141,6 +136,8 @@ class Agent(Composer):
             raise EOFError
         if text == "/clear":
             self._clear()
+        elif text == "/stop" and self.is_codex:
+            self.note("commands-stopped")
         elif self.mode == "idle":
             self._prompt(text)
         elif self.is_codex:  # Codex runs the hook when it dequeues the prompt.
@@ -156,6 +153,8 @@ class Agent(Composer):
         self._prompt_id, self._stops = str(uuid.uuid4()), 0
         if not self._session_started:
             self._start_session("startup")
+        self._wakes = self._wakes + 1 if is_notice else 0
+        self._restorable = text if self.options.restore and not is_notice else ""
         prompt = text if is_notice or self.is_codex else _as_pasted(text)
         self._start_turn(text, self._fire("UserPromptSubmit", prompt=prompt))
 
@@ -225,6 +224,7 @@ class Agent(Composer):
 
     def use_tool(self) -> None:
         if self.mode == "working":
+            self._restorable, self.runs_command = "", True
             tool = {"tool_name": "Bash", "tool_input": {"command": "true"}, "tool_use_id": f"toolu_{uuid.uuid4().hex}"}
             self._add_context("PreToolUse", self._fire("PreToolUse", **tool))
             self._add_context("PostToolUse", self._fire("PostToolUse", **tool, tool_response={"stdout": ""}))
@@ -259,12 +259,16 @@ class Agent(Composer):
         self._end_request_hooks()
         if self.is_codex:
             self._fire("Interrupt")
-        self._transcript.user("[Request interrupted by user]")
+        if self._restorable and self.mode == "working" and not (self.draft or self._queued):
+            self.draft = self._restorable.encode("utf-8", "surrogateescape")
+        else:
+            self._transcript.user("[Request interrupted by user]")
         self._end_turn("interrupted")
 
     def _end_turn(self, event: str) -> None:
         self._set_status("idle")
-        self._in_turn = False
+        self._in_turn = self.runs_command = False
+        self._restorable = ""
         self.note(event)
         if self._queued:
             text, answer = self._queued.pop(0)
@@ -277,7 +281,7 @@ class Agent(Composer):
 
     def wake(self) -> None:
         """Start a turn with the output of a background hook if the agent is idle, leaving any draft untouched."""
-        while self.woken and self.mode == "idle":
+        while self.woken and self.mode == "idle" and self._wakes < MAX_WAKES:
             text = self.woken.popleft()
             self._prompt(f"<task-notification>\n{text}\n</task-notification>", is_notice=True)
 

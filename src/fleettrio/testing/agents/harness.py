@@ -3,8 +3,8 @@
 It has an input box, hooks, a session file and a transcript. It honours the real programs' `--settings`, `--session-id`
 and `-c` options and ignores the rest. A turn lasts `--work` seconds or, with `--hold`, until SIGUSR2.
 
-SIGUSR1 opens a permission prompt, SIGUSR2 approves the prompt or ends the turn, and SIGVTALRM calls a tool. `/clear`
-and `/quit` are commands, Escape interrupts, and the Up key moves a queued prompt back into the input box.
+SIGUSR1 opens a permission prompt, SIGUSR2 approves the prompt or ends the turn, and SIGVTALRM calls a tool. `/clear`,
+`/quit` and Codex's `/stop` are commands, Escape interrupts, and Up moves a queued prompt back into the input box.
 
 The log has the events of `fleettrio.testing.agents.composer`, plus:
 
@@ -15,6 +15,7 @@ The log has the events of `fleettrio.testing.agents.composer`, plus:
 - `goes-on`: a Stop hook extended the turn.
 - `said`: the final output of a turn.
 - `stopped`, `interrupted`: the turn ended.
+- `commands-stopped`: `/stop` was submitted.
 - `refused`: a hook blocked a prompt.
 - `taken-back`: a queued prompt was moved back into the input box.
 """
@@ -35,12 +36,11 @@ from collections.abc import Callable
 from typing import Any
 
 from fleettrio.testing.agents.agent import Agent
+from fleettrio.testing.agents.composer import ESCAPE_S
 from fleettrio.testing.agents.screens import paint, screen
 
 __all__ = ("main",)
 
-ESCAPE_S = 0.05
-"""An escape byte counts as the Escape key if no input follows it within this time."""
 USE_TOOL = signal.SIGVTALRM
 
 
@@ -82,6 +82,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--log", default=os.environ.get("STANDIN_LOG", os.devnull), help="event log file")
     parser.add_argument("--work", type=float, default=0.1, help="duration of a turn in seconds")
     parser.add_argument("--hold", action="store_true", help="keep each turn running until SIGUSR2")
+    parser.add_argument("--restore", action="store_true", help="put an interrupted prompt back, as Claude Code does")
     parser.add_argument("--say", default="", help="final output of every turn")
     parser.add_argument("--on-turn", default="", help="command to run in each turn, with the prompt on stdin")
     parser.add_argument("--draft", default="", help="initial contents of the input box")

@@ -38,6 +38,7 @@ def _codex(agent: Agent) -> tuple[str, list[str]]:
         body = ["  Would you like to run the following command?", "  $ rm -r build", "› 1. Yes, proceed (y)"]
         return "[ ! ] Action Required | stand-in", [*head, *body, "", "  Press enter to confirm or esc to cancel"]
     busy = ["• Working (3s • esc to interrupt)", ""] if agent.mode == "working" else []
+    head += ["• Running true", ""] if agent.runs_command else []
     first, *rest = _draft(agent, "[Pasted Content {} chars]")
     shown = [f"› {first or 'Ask Codex to do anything'}", *(f"  {line}" for line in rest)]
     return "⠋ stand-in" if busy else "stand-in", [*head, *busy, *shown, "", "  gpt-6-codex · 100% left"]

@@ -6,6 +6,7 @@ import time
 import pytest
 import trio
 
+from fleettrio.core.model.events import AgentSeen
 from fleettrio.daemon.api.auth.callers import Caller, Process
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.daemon.api.hooks.handler import HookMethods
@@ -18,6 +19,7 @@ from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.integrations import hook as hook_program
 from fleettrio.schema import Hook
 from fleettrio.testing.broker_model.session import MemoryBroker
+from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
@@ -199,3 +201,31 @@ async def test_later_hook_acknowledges_a_tool_result(client, event, expected):
         lease.cursor = 7
     await client.hook(event, "t1")
     assert confirmed == expected
+
+
+async def interrupt(client, turn):
+    """Do what the daemon does once the client's key has ended the turn."""
+    executor = client.shell.executor
+    executor.agent_states.record_interrupt(client.gid, turn, AgentState.IDLE, executor.clock.now().wall)
+    await executor.handle(AgentSeen(client.gid, "idle", observed=True))
+
+
+@both
+@pytest.mark.parametrize("event", ["PostToolUse", "PermissionRequest", "Stop"])
+async def test_late_hook_of_an_interrupted_turn_neither_revives_nor_answers(client, event):
+    await client.hook("UserPromptSubmit", "t1", prompt=await client.task())
+    await interrupt(client, "t1")
+    await client.hook(event, "t1", output="stale")
+    assert (client.entity.status, client.shell.executor.agent_states.not_ready(client.gid, "idle")) == ("idle", None)
+    await client.hook("UserPromptSubmit", "t2", prompt=await client.task())
+    await client.hook("Stop", "t1", output="staler")
+    await client.hook("Stop", "t2", output="answer")
+    assert await client.replies() == [b"answer"]
+
+
+@codex
+async def test_new_prompt_reopens_the_id_of_an_interrupted_turn(client):
+    await client.hook("UserPromptSubmit", "t1", prompt="mine")
+    await interrupt(client, "t1")
+    await client.hook("UserPromptSubmit", "t1", prompt=await client.task())
+    assert client.entity.status == "working"
