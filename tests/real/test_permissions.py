@@ -22,8 +22,11 @@ class Operator:
         self.host = host
 
     def send(self, text):
-        wait_until("the agent is listed", lambda: self.host.agent(AGENT))
+        self.wait_listed()
         return Request(self.host, AGENT, text)
+
+    def wait_listed(self):
+        wait_until("the agent is listed", lambda: self.host.agent(AGENT))
 
     def peek(self):
         return self.host.ok("peek", AGENT, "--json").json()
@@ -132,6 +135,7 @@ def test_request_of_a_subagent_is_approved(broker, harness, tool):
         Client(harness, laptop, model).running("launch") as client,
     ):
         path, kind = client.work / word(), "general-purpose" if harness == "claude" else "general"
+        operator.wait_listed()
         client.prompt(client.call(tool, description="test", prompt=client.touch(path), subagent_type=kind))
         assert operator.decide("approve", operator.wait_dialog(path)) == 0
         wait_until("the tool runs", path.exists)
@@ -158,7 +162,7 @@ def test_request_of_a_stream_agent_is_approved(broker):
     with two_hosts(broker, 600) as (operator, laptop, model):
         client = Client("claude", laptop, model)
         env = ["env", *(f"{name}={value}" for name, value in client.env.items())]
-        setup = ["fleettrio", "setup", "claude", "--yes"]
+        setup = [f"FLEETTRIO_TOKEN={laptop.operator_token}", "fleettrio", "setup", "claude", "--yes"]
         subprocess.run([*env, *setup], check=True)
         options = "-p --input-format stream-json --output-format stream-json --verbose --permission-mode default"
         command = shlex.join([*env, "claude", *options.split()])
