@@ -34,6 +34,7 @@ __all__ = ("ClientTransport", "awaits_tools", "is_client")
 UNRECOGNISED_S = 2.0
 POLL_S = 3.0
 PROMPT_HOOK_S = 2.0
+REDRAW_S, REDRAW_POLL_S = 2.0, 0.05
 _FALLBACKS = {CodexQueue.name: CodexQueue}
 
 
@@ -102,7 +103,7 @@ class ClientTransport:
         turn = executor.gateway.current_turn(gid)
         has_ended = await trio.to_thread.run_sync(states.watch_turn_end, gid)
         await self._terminal.interrupt(lambda: is_running() and not has_ended())
-        seen = await self._terminal.state()
+        seen = await self._state_after_redraw()
         await states.refresh_file(gid)
         if executor.gateway.current_turn(gid) not in ("", turn):  # a queued prompt has started the next turn
             seen = AgentState.WORKING
@@ -113,6 +114,15 @@ class ClientTransport:
     async def close(self) -> None:
         self._states.set_screen_problem(self._entity.gid, "")
         await self._terminal.close()
+
+    async def _state_after_redraw(self) -> AgentState:
+        """Return the terminal's state. The dialog of a turn that was aborted through an API stays visible briefly."""
+        deadline = trio.current_time() + REDRAW_S
+        while True:
+            seen = await self._terminal.state()
+            if seen is not AgentState.BLOCKED or trio.current_time() >= deadline:
+                return seen
+            await trio.sleep(REDRAW_POLL_S)
 
     async def _check_screen(self, when: str) -> Reserved | NotReady:
         gid, problems = self._entity.gid, self._states.screen_problems
