@@ -61,7 +61,10 @@ def test_two_queued_messages_get_their_own_answers(client, when):
 
 
 def test_draft_is_neither_changed_nor_submitted(client):
-    draft, text = word(), word()
+    draft, text, own = word(), word(), word()
+    client.prompt(f"SAY {own}")  # resets Claude Code's wake limit
+    client.wait_model(own)
+    client.wait_status("idle")
     client.draft(draft)
     request = client.send(f"SAY {text}")
     if client.harness == "claude":

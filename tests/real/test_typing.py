@@ -60,6 +60,8 @@ def test_every_message_is_submitted_whole_by_one_enter(client, capsys):
         for number in range(MESSAGES):
             shape, answer = list(SHAPES)[number % len(SHAPES)], word()
             body = f"{SHAPES[shape]()}SAY {answer}"
+            if client.harness == "claude":  # a body with a tab would be announced by a notice
+                body = body.replace("\t", "    ")
             entered = pool.submit(time_of_next_key, client)
             client.wait_status("idle")
             time.sleep(0.5)  # an idle client has finished drawing its last turn
@@ -72,8 +74,7 @@ def test_every_message_is_submitted_whole_by_one_enter(client, capsys):
             assert [one.via for one in result.messages] == ["tmux"]
             assert client.tmux("show-options", "-gv", "@keys").split() == [str(number + 1)]
             (received,) = client.model.saw(f"SAY {answer}")
-            # Claude Code replaces the tabs in a paste with spaces.
-            assert unframe(received) == (body.replace("\t", "    ") if client.harness == "claude" else body)
+            assert unframe(received) == body
             times[shape].append((entered.result() - began, client.model.arrivals[received] - began))
 
     with capsys.disabled():

@@ -77,6 +77,7 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     settle_s: _Seconds = 0.3
     echo_s: _Seconds = 5.0
     turn_s: _Seconds = 10.0
+    paste_alters: list[str] = []
     interrupt_key: _Key = ""
     interrupt_confirm: list[str] = []
     draft_hides_busy: bool = False
@@ -126,6 +127,8 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     """How long to wait for the paste to appear in the composer."""
     turn_s: float
     """How long to wait for a turn to start after Enter."""
+    paste_alters: re.Pattern[str] | None = None
+    """Matches text that the program changes in a paste. Such a message is announced by a notice instead."""
     interrupt_key: str = ""
     """The key that ends a turn: `Escape`, or a control key such as `C-c`. Empty if the program has none."""
     interrupt_confirm: re.Pattern[str] | None = None
@@ -138,6 +141,10 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     """Matches the screen while a shell command is running that would survive an interrupt."""
     stop_command: str = ""
     """The program's own command that ends such shell commands."""
+
+    def alters(self, text: str) -> bool:
+        """Return whether the program would change `text` if it were pasted."""
+        return self.paste_alters is not None and self.paste_alters.search(text) is not None
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -248,6 +255,7 @@ def parse_harness(name: str, data: bytes) -> Harness:
         settle_s=file.settle_s,
         echo_s=file.echo_s,
         turn_s=file.turn_s,
+        paste_alters=_compile(name, "paste_alters", file.paste_alters),
         interrupt_key=file.interrupt_key,
         interrupt_confirm=_compile(name, "interrupt_confirm", file.interrupt_confirm),
         draft_hides_busy=file.draft_hides_busy,

@@ -83,6 +83,8 @@ class HerdrTransport:
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
         """Submit `text` as a prompt. Takes at most the harness's `turn_s` plus a few seconds."""
+        if self._harness.alters(text.framed):
+            text = msgspec.structs.replace(text, framed=text.tagged_notice)
         # A working agent can only have been reserved with `now`.
         readiness = await self._check_ready("now" if reserved.state is AgentState.WORKING else "idle")
         if isinstance(readiness, NotReady):

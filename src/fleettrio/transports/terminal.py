@@ -285,6 +285,8 @@ class TerminalTransport:
             await self._submit(command, trio.Event(), mid_turn=False)
 
     async def _paste_and_submit(self, text: Text, snapshot: TerminalSnapshot) -> Delivery:
+        if self._harness.alters(text.framed):
+            text = msgspec.structs.replace(text, framed=text.tagged_notice)
         send_body = self._accepts_body(text, snapshot)
         data, mark = (text.framed, text.nonce) if send_body else (text.notice, text.short_id)
         if snapshot.takes_lines and len(data.encode()) > MAX_CANONICAL_LINE:

@@ -9,6 +9,7 @@ import pytest
 
 from fleettrio.daemon.api.views.times import via_label
 from fleettrio.schema import Hook, MessageView
+from fleettrio.testing.agents.agent import MAX_WAKES
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
@@ -313,6 +314,15 @@ def test_idle_agent_is_woken_with_its_draft_untouched(host: Host, room: TmuxRoom
     wait_injected(host, short)
     assert via_label("rewake") in " ".join(host.ok("show", short).text.split())
     assert view(host, short).via == "rewake"
+
+
+def test_unattended_agent_gets_more_messages_than_its_wake_limit(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "unattended")
+    for number in range(1, MAX_WAKES + 4):
+        wait_until("the hook waits", lambda: (view := host.agent("unattended@alpha")) and view.path == "hook, tmux")
+        wait_injected(host, send(host, "unattended", f"task {number}", token=lead).short)
+        agent.wait_turns(number)
+        agent.wait_status("idle")
 
 
 def test_wake_up_waits_until_dialog_closes(host: Host, room: TmuxRoom, lead: str) -> None:

@@ -52,7 +52,12 @@ def make_transport(
     session: str = "",
     echoes: PromptConfirmations | None = None,
 ) -> HerdrTransport:
-    return HerdrTransport(server.target(agent), load_harness(harness), session=session, echoes=echoes)
+    return HerdrTransport(
+        server.target(agent),
+        msgspec.structs.replace(load_harness(harness), paste_alters=None),
+        session=session,
+        echoes=echoes,
+    )
 
 
 async def reserve(transport: HerdrTransport, when: str = "idle") -> Reserved:

@@ -126,6 +126,14 @@ async def test_restored_prompt_does_not_join_the_next_message(room, tmp_path):
 
 
 @slow
+async def test_body_that_a_paste_would_alter_is_announced_by_a_notice(room, tmp_path):
+    agent = await room.start_harness("claude", "--hold", home=tmp_path)
+    transport, text = tmux(room, agent, "claude"), framed("all:\n\tmake")
+    await transport.deliver(await transport.reserve("idle"), text)
+    assert agent.turns() == [text.tagged_notice]
+
+
+@slow
 async def test_operators_restored_prompt_stays(room, tmp_path):
     agent = await room.start_harness("claude", "--hold", "--restore", home=tmp_path)
     room.tmux("send-keys", "-t", agent.pane, "my own words", "Enter")
@@ -184,7 +192,7 @@ async def test_http_interrupt_touches_only_its_own_session(opencode):
 
 @pytest.mark.parametrize("response", [(500, b""), (200, b"[1]"), (200, b"<html>")])
 async def test_faulty_server_gives_no_output_and_no_interrupt(opencode, response):
-    opencode.odd = dict.fromkeys(("/session/status", "/session/mine/message?limit=20", "/session/mine/message?limit=2"), response)
+    opencode.odd = dict.fromkeys(("/session/status", "/session/mine/message?limit=20"), response)
     transport = HttpTransport(opencode.url, "mine")
     assert (await refusal(transport), await transport.output(40)) == ("not-interrupted", "")
 

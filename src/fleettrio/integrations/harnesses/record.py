@@ -45,6 +45,8 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the session's state is read from its transcript, rather than from a status file."""
     prefers_typing: bool
     """Whether the waiting hook delivers only while the screen is not recognised."""
+    limits_wakes: bool
+    """Whether the waiting hook can start only a few turns between two prompts that are submitted in the terminal."""
 
     # Delivery
 

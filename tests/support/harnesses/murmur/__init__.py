@@ -42,6 +42,7 @@ INTEGRATION = Integration(
     dialect=Murmur(),
     transcript_has_state=False,
     prefers_typing=False,
+    limits_wakes=False,
     has_http_api=False,
     fallback_transport=None,
     transport_variables=(),

@@ -35,13 +35,13 @@ from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.spool import Spool
 from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher
-from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_typed
+from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.permissions import Request
-from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools
+from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools, is_client
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
@@ -61,6 +61,12 @@ MAX_RECENT_EVENTS = 1024
 MAX_CONTEXT_CHARS = 9_000
 """From 10,000 characters, Claude Code shows only the beginning of the context and Codex cuts out the middle."""
 MAX_MESSAGES = 20
+MAX_WAKES, WAKES_AFTER_RESTART = 5, 2
+"""How many wake-ups in a row precede a typed delivery, with `Integration.limits_wakes`.
+
+Claude Code allows eight, and then holds the hook's output until the next prompt. The rest is a reserve for a daemon
+restart, which loses the count.
+"""
 MAX_CONTINUATIONS = 4
 REPLAY_S = 1.0
 APPLY_LIMIT_S = 30.0
@@ -164,6 +170,7 @@ class HookMethods:
         self._agents: dict[Gid, _Agent] = {}
         self._duplicates = DuplicateFilter()
         self._waiting: dict[Gid, trio.CancelScope] = {}
+        self._wakes_left: dict[Gid, int] = {}
         self.last_seen: dict[str, WallMs] = {}
         """The time of each harness's latest hook call for an attached agent."""
 
@@ -195,11 +202,13 @@ class HookMethods:
         agent_states.record_waiting_hook(gid)
         if before := self._waiting.get(gid):
             before.cancel()
-        is_fallback = call.integration.prefers_typing
+        is_limited = call.integration.limits_wakes and is_client(call.entity)
         messages: list[FramedMessage] = []
         self._waiting[gid] = scope = trio.CancelScope()
         try:
             while not messages and self._waiting.get(gid) is scope:
+                is_spent = is_limited and self._wakes_left.get(gid, WAKES_AFTER_RESTART) <= 0
+                is_fallback = call.integration.prefers_typing or is_spent
                 self._waiting[gid] = scope = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
                 if is_fallback and gid not in agent_states.screen_problems:
                     await trio.sleep(SCREEN_POLL_S)
@@ -218,7 +227,10 @@ class HookMethods:
         finally:
             if self._waiting.get(gid) is scope:
                 del self._waiting[gid]
-        return schema.HookAnswer(stderr=_joined(messages).encode(), code=2) if messages else _NOTHING
+        if not messages:
+            return _NOTHING
+        self._wakes_left[gid] = self._wakes_left.get(gid, WAKES_AFTER_RESTART) - 1
+        return schema.HookAnswer(stderr=_joined(messages).encode(), code=2)
 
     async def decision(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         """Wait for an operator to decide the permission request that this hook has reported."""
@@ -321,6 +333,10 @@ class HookMethods:
             if event.kind is EventType.NEEDS_INPUT or (is_result and event.is_allowed is not None):
                 await self._report(call, event.kind)  # a subagent's dialog blocks the whole agent
             return ""
+        if event.kind is EventType.SESSION_STARTED:
+            self._wakes_left.setdefault(gid, MAX_WAKES)
+        elif event.kind is EventType.PROMPT and not is_notification(event.prompt):
+            self._wakes_left[gid] = MAX_WAKES
         if interrupted := self._executor.agent_states.take_interrupt(gid):
             agent.turns.interrupted(*interrupted)
         ids = self._messages_in(event.prompt, gid)

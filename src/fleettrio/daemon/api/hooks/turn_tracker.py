@@ -23,7 +23,7 @@ from fleettrio.ids import Gid, MsgId
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.transports.nonces import carries_frame
 
-__all__ = ("ENDS", "Step", "TurnTracker", "is_typed")
+__all__ = ("ENDS", "Step", "TurnTracker", "is_notification", "is_typed")
 
 ENDS = {EventType.TURN_ENDED: "done", EventType.INTERRUPTED: "interrupt", EventType.FAILED: "error"}
 """Events that end a turn, with their `TurnEnded.how`."""
@@ -162,4 +162,9 @@ class TurnTracker:
 
 def is_typed(prompt: str) -> bool:
     """Return whether the operator wrote this prompt, rather than fleettrio or the harness."""
-    return not carries_frame(prompt) and not prompt.lstrip().startswith("<task-notification>")
+    return not carries_frame(prompt) and not is_notification(prompt)
+
+
+def is_notification(prompt: str) -> bool:
+    """Return whether the prompt is the output of a background hook or task."""
+    return prompt.lstrip().startswith("<task-notification>")

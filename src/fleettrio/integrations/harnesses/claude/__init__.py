@@ -20,6 +20,7 @@ INTEGRATION = Integration(
     dialect=Claude(),
     transcript_has_state=False,
     prefers_typing=False,
+    limits_wakes=True,
     has_http_api=False,
     fallback_transport=None,
     transport_variables=(),

@@ -24,6 +24,7 @@ INTEGRATION = Integration(
     dialect=Codex(),
     transcript_has_state=True,
     prefers_typing=False,
+    limits_wakes=False,
     has_http_api=False,
     fallback_transport="codex-queue",
     transport_variables=("CODEX_HOME",),

@@ -19,6 +19,7 @@ INTEGRATION = Integration(
     dialect=OpenCode(),
     transcript_has_state=False,
     prefers_typing=True,  # opencode does not report which session is on the screen
+    limits_wakes=False,
     has_http_api=True,
     fallback_transport=None,
     transport_variables=("OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD"),
