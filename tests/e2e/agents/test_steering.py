@@ -6,9 +6,10 @@ import signal
 import pytest
 import trio
 
+from fleettrio import CallFailed
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
-from tests.support.e2e.calls import attach, send, take
+from tests.support.e2e.calls import attach, call, send, take
 from tests.support.e2e.mcp_clients import sdk_client, tool_data, tool_error
 from tests.support.e2e.stuck import STUCK, attach_builder, wait_stuck
 
@@ -39,6 +40,14 @@ def test_a_late_cancel_leads_to_an_interrupt(host, builder):
     assert host.ok("wait", queued.short).json()["replies"][0]["text"] == "done"
     assert host.cli("cancel", task.short, "--interrupt").code == 3
     assert [host.cli(command, builder).code for command in ("approve", "deny")] == [3, 3]
+
+
+def test_a_message_that_a_pull_client_has_fetched_is_not_interruptible(host):
+    token, task = attach(host, "puller"), send(host, "puller", "build the docs")
+    take(host, token)
+    with pytest.raises(CallFailed) as failed:
+        call(host, "cancel", None, id=task.short, interrupt=True)
+    assert failed.value.reason == "not-interruptible"
 
 
 def test_an_interrupt_ends_the_senders_wait(host, builder):

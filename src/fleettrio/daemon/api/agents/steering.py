@@ -102,7 +102,15 @@ class SteeringMethods:
                     await self._ask_once_started(row.to_host, body, schema.Interrupted)
                 interrupted.append(row)
             except (CallError, CallFailed) as error:
-                if outbox.latest(row).state not in _NOT_RECEIVED:  # the recall may have succeeded meanwhile
+                row = outbox.latest(row)
+                is_pulled = row.state is SentState.DRAINED and not (row.answer or row.answered_by)
+                if is_pulled and error.reason in (TURN_OVER, "recipient-gone"):
+                    address = self._roster.address(row.gid, row.to_host)
+                    text = f"cannot interrupt {address}: it fetched the message itself"
+                    errors.append(
+                        CallError(FAILED, "not-interruptible", text, "send it a message that asks it to stop")
+                    )
+                elif row.state not in _NOT_RECEIVED:  # the recall may have succeeded meanwhile
                     errors.append(error)
 
         limiter = trio.CapacityLimiter(MAX_JOBS // 2)
