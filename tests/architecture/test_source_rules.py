@@ -14,10 +14,12 @@ from tests.architecture.sources import PACKAGE, called, imported, nodes, package
 NURSERY_OWNERS = {
     "daemon/main.py",
     "daemon/runtime/session.py",
+    "daemon/api/agents/steering.py",
     "daemon/api/server/listener.py",
     "daemon/broker/amqp.py",
     "daemon/runtime/relay/service.py",
     "daemon/runtime/relay/sessions.py",
+    "daemon/runtime/tasks/steering.py",
 }
 TOOLS = ("bench/", "demo/", "testing/")
 """Packages outside the daemon, which manage their own tasks."""
