@@ -12,7 +12,7 @@ from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.ids import HostId
 from fleettrio.schema.fleet import CANNOT_DECRYPT
 from fleettrio.wire.envelope import Kind, decode_envelope
-from fleettrio.wire.sealing import UNOBTAINABLE_CLAIM
+from fleettrio.wire.sealing import SEALED_KINDS, UNOBTAINABLE_CLAIM
 
 __all__ = (
     "UNREAD",
@@ -37,7 +37,7 @@ def was_encrypted(row: SentRow, members: Sequence[SentRow] = ()) -> bool | None:
 
 def unencrypted_warning(row: SentRow, gateway: Gateway, members: Sequence[SentRow] = ()) -> str:
     """Name the hosts that caused a message to be sent unencrypted. A broadcast has the warning on its parent row."""
-    if row.kind == Kind.BROADCAST and not row.is_head:
+    if row.kind not in SEALED_KINDS or (row.kind == Kind.BROADCAST and not row.is_head):
         return ""
     encryption, is_lead = _encryption_for(row, gateway), row.kind == Kind.COORD
     hosts = {each.to_host for each in (row, *members) if each.is_encrypted is False and not each.is_head}
