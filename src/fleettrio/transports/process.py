@@ -4,8 +4,8 @@
 2. The text is written to an anonymous file before the command starts, so a daemon crash cannot truncate it.
 3. The command runs in its own session with its output in a file, so neither the daemon's exit nor a terminal affects
    it. A thread reaps it, which avoids zombies without needing a task. The next daemon finds it by a pid file.
-4. The outcome is `submitted` once the command has read the message or exited with code 0. If it started but did
-   neither, the outcome is `unconfirmed`.
+4. The outcome is `submitted` once the command has read the message, fetched it by its id or exited with code 0. If it
+   started but did none of these, the outcome is `unconfirmed`.
 5. An interrupt ends the command and every process in its session.
 """
 
@@ -34,14 +34,14 @@ from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Not
 from fleettrio.transports.session_files import read_tail
 from fleettrio.transports.steering import SteeringError
 
-__all__ = ("ProcessTransport", "find_program", "limit_output", "open_output")
+__all__ = ("ProcessTransport", "find_program", "open_output")
 
 READ_BOUND_S = 10.0
 """How long a command may take to read its message before the delivery is unconfirmed."""
 POLL_S = 0.02
 WATCH_S = 0.25
 OUTPUT_LIMIT = 4 * 1024 * 1024
-"""Size in bytes above which the output file is truncated."""
+"""Size in bytes above which the output file is cut down to its last `TAIL_BYTES`."""
 TAIL_BYTES = 64 * 1024
 
 
@@ -79,6 +79,10 @@ class ProcessTransport:
         self._running: subprocess.Popen[bytes] | None = None
         self._runs = 0
         self._is_ending = False
+        self._unfetched: str | None = None
+        """The short id of the latest message, until the command fetches it."""
+        self._output_start = 0
+        """Where the output of the latest run starts in the file."""
         self._pid_file = output and output.with_suffix(".pid")
         self._inherited = _read_pid_file(self._pid_file) if self._pid_file else None
         """The command that an earlier daemon started last."""
@@ -111,13 +115,25 @@ class ProcessTransport:
                 return Delivery.nothing(f"{self._argv[0]} could not be started: {error.strerror}")
             return await self._wait_until_read(child, source.fileno(), len(data))
 
+    def on_fetched(self, short_id: str) -> None:
+        """Record that the agent has fetched a message from the daemon, instead of reading its input."""
+        if short_id == self._unfetched:
+            self._unfetched = None
+
     async def close(self) -> None:
         """Do nothing: a running command is left to finish."""
 
     async def output(self, lines: int) -> str:
-        """Return the end of the output file, which the runs share."""
-        tail = await trio.to_thread.run_sync(read_tail, self._output, TAIL_BYTES) if self._output else b""
-        return tail.decode("utf-8", "replace")
+        """Return the end of the latest run's output."""
+        try:
+            size = self._output.stat().st_size - self._output_start if self._output else 0
+        except OSError:
+            return ""
+        if self._output is None or size <= 0:
+            return ""
+        return (await trio.to_thread.run_sync(read_tail, self._output, min(size, TAIL_BYTES))).decode(
+            "utf-8", "replace"
+        )
 
     async def interrupt(self, is_running: Callable[[], bool]) -> None:
         """End the running command. The agent counts as working until its children have exited too."""
@@ -142,6 +158,7 @@ class ProcessTransport:
         """Start the command or raise `OSError`. The output file has mode 0600 because it may contain message text."""
         output = open_output(self._output) if self._output is not None else os.open(os.devnull, os.O_WRONLY)
         try:
+            self._output_start, self._unfetched = os.fstat(output).st_size, short_id
             child = subprocess.Popen(
                 self._argv,
                 stdin=source,
@@ -158,8 +175,15 @@ class ProcessTransport:
         if self._pid_file:
             with contextlib.suppress(OSError):  # the command has started, so the delivery must not fail
                 self._pid_file.write_bytes(msgspec.json.encode(process_of(child.pid)))
-        threading.Thread(target=_watch, args=(child, self._output), name=f"wait-{child.pid}", daemon=True).start()
+        threading.Thread(target=self._watch, args=(child,), name=f"wait-{child.pid}", daemon=True).start()
         return child
+
+    def _watch(self, child: subprocess.Popen[bytes]) -> None:
+        """Reap the child, limiting the size of its output file until it exits. Runs in a thread."""
+        while child.poll() is None:
+            if self._output is not None:
+                self._output_start = max(0, self._output_start - _limit_output(self._output))
+            time.sleep(WATCH_S)
 
     async def _wait_until_read(self, child: subprocess.Popen[bytes], source: int, size: int) -> Delivery:
         """Wait until the child has read its input, which shows in the file offset that both processes share."""
@@ -167,7 +191,7 @@ class ProcessTransport:
         with trio.move_on_after(self._read_bound_s):
             while True:
                 status = child.poll()
-                if os.lseek(source, 0, os.SEEK_CUR) >= size or status == 0:
+                if os.lseek(source, 0, os.SEEK_CUR) >= size or status == 0 or self._unfetched is None:
                     return Delivery(DeliveryOutcome.SUBMITTED, f"process {child.pid}", saw_work=True)
                 if status is not None:
                     return Delivery.unconfirmed(f"the command exited with code {status} without reading its input")
@@ -191,25 +215,22 @@ def _read_pid_file(path: Path) -> Process | None:
         return None
 
 
-def _watch(child: subprocess.Popen[bytes], output: Path | None) -> None:
-    """Reap the child, limiting the size of its output file until it exits. Runs in a thread."""
-    while child.poll() is None:
-        if output is not None:
-            limit_output(output)
-        time.sleep(WATCH_S)
-
-
 def open_output(path: Path) -> int:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    limit_output(path)
+    _limit_output(path)
     return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
 
 
-def limit_output(path: Path) -> None:
-    """Truncate the file if it is too large. Writers use append mode, so they continue from the start."""
+def _limit_output(path: Path) -> int:
+    """Keep only the end of the file if it is too large, and return how many bytes went. Writers use append mode."""
     try:
-        if path.stat().st_size > OUTPUT_LIMIT:
-            os.truncate(path, 0)
+        if (size := path.stat().st_size) <= OUTPUT_LIMIT:
+            return 0
+        tail = read_tail(path, min(TAIL_BYTES, OUTPUT_LIMIT // 2))
+        with open(os.open(path, os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "wb", buffering=0) as file:
+            file.truncate(len(tail))
+            file.write(tail)
     except OSError:
         # A deleted output file or a disk error is no reason to disturb the command.
-        return
+        return 0
+    return size - len(tail)

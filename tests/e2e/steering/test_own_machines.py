@@ -5,10 +5,12 @@ desk owns the fleet, laptop joins with `invite --own`, and guest with a default 
 
 import contextlib
 import secrets
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.proxy import Proxy
@@ -134,7 +136,7 @@ def test_agent_is_paused_resumed_and_stopped(pair, guest):
         here.ok("resume", agent.address)
         agent.wait_started(task)
         wait_until("it is no longer shown", lambda: not guest.agent(agent.address).paused)
-        here.ok("stop", agent.address)
+        assert "unencrypted" not in here.ok("stop", agent.address).err
         wait_until("it is gone", lambda: not any(host.agent(agent.address) for host in pair))
 
 
@@ -168,6 +170,8 @@ def test_host_without_grants_and_agents_are_refused_and_the_guest_stays_private(
         assert request_of(agent) == request["request"]
     refused = guest.cli("peek", address_of(ours))
     assert (refused.code, refused.text, "host grant guest peek" in refused.err) == (FAILED, "", True)
+    refused = guest.cli("approve", address_of(ours))
+    assert (refused.code, "host grant guest peek approve" in refused.err) == (FAILED, True)
     for agent in (ours, theirs):
         agent.end()
 
@@ -406,3 +410,27 @@ def test_there_is_traffic_only_while_someone_watches(desk, laptop, tap):
         wait_heartbeat()
         wait_heartbeat()
         assert count() == watched
+
+
+# --- commands that do not read their input
+
+
+@pytest.mark.parametrize(
+    "first", ['"$0" -m fleettrio show "$FLEETTRIO_MSG_ID" --body', ":"], ids=["fetches", "ignores"]
+)
+def test_command_that_does_not_read_its_input_is_seen_and_interrupted(desk, guest, laptop, first):
+    name = f"deaf-{secrets.token_hex(3)}"
+    attach(desk, name, command=["/bin/sh", "-c", f"{first}; echo started; exec sleep 600", sys.executable])
+    wait_until("both list it", lambda: all(host.agent(f"{name}@desk") for host in (guest, laptop)))
+    for state in ("injected",) if "show" in first else (None, "unconfirmed"):
+        task = send(guest, f"{name}@desk").msg_id
+        if state:
+            wait_state(guest, task, state)
+            wait_until("it is listed as working", lambda: laptop.agent(f"{name}@desk").status == "working")
+        wait_until("it has started", lambda: "started" in call(laptop, "peek", agent=f"{name}@desk").output)
+        peeked = call(laptop, "peek", agent=f"{name}@desk")
+        assert (peeked.status, peeked.task.msg_id, peeked.output.count("started")) == ("working", task, 1)
+        laptop.ok("interrupt", f"{name}@desk")
+        assert wait_state(guest, task, "ended").detail == END_DETAILS["interrupt"]
+        wait_until("it is idle", lambda: call(laptop, "peek", agent=f"{name}@desk").status == "idle")
+        assert call(laptop, "peek", agent=f"{name}@desk").task is None

@@ -225,6 +225,24 @@ async def test_output_file_is_truncated_at_the_limit(tmp_path: Path, monkeypatch
     await wait_until_idle(transport)
 
 
+async def test_end_of_the_output_survives_truncation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(process, "OUTPUT_LIMIT", 1_000)
+    monkeypatch.setattr(process, "WATCH_S", 0.01)
+    output = tmp_path / "worker.log"
+    output.write_text("an earlier run\n" * 50)
+    script = "cat >/dev/null; printf '%s\\n' \"$(seq 400)\"; while [ ! -e stop ]; do sleep 0.01; done"
+    transport = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), output=output)
+    try:
+        await transport.deliver(await reserve(transport), framed())
+        await until("the file was truncated", lambda: "earlier" not in output.read_text())
+        await until("the truncation is recorded", lambda: transport._output_start == 0)
+        assert (await transport.output(40)).endswith("399\n400\n")
+        assert output.stat().st_size <= 1_000
+    finally:
+        (tmp_path / "stop").touch()
+    await wait_until_idle(transport)
+
+
 def test_no_command_is_an_error() -> None:
     with pytest.raises(ConfigError) as caught:
         ProcessTransport([])

@@ -9,7 +9,7 @@ import sys
 import pytest
 import trio
 
-from fleettrio.daemon.runtime.tasks.peek import MAX_OUTPUT_BYTES, last_lines
+from fleettrio.daemon.runtime.tasks.peek import LINE_CHARS, MAX_OUTPUT_BYTES, last_lines
 from fleettrio.panes import processes
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.agents.room import BOUND_S, until
@@ -118,9 +118,15 @@ def test_stream_json_is_described_by_its_text_and_tools():
         ("\x1b[1;31mred\x1b[0m \x1b]0;title\x07\x1b]52;c;eA==\x1b\\text\x1b(B", "red text"),
         ("10%\r50%\r100%\r\ndone", "100%\ndone"),
         ("\u202eevil\x9b2J\x00", "evil2J"),
-        ("é" * 100_000, "é" * (MAX_OUTPUT_BYTES // 2)),
+        ("é" * 100_000, "é" * (LINE_CHARS - 1) + "…"),
     ],
     ids=["last", "escapes", "redrawn", "controls", "bounded"],
 )
 def test_output_is_plain_and_bounded(output, shown):
     assert last_lines(output, 2) == shown
+
+
+def test_output_of_many_long_lines_keeps_its_end():
+    shown = last_lines(("é" * LINE_CHARS + "\n") * 100 + "end", 200)
+    assert shown.endswith("é\nend")
+    assert MAX_OUTPUT_BYTES - 2 <= len(shown.encode()) <= MAX_OUTPUT_BYTES

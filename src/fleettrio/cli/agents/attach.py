@@ -127,7 +127,7 @@ def attach(
     again = "" if attached.is_new else " again, with its previous id and inbox"
     if attached.found and not as_json:
         note(one_line(f"found: {attached.found}", 300))
-    advice = "its command gets this token by itself" if command else "run the line above in its shell"
+    advice = "its command gets this token automatically" if command else "run the line above in its shell"
     return _print_token(attached, f"is attached{again}; {advice}", as_json=as_json)
 
 

@@ -262,8 +262,9 @@ class ReplyTracker:
         """End the tasks of a turn that this host has interrupted. The harness may report that late, or not at all."""
         if self._turns.current(gid, now) is turn:
             self._turns.end(gid)
-        for row in filter(None, (self._ledger.rows.get((msg_id, gid)) for msg_id in turn.messages)):
-            if row.state is InboxState.INJECTING and row.wants_reply and not self._settled_early.get(row.key):
+        for row in filter(None, (self._ledger.get((msg_id, gid)) for msg_id in turn.messages)):
+            is_open = row.wants_reply and not row.answer and not self._settled_early.get(row.key)
+            if is_open and row.state in (InboxState.INJECTING, InboxState.INJECTED):
                 self._task(row)
         tasks = self._agents[gid].tasks
         return self._end([tasks[msg_id] for msg_id in turn.messages if msg_id in tasks], "interrupt", now)

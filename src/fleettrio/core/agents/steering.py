@@ -21,7 +21,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.core.agents.replies import ReplyTracker
-from fleettrio.core.agents.turns import Turn, Turns
+from fleettrio.core.agents.turns import ONE_AT_A_TIME, Turn, Turns
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -194,7 +194,7 @@ class Steering:
         if body.task and body.task not in received:
             raise self._not_in_turn(body.agent, body.task)
         if body.op == INTERRUPT and not body.task and (turn is None or turn.id != body.turn):
-            raise Refused(TURN_OVER, "that turn is over")
+            raise Refused(TURN_OVER, "that turn is not running")
         own = (row for row in received.values() if row.from_host == request.host and row.kind not in ANSWER_KINDS)
         if not is_granted and not any(is_operator or row.sender == body.by for row in own):
             text = "it is not working on a task of yours"
@@ -226,10 +226,16 @@ class Steering:
         if not response.reason:
             response = SteeredBody(result={"tasks": list(turn.messages)})
             actions = [self._journal(request, row) for row in turn.messages.values() or (None,)]
-            actions += self._replies.interrupted(body.agent, turn, now)
+            actions += [*self._confirm(body.agent, turn, now), *self._replies.interrupted(body.agent, turn, now)]
         elif response.reason == TURN_OVER and writing and writing.msg_id in turn.messages:
             response = SteeredBody(reason=NOT_STARTED, detail="the message is still being delivered")
         return [*actions, *self._respond(request, response, now), *self._inbox.intake.release([body.agent], now)]
+
+    def _confirm(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
+        """Count a message as delivered if the interrupted run was started for it, whether or not it read it."""
+        entity = self._roster.entities.get(gid)
+        rows = turn.messages.values() if entity and entity.transport in ONE_AT_A_TIME else ()
+        return [action for row in rows for action in self._inbox.push_delivery.confirm_by_reply(row, now)]
 
     def _journal(self, request: _Request, row: InboxRow | None) -> AppendJournal:
         body, host = request.body, request.host

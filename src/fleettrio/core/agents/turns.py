@@ -19,11 +19,12 @@ import msgspec
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState
 from fleettrio.ids import Gid, MsgId, Now, WallMs
 
-__all__ = ("Turn", "Turns")
+__all__ = ("ONE_AT_A_TIME", "Turn", "Turns")
 
 MAX_MESSAGES = 256
 _BUSY = ("working", "blocked")
-_ONE_AT_A_TIME = ("process", "stream")
+ONE_AT_A_TIME = ("process", "stream")
+"""The transports that run a turn of its own for each message."""
 
 
 class Turn(msgspec.Struct):
@@ -54,7 +55,7 @@ class Turns:
         for entity in busy.values():
             self._begin(entity.gid, entity.since)
         for row in tasks:
-            if row.gid in busy and (row.turn_id or busy[row.gid].transport in _ONE_AT_A_TIME):
+            if row.gid in busy and (row.turn_id or busy[row.gid].transport in ONE_AT_A_TIME):
                 if row.turn_id:
                     self._name(row.gid, row.turn_id, row.at)
                     self._receive(row, row.turn_id)
@@ -69,7 +70,7 @@ class Turns:
     def is_receiving(self, entity: Entity) -> bool:
         """Return whether a message is being written that may yet join the running turn or start another."""
         row, turn = self._being_injected(entity.gid), self._running.get(entity.gid)
-        if row is None or entity.transport in _ONE_AT_A_TIME:
+        if row is None or entity.transport in ONE_AT_A_TIME:
             return False
         return not (turn and turn.name and row.msg_id in turn.messages)
 

@@ -32,7 +32,7 @@ START_S, START_POLL_S = 5.0, 0.2
 RECEIPT_S = 1.0
 """How long it waits for the receipt that ends an interrupted task."""
 _NOT_RECEIVED = (SentState.RECALLED, SentState.EXPIRED, SentState.FAILED, SentState.SUPERSEDED)
-_ACTIONS = {PEEK: "see", TURN: "interrupt", INTERRUPT: "interrupt", APPROVE: "answer", DENY: "answer"}
+_ACTIONS = {PEEK: "peek at", TURN: "interrupt", APPROVE: "approve the request of", DENY: "deny the request of"}
 _HINTS = {
     "not-a-person": "ask this host's operator",
     "not-granted": "on the fleet owner's host: fleettrio host grant {me} {grant}",
@@ -145,6 +145,10 @@ class SteeringMethods:
     async def _decide(self, op: str, params: schema.Decide, caller: Caller) -> schema.Decided:
         (gid, host), by = self._agent(params.agent), _operator(caller, "decide a permission request")
         address, request = self._roster.address(gid, host), _checked_id(params.request) or self._seen.get(gid)
+        gateway = self._executor.gateway
+        if not request and not gateway.fleet.may_steer(me := gateway.settings.me.host, host, GRANTS[op]):
+            text = f"cannot {_ACTIONS[op]} {address}: {me} does not have the `approve` grant"
+            raise CallError(FAILED, "not-granted", text, _HINTS["not-granted"].format(me=me, grant="peek approve"))
         if not request:
             text = f"you have not seen a permission request of {address} that can be decided from here"
             raise CallError(FAILED, "not-seen", text, f"fleettrio peek {address}")
@@ -169,7 +173,7 @@ class SteeringMethods:
         if response.reason:
             me, hint = executor.gateway.settings.me.host, _HINTS.get(response.reason, "fleettrio peek {agent}")
             hint = hint.format(agent=address, host=host, me=me, grant=GRANTS[body.op])
-            text = f"cannot {_ACTIONS[body.op]} {address}: {clean(response.detail)}"
+            text = f"cannot {_ACTIONS.get(body.op, body.op)} {address}: {clean(response.detail)}"
             raise CallError(FAILED, response.reason, text, hint, _TOOL_HINTS.get(response.reason, _TOOL_HINT))
         try:
             return msgspec.convert({**_cleaned(response.result or {}), **known, "agent": address}, result_type)

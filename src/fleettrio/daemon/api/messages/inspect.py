@@ -24,6 +24,7 @@ from fleettrio.daemon.runtime.tasks.framing import frame_for_display
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.transports.nonces import new_nonce
+from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import quote
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.envelope import Kind
@@ -155,6 +156,9 @@ class InspectMethods:
         row = await self._lookup.readable(message_id, identity_of(caller))
         if isinstance(row, SentRow):
             return row, await self._lookup.sent_body(row)
+        worker = self._executor.workers.get(row.gid) if row.gid == identity_of(caller) else None
+        if worker and isinstance(worker.transport, ProcessTransport):
+            worker.transport.on_fetched(short_id(row.msg_id))
         if is_ciphertext(row):
             text = f"the body of {short_id(row.msg_id)} cannot be shown: {UNREAD}"
             raise CallError(FAILED, "no-body", text, "ask its sender to send it again")

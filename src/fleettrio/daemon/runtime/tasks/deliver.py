@@ -146,7 +146,8 @@ async def _deliver(
             if managed:  # Report finished turns first, so that their output does not answer this message.
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
                     await _report_turns(entity.gid, managed, executor)
-            await write(request.row, worker.reserved, transport, executor)
+            if await write(request.row, worker.reserved, transport, executor) is DeliveryOutcome.UNCONFIRMED:
+                await _report_state(entity.gid, transport, executor)  # it may be working all the same
 
 
 async def _report_state(gid: Gid, transport: Transport, executor: Executor) -> None:
@@ -223,7 +224,7 @@ async def _check_ready(row: InboxRow, transport: Transport, executor: Executor) 
     return executor.agent_states.not_ready(row.gid, row.when) or found
 
 
-async def write(row: InboxRow, reserved: Reserved, transport: Transport, executor: Executor) -> None:
+async def write(row: InboxRow, reserved: Reserved, transport: Transport, executor: Executor) -> DeliveryOutcome:
     """Inject the message, and report the outcome even if cancelled."""
     with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
         try:
@@ -236,7 +237,7 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
             await executor.handle(
                 Injected(row.gid, row.msg_id, str(DeliveryOutcome.NOTHING_WRITTEN), transport.name, error)
             )
-            return
+            return DeliveryOutcome.NOTHING_WRITTEN
     failpoint("R4-injecting")
     delivery = Delivery(DeliveryOutcome.UNCONFIRMED, f"not finished within {WRITE_LIMIT_S:.0f} s")
     try:
@@ -246,6 +247,7 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
             await _report_delivery(row, delivery, transport, executor)
+    return delivery.outcome
 
 
 async def _report_delivery(row: InboxRow, delivery: Delivery, transport: Transport, executor: Executor) -> None:

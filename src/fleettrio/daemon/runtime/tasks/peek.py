@@ -22,7 +22,7 @@ from fleettrio.transports.text.sanitise import clean
 __all__ = ("last_lines", "peek")
 
 MAX_LINES, MAX_OUTPUT_BYTES, MAX_QUEUE = 200, 16 * 1024, 20
-TASK_CHARS, QUEUED_CHARS = 2_000, 200
+TASK_CHARS, QUEUED_CHARS, LINE_CHARS = 2_000, 200, 1_000
 OUTPUT_S = 2.0
 """How long a transport may take to return its output."""
 _ESCAPE_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
@@ -43,10 +43,12 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     if dialog is None and entity.status == "blocked":
         dialog = DialogView(request="", text="")
     may = [grant for grant in ("interrupt", "approve") if gateway.fleet.may_steer(host, me, grant)]
+    # A command runs before its delivery is reported.
+    status, since = ("working", turn.since) if turn and entity.status == "idle" else (entity.status, entity.since)
     peeked = Peeked(
         agent=f"{entity.name}@{me}",
-        status=entity.status,
-        since=entity.since,
+        status=status,
+        since=since,
         paused=pause.by if (pause := gateway.pauses.for_agent(gid)) else "",
         turn=turn.id if turn else "",
         queued=queue.count,
@@ -74,6 +76,7 @@ def last_lines(output: str, count: int) -> str:
     """Return the end of `output` as plain text. Of a line that was redrawn, only the last version remains."""
     plain = _ESCAPE_SEQUENCE.sub("", output[-8 * MAX_OUTPUT_BYTES :])
     lines = [line.rstrip().rpartition("\r")[2] for line in plain.rstrip().split("\n")[-count:]]
+    lines = [line if len(line) <= LINE_CHARS else f"{line[: LINE_CHARS - 1]}…" for line in lines]
     return clean("\n".join(lines)).encode()[-MAX_OUTPUT_BYTES:].decode("utf-8", "ignore").lstrip("\n")
 
 

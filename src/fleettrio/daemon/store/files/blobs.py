@@ -91,7 +91,7 @@ class Blobs:
                         self._add((host, content), _Blob(used_at, missing, not match[3], not match[3]))
 
     def has(self, blob_id: BlobId) -> bool:
-        """Return whether a file is complete, even if somebody has tidied the folder."""
+        """Return whether a file is complete, and has not been deleted externally."""
         blob = self._blobs.get(blob_id)
         if blob and blob.is_complete and not self._path(blob_id).exists():
             self._delete(blob_id)
