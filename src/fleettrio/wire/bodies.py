@@ -39,8 +39,14 @@ from fleettrio.wire.records import (
 )
 
 __all__ = (
+    "APPROVE",
+    "DENY",
+    "INTERRUPT",
     "MAX_FATES",
     "MAX_OUTCOMES",
+    "PEEK",
+    "STEER_GRANTS",
+    "TURN",
     "Directory",
     "EntityPresence",
     "Failed",
@@ -59,6 +65,8 @@ __all__ = (
     "RpcBody",
     "RpcCall",
     "SpawnBody",
+    "SteerBody",
+    "SteeredBody",
     "StopBody",
     "TracedBody",
     "TurnNotice",
@@ -295,6 +303,34 @@ class RpcBody(OpenBody, frozen=True, kw_only=True):
         if [body.call is None, body.result is None, body.error is None, not body.cancel].count(False) != 1:
             raise MalformedEnvelope("body: must have exactly one of `call`, `result`, `error` and `cancel`")
         return body
+
+
+PEEK, TURN, INTERRUPT, APPROVE, DENY = "peek", "turn", "interrupt", "approve", "deny"
+"""The operations of STEER. `TURN` returns the id of the running turn to a requester that may interrupt it."""
+STEER_GRANTS = {PEEK: "peek", TURN: "interrupt", INTERRUPT: "interrupt", APPROVE: "approve", DENY: "approve"}
+_NO_TASK = MsgId("")
+
+
+class SteerBody(Body, frozen=True, kw_only=True):
+    """STEER: a request about `agent`, made by the entity `by`."""
+
+    op: Annotated[str, a_word]
+    agent: Annotated[Gid, a_gid]
+    by: Annotated[Gid, a_gid]
+    lines: Annotated[int, a_number] = 0
+    turn: Annotated[str, a_word] = ""
+    task: Annotated[MsgId, a_word] = _NO_TASK
+    """An interrupt names its turn, or else a message that the turn received."""
+    request: Annotated[str, a_word] = ""
+    """The permission request to decide."""
+
+
+class SteeredBody(OpenBody, frozen=True, kw_only=True):
+    """STEERED: a `result`, or the `reason` code and `detail` of a refusal."""
+
+    result: Annotated[Mapping[str, Any], a_map] | None = None
+    reason: Annotated[str, a_word] = ""
+    detail: Annotated[str, a_line] = ""
 
 
 # Names from release 0.1.0.

@@ -19,11 +19,11 @@ import dataclasses
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.events import Arrived, Steered
 from fleettrio.core.model.requests import SteerRequested
-from fleettrio.wire.steering import SteerBody, SteeredBody
+from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.sim.steering.agent import COMMAND, SECRET
 from tests.sim.steering.host import Job
 
-GRANTS = {"peek": "peek", "turn": "interrupt", "interrupt": "interrupt", "approve": "approve", "deny": "approve"}
+STEER_GRANTS = {"peek": "peek", "turn": "interrupt", "interrupt": "interrupt", "approve": "approve", "deny": "approve"}
 
 
 @dataclasses.dataclass(eq=False)
@@ -75,7 +75,7 @@ class Checker:
     def _on_request(self, process, call, steers):
         fleet, there, here = process.host.fleet, call.by.host, process.host.name
         grants = fleet.hosts[there].grants if (there, 1) not in fleet.revoked else ()
-        has_grant = GRANTS[call.body.op] in grants or ("own" in grants and "own" in fleet.hosts[here].grants)
+        has_grant = STEER_GRANTS[call.body.op] in grants or ("own" in grants and "own" in fleet.hosts[here].grants)
         is_granted = call.by.name == "human" and (there == here or has_grant)
         if call.body.op == "turn":
             self._note_turn_id(process, call.agent)

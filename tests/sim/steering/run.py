@@ -6,7 +6,7 @@
 import functools
 
 from fleettrio.core.model.requests import SteerRequested
-from fleettrio.wire.steering import SteerBody, SteeredBody
+from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.sim.fault_plan import schedule_host_faults
 from tests.sim.faults import STEERING_CHANCES
 from tests.sim.files.workload import fail_store
@@ -17,7 +17,7 @@ from tests.sim.world import World
 from tests.support.core.builders import TRACE, fleet_of
 
 BUSY_S = 40.0
-GRANTS = ("peek", "interrupt", "approve", "own")
+STEER_GRANTS = ("peek", "interrupt", "approve", "own")
 CASES = (
     *STEERING_CHANCES,
     *("store-failure", "revocation", "typed-turn", "duplicate", "crash", "restart"),
@@ -62,7 +62,7 @@ async def _simulate(world):
 
 
 def _random_fleet(world, rev):
-    grants = {name: [grant for grant in GRANTS if world.rng.random() < 0.4] for name in NAMES}
+    grants = {name: [grant for grant in STEER_GRANTS if world.rng.random() < 0.4] for name in NAMES}
     return fleet_of(NAMES, rev=rev, grants=grants, revoked=world.history.cut_off)
 
 

@@ -39,10 +39,10 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.recent import Recent
 from fleettrio.errors import NO_BROKER
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
+from fleettrio.wire.bodies import INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
-from fleettrio.wire.steering import GRANTS, INTERRUPT, PEEK, TURN, SteerBody, SteeredBody
 
 __all__ = ("MAX_JOBS", "NOT_STARTED", "TURN_OVER", "Steering")
 
@@ -171,13 +171,13 @@ class Steering:
     def _authorise(self, request: _Request, now: Now) -> Turn | None:
         """Raise `Refused` unless the request can be carried out. Return the turn, if it is about one."""
         body, host = request.body, request.host
-        if body.op not in GRANTS:
+        if body.op not in STEER_GRANTS:
             raise Refused("unknown-kind", f"this version does not support {body.op!a}")
         if body.agent not in self._roster.entities or body.agent == self._me.human:
             raise Refused("recipient-gone", "there is no such agent")
         if len(self._jobs) >= MAX_JOBS:
             raise Refused("busy", "too many requests are being carried out")
-        grant, is_operator = GRANTS[body.op], body.by == human_of(self._me.fleet_id, host)
+        grant, is_operator = STEER_GRANTS[body.op], body.by == human_of(self._me.fleet_id, host)
         is_granted = is_operator and self._fleet().may_steer(host, self._me.host, grant)
         if grant == "interrupt":
             return self._turn_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)

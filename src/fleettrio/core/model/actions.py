@@ -16,9 +16,9 @@ from fleettrio.core.model.rows import Claim, Entity, InboxRow, Peer, PeerEntity,
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.ids import Gid, HostId, MsgId, Tag, TraceId
+from fleettrio.wire.bodies import SteerBody
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.files import Chunk, Content
-from fleettrio.wire.steering import SteerBody
 
 __all__ = (
     "STORE_ACTION_TYPES",

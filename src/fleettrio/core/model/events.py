@@ -16,10 +16,10 @@ from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.rows import BridgeStage, InboxRow, JournalRow, Key, SentRow
 from fleettrio.core.model.topology import QueueOwner
 from fleettrio.ids import Gid, HostId, MsgId, Seconds, Tag
+from fleettrio.wire.bodies import SteeredBody
 from fleettrio.wire.files import Content
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
-from fleettrio.wire.steering import SteeredBody
 
 __all__ = (
     "Adopted",

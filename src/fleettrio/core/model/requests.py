@@ -11,7 +11,7 @@ from fleettrio.core.model.events import Event
 from fleettrio.core.model.rows import Entity, InboxRow, Report, SentRow
 from fleettrio.core.model.tiers import Lane
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, TurnId
-from fleettrio.wire.steering import SteerBody
+from fleettrio.wire.bodies import SteerBody
 
 __all__ = (
     "Acknowledged",

@@ -70,10 +70,10 @@ from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import Transport
 from fleettrio.transports.nonces import Nonces, PromptConfirmations
 from fleettrio.transports.tools import ToolRegistry
+from fleettrio.wire.bodies import SteeredBody
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import MsgIds
 from fleettrio.wire.signing import Refusal
-from fleettrio.wire.steering import SteeredBody
 
 __all__ = (
     "COMMIT_LIMIT_S",

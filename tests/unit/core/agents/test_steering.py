@@ -10,8 +10,8 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import control
+from fleettrio.wire.bodies import SteerBody, SteeredBody
 from fleettrio.wire.kinds import Kind
-from fleettrio.wire.steering import SteerBody, SteeredBody
 from tests.support.core.builders import TRACE, World, agent, fleet_of, gid_of
 
 WORKER = gid_of("worker", "beta")

@@ -21,7 +21,7 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
 from fleettrio.schema import steering as schema
 from fleettrio.transports.text.sanitise import clean
-from fleettrio.wire.steering import APPROVE, DENY, GRANTS, INTERRUPT, PEEK, TURN, SteerBody, SteeredBody
+from fleettrio.wire.bodies import APPROVE, DENY, INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
 
 __all__ = ("SteeringMethods",)
 
@@ -146,7 +146,7 @@ class SteeringMethods:
         (gid, host), by = self._agent(params.agent), _operator(caller, "decide a permission request")
         address, request = self._roster.address(gid, host), _checked_id(params.request) or self._seen.get(gid)
         gateway = self._executor.gateway
-        if not request and not gateway.fleet.may_steer(me := gateway.settings.me.host, host, GRANTS[op]):
+        if not request and not gateway.fleet.may_steer(me := gateway.settings.me.host, host, STEER_GRANTS[op]):
             text = f"cannot {_ACTIONS[op]} {address}: {me} does not have the `approve` grant"
             raise CallError(FAILED, "not-granted", text, _HINTS["not-granted"].format(me=me, grant="peek approve"))
         if not request:
@@ -172,7 +172,7 @@ class SteeringMethods:
         assert isinstance(response, SteeredBody)
         if response.reason:
             me, hint = executor.gateway.settings.me.host, _HINTS.get(response.reason, "fleettrio peek {agent}")
-            hint = hint.format(agent=address, host=host, me=me, grant=GRANTS[body.op])
+            hint = hint.format(agent=address, host=host, me=me, grant=STEER_GRANTS[body.op])
             text = f"cannot {_ACTIONS.get(body.op, body.op)} {address}: {clean(response.detail)}"
             raise CallError(FAILED, response.reason, text, hint, _TOOL_HINTS.get(response.reason, _TOOL_HINT))
         try:

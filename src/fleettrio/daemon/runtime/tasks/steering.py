@@ -17,7 +17,7 @@ from fleettrio.daemon.runtime.tasks.peek import peek
 from fleettrio.ids import Gid
 from fleettrio.transports.steering import INTERRUPT_S, Interruptible, SteeringError
 from fleettrio.transports.text.sanitise import one_line
-from fleettrio.wire.steering import APPROVE, INTERRUPT, PEEK, SteeredBody
+from fleettrio.wire.bodies import APPROVE, INTERRUPT, PEEK, SteeredBody
 
 __all__ = ("run_steering",)
 
