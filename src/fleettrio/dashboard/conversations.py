@@ -22,13 +22,18 @@ def filters_of(query: Mapping[str, str]) -> dict[str, object]:
     return {name: value for name, value in given.items() if value}
 
 
-def read_overview(client: Client, filters: Mapping[str, object]) -> dict[str, object]:
-    """Return the fields of the overview. A filter that is refused affects only the list of conversations."""
+def read_overview(client: Client, filters: Mapping[str, object], *, is_first: bool) -> dict[str, object]:
+    """Return the fields of the overview. A filter that is refused affects only the list of conversations.
+
+    The first result does not wait for the older conversations that folding makes room for.
+    """
+    is_only_folded = filters.keys() == {"fold"}
+    params = {**filters, "quick": True} if is_first and is_only_folded else dict(filters)
     try:
-        return {**msgspec.structs.asdict(client.call("overview", dict(filters))), "filter_error": None}
+        return {**msgspec.structs.asdict(client.call("overview", params)), "filter_error": None}
     except CallFailed as error:
         values = {**msgspec.structs.asdict(client.call("overview", {})), "filter_error": None}
-        if filters.keys() == {"fold"}:  # the running daemon is an earlier release
+        if is_only_folded:  # the running daemon is an earlier release
             return values
         return values | {"conversations": [], "scheduled": [], "filter_error": Problem.of(error)}
 

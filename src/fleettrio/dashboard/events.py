@@ -31,6 +31,7 @@ class EventStream(Response):
         self._topics = topics
         self._sent: dict[str, bytes] = {}
         self._writing = anyio.Lock()
+        self._first_result = anyio.Event()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         await send({"type": "http.response.start", "status": 200, "headers": [(b"content-type", b"text/event-stream")]})
@@ -42,6 +43,8 @@ class EventStream(Response):
             tasks.cancel_scope.cancel()
 
     async def _follow(self, topic: Topic, send: Send) -> None:
+        if topic.is_deferred:
+            await self._first_result.wait()
         if topic.preview is not None:
             with contextlib.suppress(FleetTrioError):  # the full query reports the error
                 await self._publish(await self._daemon.run(topic.preview, topic.timeout_s), send)
@@ -54,6 +57,8 @@ class EventStream(Response):
             rest_s = max(topic.interval_s, min(_REST_FACTOR * (anyio.current_time() - started), _MAX_REST_S))
             # `now` lets the page compute ages by this host's clock, and detect a stalled stream.
             await self._publish({**values, f"{topic.name}_error": problem, "now": time.time_ns() // 1_000_000}, send)
+            if topic is self._topics[0]:
+                self._first_result.set()
             with anyio.move_on_after(_SET_UP_RETRY_S if problem and problem.reason in _SET_UP_REASONS else rest_s):
                 await changed.wait()
 

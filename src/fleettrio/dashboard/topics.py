@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
 from collections.abc import Callable, Mapping
 
 import msgspec
@@ -35,17 +36,20 @@ class Topic:
     timeout_s: float = 10.0
     preview: Callable[[Client], Values] | None = None
     """A quicker, partial query whose result is sent first."""
+    is_deferred: bool = False
+    """Whether it starts only after the first topic's first result, which it would otherwise delay."""
 
 
 def topics_of(query: Mapping[str, str]) -> list[Topic]:
     """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
     view, trace_id, agent = (query.get(name, "") for name in ("view", "trace", "agent"))
+    reads = itertools.count()
     topics = [
-        Topic("fleet", lambda client: _read_fleet(client, filters_of(query)), 1.0),
+        Topic("fleet", lambda client: _read_fleet(client, filters_of(query), is_first=next(reads) == 0), 1.0),
         Topic("dead_letters", _list_dead_letters if view == "dead-letters" else _DeadLetterCount(), 5.0, 30.0),
     ]
     if view in ("fleet", "conversations"):
-        topics.append(Topic("activity", _read_activity, 2.0, 30.0))
+        topics.append(Topic("activity", _read_activity, 2.0, 30.0, is_deferred=True))
     if agent:
         topics.append(Topic("peek", lambda client: read_peek(client, agent), 1.0, 15.0))
         topics.append(Topic("agent_history", lambda client: read_history(client, agent), 2.0))
@@ -57,7 +61,7 @@ def topics_of(query: Mapping[str, str]) -> list[Topic]:
     return topics
 
 
-def _read_fleet(client: Client, filters: Mapping[str, object]) -> Values:
+def _read_fleet(client: Client, filters: Mapping[str, object], *, is_first: bool) -> Values:
     """Split the fleet's state into several values, so that a large part that has not changed is not sent again."""
     status: Status = client.call("status", Empty())
     return {
@@ -66,7 +70,7 @@ def _read_fleet(client: Client, filters: Mapping[str, object]) -> Values:
         "hosts": status.fleet.hosts,
         "agents": status.fleet.agents,
         "unread": client.call("inbox", Inbox()),
-        **read_overview(client, filters),
+        **read_overview(client, filters, is_first=is_first),
     }
 
 

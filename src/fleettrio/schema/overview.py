@@ -32,6 +32,8 @@ class ShowOverview(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=Tru
 
     That is more than 20 conversations with one agent, or more than 50 with others, among those searched.
     """
+    quick: bool = False
+    """Search only the newest 2,000 sent and received messages, unless the result for older ones is cached."""
 
 
 class QueueView(msgspec.Struct):

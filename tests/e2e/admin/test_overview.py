@@ -148,7 +148,8 @@ def test_thousands_of_requests_do_not_crowd_out_an_older_conversation(operator, 
         script.call("send_many", schema.SendMany(batch))
 
     assert real.msg_id not in listed(operator)
-    assert listed(operator, fold=True)[3:] == [real.msg_id]
+    assert listed(operator, fold=True, quick=True)[3:] == []
+    assert listed(operator, fold=True)[3:] == listed(operator, fold=True, quick=True)[3:] == [real.msg_id]
     assert operator.call("overview", {"fold": True}).folded == ["human@alpha" if script is operator else "worker@alpha"]
     found = operator.call("history", {"search": "job", "fold": True})
     assert (len(found.messages), found.messages[0].msg_id, found.folded) == (11, real.msg_id, True)

@@ -36,7 +36,7 @@ class OverviewMethods:
         require_operator(caller, "see the messages of all agents")
         agents = await agents_named(self._executor, params.agent)
         wanted = ConversationFilter(limit=params.conversations, agents=agents, outcome=params.outcome, fold=params.fold)
-        found = await self._conversations.find(wanted)
+        found = await self._conversations.find(wanted, quick=params.quick)
         conversations = await self._conversations.views(found, wanted.limit)
         return Overview(
             queues=[*self._local_queues(), *self._remote_queues()],

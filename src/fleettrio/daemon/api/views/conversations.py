@@ -32,8 +32,8 @@ class Conversations:
         self._viewer = Viewer(executor, self._lookup)
         self._finder = ConversationFinder(executor.gateway.settings.me.host)
 
-    async def find(self, wanted: ConversationFilter) -> Found:
-        query = partial(self._finder.find, wanted=wanted, now_s=self._executor.clock.now().mono)
+    async def find(self, wanted: ConversationFilter, *, quick: bool = False) -> Found:
+        query = partial(self._finder.find, wanted=wanted, now_s=self._executor.clock.now().mono, quick=quick)
         return await self._executor.store.history.read(query)
 
     async def bulk_routes(self) -> frozenset[str]:

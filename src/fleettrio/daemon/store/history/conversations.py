@@ -134,11 +134,14 @@ class ConversationFinder:
         self._host = host
         self._deep: dict[ConversationFilter, tuple[float, _Heads]] = {}
 
-    def find(self, connection: sqlite3.Connection, wanted: ConversationFilter, now_s: float) -> Found:
+    def find(
+        self, connection: sqlite3.Connection, wanted: ConversationFilter, now_s: float, *, quick: bool = False
+    ) -> Found:
+        """Return the conversations. With `quick`, older rows count only if a search of them is still kept."""
         self._deep = {key: kept for key, kept in self._deep.items() if now_s - kept[0] < DEEP_EVERY_S}
         recent = _Scan(connection, wanted, self._host, RECENT_ROWS)
         heads, is_complete = recent.run()
-        if not is_complete:
+        if not is_complete and (wanted in self._deep or not quick):
             if wanted not in self._deep:
                 self._deep[wanted] = now_s, _Scan(connection, wanted, self._host, DEEP_ROWS).run()[0]
             at, older = self._deep[wanted]
