@@ -54,6 +54,14 @@ def find_worktree_root(folder: str) -> str | None:
     for candidate in [start, *start.parents][:_MAX_ANCESTORS]:
         with contextlib.suppress(OSError):
             mode = os.lstat(candidate / ".git").st_mode
-            if stat.S_ISDIR(mode) or stat.S_ISREG(mode):
+            if stat.S_ISREG(mode) or (stat.S_ISDIR(mode) and not _is_empty(candidate / ".git")):
                 return str(candidate)
     return None
+
+
+def _is_empty(git_dir: Path) -> bool:
+    """git ignores an empty `.git` folder. A sandbox may leave one behind as a mount point, for example in `/tmp`."""
+    try:
+        return not os.path.lexists(git_dir / "HEAD") and not os.listdir(git_dir)
+    except OSError:
+        return False

@@ -312,6 +312,15 @@ async def test_directory_without_commits_has_no_snapshot_and_no_drift(tmp_path: 
     assert await compare_worktree(cwd, Causal(repo="a" * 40, head="b" * 40)) is None
 
 
+async def test_empty_git_folder_is_ignored_as_git_ignores_it(repo: Repo, tmp_path_factory) -> None:
+    outside = tmp_path_factory.mktemp("outside")
+    for folder in (outside, repo.folder / "crates"):
+        (folder / ".git").mkdir()
+    assert await inspect_worktree(str(outside)) is None
+    found = await inspect_worktree(f"{repo.cwd}/crates")
+    assert found.tree == Repo(repo.folder / "crates").git("rev-parse", "--show-toplevel").strip() == repo.cwd
+
+
 @pytest.mark.parametrize("kind", ["link", "object"])
 async def test_broken_repository_is_an_error(repo: Repo, kind: str) -> None:
     cwd, head = f"{repo.cwd}/crates", repo.head
