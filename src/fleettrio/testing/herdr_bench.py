@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
+
 from fleettrio.testing.bench import TERMINAL, Situation
 from fleettrio.testing.herdr_server import HerdrAgentStandIn, HerdrServer
 from fleettrio.transports.base import Transport
@@ -30,7 +32,9 @@ class HerdrAgent:
         self._target = server.target(agent)
 
     def open(self) -> Transport:
-        return HerdrTransport(self._target, load_harness("line" if self._agents[0].kind == "pi" else "claude"))
+        harness = load_harness("line" if self._agents[0].kind == "pi" else "claude")
+        # Unlike Claude Code, the fake keeps pasted tabs.
+        return HerdrTransport(self._target, msgspec.structs.replace(harness, paste_alters=None))
 
     def turns(self) -> list[str]:
         return [turn for agent in self._agents for turn in agent.turns()]
