@@ -43,10 +43,11 @@ class Topic:
 def topics_of(query: Mapping[str, str]) -> list[Topic]:
     """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
     view, trace_id, agent = (query.get(name, "") for name in ("view", "trace", "agent"))
-    reads = itertools.count()
+    reads, lists_letters = itertools.count(), view == "dead-letters"
+    read_letters = _list_dead_letters if lists_letters else _DeadLetterCount()
     topics = [
         Topic("fleet", lambda client: _read_fleet(client, filters_of(query), is_first=next(reads) == 0), 1.0),
-        Topic("dead_letters", _list_dead_letters if view == "dead-letters" else _DeadLetterCount(), 5.0, 30.0),
+        Topic("dead_letters", read_letters, 5.0, 30.0, is_deferred=not lists_letters),
     ]
     if view in ("fleet", "conversations"):
         topics.append(Topic("activity", _read_activity, 2.0, 30.0, is_deferred=True))

@@ -17,7 +17,7 @@ export function header() {
   const { daemon } = state;
   const isLive = daemon && !outage();
   return [
-    h("h1", {}, h("img", { src: "icon.svg", alt: "" }), "fleettrio"),
+    h("h1", {}, "fleettrio"),
     h("span", { class: "host" },
       daemon && (daemon.fleet_id.startsWith("solo-") ? daemon.host : `${daemon.host} · ${daemon.fleet_id}`),
       isLive && badge(daemon.broker, daemon.broker === "standalone" ? "no broker" : `broker ${daemon.broker}`),

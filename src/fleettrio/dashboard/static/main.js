@@ -1,26 +1,35 @@
 // Starts the page: follows the event stream for the current view, and redraws on every change.
 
-import { onClick } from "./actions.js";
+import { onClick, report } from "./actions.js";
 import { activity } from "./activity.js";
-import { agentPage } from "./agent.js";
 import { follow, takeToken } from "./api.js";
 import { attention } from "./attention.js";
 import { conversations } from "./conversations.js";
-import { deadLetters } from "./dead_letters.js";
 import { patch } from "./dom.js";
 import { filterQuery, filters, takeFilters } from "./filters.js";
 import { banner, header, outage } from "./header.js";
 import { hosts } from "./hosts.js";
-import { regions } from "./regions.js";
-import { searchResults } from "./search.js";
 import { changed, forgetLoaded, state } from "./state.js";
-import { timeline } from "./timeline.js";
 import { conversationUrl } from "./widgets.js";
 
-const DETAIL_VIEWS = new Map([["agent", agentPage], ["dead-letters", deadLetters], ["regions", regions]]);
+const DETAIL_VIEWS = new Set(["agent", "dead-letters", "regions"]);
+const PRELOAD_MS = 500;
 const element = (id) => document.getElementById(id);
 
+let details, loading, preload;
+
+function loadDetails() {
+  loading ??= import("./details.js").then(
+    (loaded) => {
+      details = loaded;
+      changed();
+    },
+    () => report("failed", "Part of the dashboard could not be loaded. Reload the page."),
+  );
+}
+
 function render() {
+  if (state.trace || filters.words || DETAIL_VIEWS.has(state.view)) loadDetails();
   patch(element("header"), header());
   patch(element("banner"), banner());
   if (state.daemon) {
@@ -29,8 +38,9 @@ function render() {
     patch(element("attention"), nodes);
     patch(element("activity"), activity());
     patch(element("hosts"), hosts());
-    patch(element("conversations"), state.trace ? timeline() : filters.words ? searchResults() : conversations());
-    patch(element("detail"), DETAIL_VIEWS.get(state.view)?.());
+    patch(element("conversations"), state.trace ? details?.timeline() : filters.words ? details?.searchResults() : conversations());
+    patch(element("detail"), details?.pages[state.view]?.());
+    preload ??= setTimeout(loadDetails, PRELOAD_MS);
   }
   element("conversations-heading").hidden = element("search").hidden = Boolean(state.trace);
   document.querySelector("main").hidden = !state.daemon;
