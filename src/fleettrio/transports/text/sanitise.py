@@ -55,15 +55,15 @@ _tag = re.compile(
     rf"(?P<name>[|｜][\w▁{_INVISIBLE}]{{1,80}}[|｜](?=[>＞&])|[\w{_INVISIBLE}:.\-－‐-―−]{{1,80}})"
 )
 _instruction_mark = re.compile(r"([\[［])(?=\s{0,4}[/／]?\s{0,4}INST\s{0,4}[\]］])")
-_tag_end = re.compile(rf"[\s/／{_INVISIBLE}]*(?:[>＞﹥›\u232a\u3009]|&(?:amp;)*(?:gt|GT|#))|\s+[\w-]+\s*=\s*[\"']")
 _unprintable = re.compile(rb"[^\t\n -\[\]-~]|\n\Z")
 _dashes = re.compile("[_‐-―−]")
 _invisible = re.compile(f"[{_INVISIBLE}]")
 _bracket = re.compile(r"[\[［]")
 _own_notice = re.compile(r"(fleettrio)(: message\b)", re.IGNORECASE)
 
-_CONTROL_TAG = re.compile(
-    r"""
+# Few texts contain a tag, so these patterns are compiled on first use rather than by every command at start-up.
+_TAG_END = rf"[\s/／{_INVISIBLE}]*(?:[>＞﹥›\u232a\u3009]|&(?:amp;)*(?:gt|GT|#))|\s+[\w-]+\s*=\s*[\"']"
+_CONTROL_TAG = r"""(?x)
     # Models and chat templates
       antml:[a-z-]+ | (?:function|tool)-(?:calls?|results?|use|response|output)
     # Claude Code
@@ -87,16 +87,14 @@ _CONTROL_TAG = re.compile(
     # opencode
     | available-(?:skills|references) | skill-content | shell-metadata
     | conversation-checkpoint | prior-summary | recent-context
-    """,
-    re.VERBOSE,
-)
+    """
 """Compound names, matched in any case and with `-` or `_`."""
 _CONTROL_WORDS = {
-    **dict.fromkeys(("assistant", "human", "thinking", "think", "invoke"), _tag_end),
-    **dict.fromkeys(("SYSTEM", "ASSISTANT", "HUMAN", "SYS", "INSTRUCTIONS"), _tag_end),
-    "system": re.compile(rf"(?!\s+(?:systemId|uri)=)(?:{_tag_end.pattern})"),  # not an XML catalog entry
-    "channel": re.compile(r"\s+source\s*="),
-    "permissions": re.compile(r"\s+instructions\b"),
+    **dict.fromkeys(("assistant", "human", "thinking", "think", "invoke"), _TAG_END),
+    **dict.fromkeys(("SYSTEM", "ASSISTANT", "HUMAN", "SYS", "INSTRUCTIONS"), _TAG_END),
+    "system": rf"(?!\s+(?:systemId|uri)=)(?:{_TAG_END})",  # not an XML catalog entry
+    "channel": r"\s+source\s*=",
+    "permissions": r"\s+instructions\b",
 }
 """Ordinary words are control tags only in this case (`<System>` is a type) and when followed by this pattern."""
 
@@ -197,15 +195,15 @@ def _is_control_tag(match: re.Match[str]) -> bool:
     if "/" in match["gap"] and name.startswith("system") and "system-reminder".startswith(name):  # may be truncated
         return True
     if name in _CONTROL_WORDS:
-        return _CONTROL_WORDS[name].match(match.string, match.end()) is not None
+        return re.compile(_CONTROL_WORDS[name]).match(match.string, match.end()) is not None
     plain = _dashes.sub("-", name.casefold()).strip("-")
     if plain.startswith("system-reminder"):  # all three harnesses use it: match it whatever follows
         return True
-    return _CONTROL_TAG.fullmatch(plain) is not None and not (name.isidentifier() and _is_comparison(match))
+    return re.fullmatch(_CONTROL_TAG, plain) is not None and not (name.isidentifier() and _is_comparison(match))
 
 
 def _is_comparison(match: re.Match[str]) -> bool:
     """Recognise `n < tool_calls` and `i<tool_calls`."""
     before = match.string[max(0, match.start() - 1) : match.start()]
     is_operator = match["gap"].isspace() or (not match["gap"] and (before.isalnum() or before in (")", "]")))
-    return is_operator and not _tag_end.match(match.string, match.end())
+    return is_operator and not re.compile(_TAG_END).match(match.string, match.end())
