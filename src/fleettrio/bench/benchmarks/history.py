@@ -34,7 +34,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("measure", "measure_keeping", "measure_search")
+__all__ = ("measure", "measure_keeping", "measure_search", "wait_for_index")
 
 _VOCABULARY, _WORDS, _GROUP = 20_000, 80, 200
 _OLDEST = "Überraschung in 東京"
@@ -59,7 +59,7 @@ def measure_search(context: Context, messages: int = 100_000) -> Iterator[Row]:
                 size = _fill(context, operator, sink, messages)
         context.progress.step("indexing")
         began = cpu_s(host.pid)
-        wait_until("the index is built", lambda: _unindexed_blocks(host) < MIN_MISSING, _TIMEOUT_S)
+        wait_for_index(host)
         cost = Samples((1e6 * (cpu_s(host.pid) - began) / messages,))
         cases = {
             "": ("a word of the oldest message", None, History(search="ÜBERRASCHUNG"), 1),
@@ -97,6 +97,11 @@ def _fill(context: Context, source: Client, sink: Client, messages: int) -> int:
         sink.call("confirm", Confirm(pulled.cursor))
         size += sum(map(len, bodies))
     return size
+
+
+def wait_for_index(host: Host) -> None:
+    """Wait until the host has nothing left to index."""
+    wait_until("the index is built", lambda: _unindexed_blocks(host) < MIN_MISSING, _TIMEOUT_S)
 
 
 def _unindexed_blocks(host: Host) -> int:

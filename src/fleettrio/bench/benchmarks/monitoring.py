@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator
 
 from fleettrio.bench.benchmarks.first_view import time_first_views
+from fleettrio.bench.benchmarks.history import wait_for_index
 from fleettrio.bench.benchmarks.many_agents import are_open
 from fleettrio.bench.benchmarks.metrics_cost import measure_metrics_cost
 from fleettrio.bench.benchmarks.peek_time import measure_peek
@@ -58,6 +59,8 @@ def measure_large_host(context: Context, agents: int = 1_000, messages: int = 10
         context.progress.step("loading the dashboard")
         title, goal = f"dashboard's first view, {size}", at_most(1_000)
         try:
+            while_indexing = time_first_views(host, 1)
+            wait_for_index(host)
             views = time_first_views(host, context.rounds)
         except MeasurementFailed as error:
             yield failed_row("monitoring.view", f"{title}: median", "ms", str(error), goal=goal)
@@ -65,6 +68,7 @@ def measure_large_host(context: Context, agents: int = 1_000, messages: int = 10
         else:
             yield row("monitoring.view", f"{title}: median", "ms", Samples(views), goal=goal)
             yield row("monitoring.view.first", f"{title}: first", "ms", Samples(views[:1]), goal=goal)
+            yield row("monitoring.view.busy", f"{title}: straight after the fill", "ms", Samples(while_indexing))
 
 
 def _time_scrape(scraper: Scraper) -> float:
