@@ -162,7 +162,7 @@ class Pauses:
                 actions += self._loop_guard.budgets.set(TraceId(body.target), body.budget, row.ts)
                 detail += f"; the budget is {body.budget}"
         if self.announced() != before:
-            actions += self._presence.send_heartbeat(now)
+            self._presence.schedule_heartbeat(now)
         step = "pause" if body.on else "resume"
         note = AppendJournal(
             step, row.msg_id, row.gid, row.trace_id, row.from_host, body.target[:64], f"by {by}", alarm=True

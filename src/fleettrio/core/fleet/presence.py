@@ -75,6 +75,7 @@ class HeartbeatSender:
         }
         self.timer_handlers: TimerHandlers = {
             "announce": lambda name, now: self.announce(Gid(name[0]), now),
+            "heartbeat": lambda _, now: self.send_heartbeat(now),
             "goodbye": lambda _, __: self.disconnect_if_cloned(),
         }
 
@@ -130,6 +131,10 @@ class HeartbeatSender:
         if self._link.state is LinkState.UP and now.mono - self._last_echo_at > limit_s:
             return [EndSession(f"own heartbeat not heard for {limit_s:.0f} s")]
         return self._publish_heartbeat(now)
+
+    def schedule_heartbeat(self, now: Now) -> None:
+        """Send a heartbeat next. Among actions that wait for a commit, a later heartbeat could overtake it."""
+        self._timers.set_if_unset(("heartbeat",), now.mono)
 
     def _probe_for_clone(self, now: Now) -> list[Action]:
         """Send a heartbeat without a session, because another connection holds our control queue.

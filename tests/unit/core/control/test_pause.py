@@ -263,6 +263,7 @@ def test_peers_learn_at_once_of_the_pauses_of_a_hosts_own_agents(what, host_is_p
     gid = beta.gid("worker")
 
     def seen() -> list[bool]:
+        beta.expire()
         world.settle()
         return [alpha.gateway.pauses.on_peer("beta", target) is not None for target in ("", gid)]
 
@@ -271,3 +272,16 @@ def test_peers_learn_at_once_of_the_pauses_of_a_hosts_own_agents(what, host_is_p
     assert seen() == [host_is_paused, agent_is_paused]
     set_paused(beta, target, on=False)
     assert seen() == [False, False]
+
+
+def test_heartbeat_that_announces_a_pause_does_not_wait_for_its_commit() -> None:
+    """A later heartbeat could overtake it, and peers would then refuse it as stale."""
+    _, _, beta = pair()
+
+    def heartbeats(actions) -> int:
+        return sum(isinstance(each, do.Publish) and each.envelope.to.endswith("._gateway") for each in actions)
+
+    beta.pop_publishes()
+    set_paused(beta, "all")
+    assert heartbeats(beta.pop_publishes()) == 0
+    assert heartbeats(beta.expire()) == 1
