@@ -42,6 +42,8 @@ class Paused(msgspec.Struct):
     target: str
     """A description of the target, for display."""
     hosts: list[PausedAt]
+    resumed: bool = False
+    """For `resume`: whether any host lifted a pause or released a message."""
 
 
 METHODS: Methods = {

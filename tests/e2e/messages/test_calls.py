@@ -93,7 +93,7 @@ def test_endless_review_is_held_at_each_budget(fleet, reviewers):
     send(alpha, first, "turn 0 of 1000")
     turn, trace_id = held_turn(beta, second_token)
     assert turn == 1 + 50
-    assert beta.cli("resume", trace_id, "--budget", "5").code == 3  # alpha refuses, and learns it from a message
+    beta.ok("resume", trace_id, "--budget", "5")  # alpha refuses the request, and learns the budget from a message
     assert held_turn(alpha, first_token)[0] == turn + 5
 
 
@@ -127,6 +127,7 @@ def test_budget_survives_restarts_and_the_waiting_caller_is_told_of_the_hold(fle
         take(beta, two_token)
         call(beta, "reply", two_token, re=task.msg_id, body=b"agreed")
         assert b"agreed" in waiting.communicate(timeout=60)[0]
+    assert beta.cli("resume", task.msg_id).code == 3  # alpha refuses, and nothing is released
 
 
 def test_limits_are_settings():

@@ -58,7 +58,8 @@ def resume(target: str, all_hosts: bool, budget: int | None, as_json: bool) -> i
     """Resume delivery after a pause or a detected loop.
 
     Only the operator can resume delivery; agents cannot. Other hosts require the `pause` grant. If one refuses, the
-    exit code is 3, and the others still resume.
+    others still resume, and the exit code is 3. For a conversation it is 0 if something was resumed and the refusing
+    host holds no message from this one.
     """
     return _request("resume", Pause(target=target, all=all_hosts, budget=budget or msgspec.UNSET), as_json=as_json)
 
@@ -73,4 +74,6 @@ def _request(method: str, params: Pause, *, as_json: bool) -> int:
         for host in result.hosts:
             echo(f"  {host.host}: {one_line(host.sentence, 300)}", indent="    ")
     states = {host.state for host in result.hosts}
+    if result.resumed and not params.all:
+        states.discard("refused")  # a refusing host that is known to hold a message is listed as failed
     return FAILED if states & {"failed", "refused"} else WAITING if "waiting" in states else 0

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import trio
 
-from fleettrio.core.control.pause import ALL
+from fleettrio.core.control.pause import ALL, NOTHING_TO_RESUME
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.requests import PauseRequested, WaitRequested
@@ -91,7 +91,8 @@ class PauseMethods:
             if result.state == "refused" and result.host in holders:
                 result.state = "failed"
                 result.sentence = f"it still holds a message, so run this command there; {result.sentence}"
-        return schema.Paused(label, results)
+        resumed = any(each.state == "done" and not each.sentence.startswith(NOTHING_TO_RESUME) for each in results)
+        return schema.Paused(label, results, resumed=resumed and not on)
 
     def _holders(self, target: str) -> set[str]:
         """Return the hosts that are known to hold a message from this one, in the trace `target` or in any."""
