@@ -7,6 +7,7 @@ import secrets
 import select
 import socket
 import sys
+from importlib import resources
 
 import pytest
 from playwright.sync_api import expect
@@ -137,7 +138,8 @@ def test_hostile_markdown_is_inert_and_makes_no_request(fleet, page, url, other_
     press(entry(page, message), "mark-read")
     expect(entry(page, message).locator("[data-action=mark-read]")).to_have_count(0)
     assert page.evaluate("window.owned") is None
-    assert [each for each in urls if not each.startswith((f"{origin}api/", f"{origin}icon.svg"))] == []
+    own_files = {f"{origin}{file.name}" for file in (resources.files("fleettrio.dashboard") / "static").iterdir()}
+    assert [each for each in urls if each not in own_files and not each.startswith(f"{origin}api/")] == []
 
 
 def test_pathological_markdown_is_shown_as_text(fleet, page):

@@ -216,7 +216,8 @@ def test_follow_prints_each_line_once_across_a_restart_and_ends_with_its_pipe(cl
 def test_follow_fits_the_terminal_and_ends_when_the_agent_is_gone(cli, daemon, terminal):
     output = "\n".join(f"step {number}." for number in range(40))
     daemon.answers["peek"] = [peeked(output=output, dialog=DIALOG), CallError(3, "recipient-gone", "gone", "")]
-    with running(cli, "peek", "worker", "-f", stdout=terminal[1], env=os.environ | {"TERM": "xterm"}) as process:
+    env = os.environ | {"TERM": "xterm", "LINES": "", "COLUMNS": ""}  # these would override the terminal's size
+    with running(cli, "peek", "worker", "-f", stdout=terminal[1], env=env) as process:
         screen = read_until(terminal[0], b"fleettrio deny")
         assert process.wait(60) == 3
     assert (b"step 39." in screen, b"step 30." in screen, screen.startswith(b"\x1b")) == (True, False, True)
