@@ -100,7 +100,7 @@ def _fill(context: Context, source: Client, sink: Client, messages: int) -> int:
 
 
 def wait_for_index(host: Host) -> None:
-    """Wait until the host has nothing left to index."""
+    """Wait until fewer blocks lack an index than would start indexing."""
     wait_until("the index is built", lambda: _unindexed_blocks(host) < MIN_MISSING, _TIMEOUT_S)
 
 

@@ -24,7 +24,7 @@ _ADDRESS = "127.0.0.1"
 def dashboard(port: int) -> None:
     """Watch and control the fleet in a web browser.
 
-    Prints a link and runs until interrupted. The link contains a token that is valid until then, and whoever has it
+    Prints a link and runs until interrupted. The link contains a token that is valid until then, and anyone with it
     acts as this host's operator. To use it from another machine, forward the port with `ssh -L`.
 
     Only the operator can start the dashboard.

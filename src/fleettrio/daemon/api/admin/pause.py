@@ -30,7 +30,7 @@ from fleettrio.wire.gids import is_trace_id
 __all__ = ("PauseMethods",)
 
 RECEIPT_TIMEOUT_S = 4.0
-"""How long to wait for a host's receipt. A host that is asleep applies the request when it wakes."""
+"""How long to wait for a host's receipt. An offline host applies the request when it reconnects."""
 
 
 class PauseMethods:
