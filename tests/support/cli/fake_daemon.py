@@ -60,9 +60,10 @@ class FakeDaemon:
         assert self._started.wait(60)
 
     def stop(self) -> None:
-        """Stop abruptly, leaving requests in flight unanswered."""
+        """Stop abruptly, leaving requests in flight unanswered. Several threads may call this."""
         if self._thread.is_alive():
-            self._token.run_sync_soon(self._scope.cancel)
+            with contextlib.suppress(trio.RunFinishedError):  # the thread outlives its Trio run
+                self._token.run_sync_soon(self._scope.cancel)
             self._thread.join(60)
 
     def params_of(self, method: str) -> list[Any]:
