@@ -13,6 +13,7 @@ from fleettrio.integrations.edits.plans import Plan
 from fleettrio.integrations.harnesses.dialect import Dialect
 from fleettrio.integrations.harnesses.launch import Launch
 from fleettrio.integrations.harnesses.programs import Style
+from fleettrio.integrations.harnesses.resume import Resume
 
 __all__ = ("Integration",)
 
@@ -30,6 +31,8 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
     """The subcommands that start no session. They run unmodified and create no agent."""
     launch: Callable[[str, tuple[str, ...], Mapping[str, str]], Launch]
     """Plan a session from the executable and the user's arguments and environment. May raise `ConfigError`."""
+    resume: Resume
+    """How `relaunch` continues a conversation."""
 
     # Setup
 

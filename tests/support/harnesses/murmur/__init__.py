@@ -9,6 +9,7 @@ from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEve
 from fleettrio.integrations.harnesses.launch import Launch
 from fleettrio.integrations.harnesses.programs import hook_command
 from fleettrio.integrations.harnesses.record import Integration
+from fleettrio.integrations.harnesses.resume import Resume
 
 
 class Murmur(Dialect):
@@ -37,6 +38,7 @@ INTEGRATION = Integration(
     example="--quiet",
     utilities=frozenset({"login"}),
     launch=lambda _program, arguments, _env: Launch(("--hook", hook_command("murmur"), *arguments)),
+    resume=Resume(arguments=("--chat",), flags=frozenset({"--quiet"})),
     plan=plan,
     conflicts=lambda folder: [Conflict(file, "disables the hook") for file in folder.glob("no-hooks")],
     dialect=Murmur(),

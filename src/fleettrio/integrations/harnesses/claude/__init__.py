@@ -15,6 +15,7 @@ INTEGRATION = Integration(
     example="--model opus",
     utilities=launch.UTILITIES,
     launch=launch.launch,
+    resume=launch.RESUME,
     plan=setup.plan,
     conflicts=setup.conflicts,
     dialect=Claude(),

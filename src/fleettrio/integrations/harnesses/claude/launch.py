@@ -8,16 +8,34 @@ from collections.abc import Mapping
 
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.claude import configuration
+from fleettrio.integrations.harnesses.claude.sessions import is_saved
 from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
 from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("UTILITIES", "launch")
+__all__ = ("RESUME", "UTILITIES", "launch")
 
 UTILITIES = frozenset(
     {"agents", "auth", "auto-mode", "config", "doctor", "install", "mcp", "migrate-installer", "plugin", "plugins"}
     | {"project", "remote-control", "setup-token", "update", "upgrade"}
 )
 _SESSION = frozenset({"--session-id", "--resume", "-r", "--continue", "-c", "--from-pr", "--teleport"})
+RESUME = Resume(
+    arguments=("--resume",),
+    flags=frozenset(
+        {"--allow-dangerously-skip-permissions", "--ax-screen-reader", "--chrome", "--dangerously-skip-permissions"}
+        | {"--disable-slash-commands", "--ide", "--no-chrome", "--restricted", "--strict-mcp-config", "--verbose"}
+    ),
+    options=frozenset(
+        {"--agent", "--effort", "--fallback-model", "--model", "--permission-mode", "--plugin-dir", "--setting-sources"}
+    ),
+    lists=frozenset(
+        {"--add-dir", "--allowed-tools", "--allowedTools", "--disallowed-tools", "--disallowedTools", "--tools"}
+    ),
+    selectors=_SESSION | {"--fork-session"},
+    variables=("CLAUDE_CONFIG_DIR", "ANTHROPIC_MODEL", "CLAUDE_CODE_USE_BEDROCK", "CLAUDE_CODE_USE_VERTEX"),
+    is_saved=is_saved,
+)
 
 
 def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:

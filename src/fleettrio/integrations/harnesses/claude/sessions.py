@@ -1,14 +1,15 @@
-"""Read Claude Code's session id from the file that it keeps for each process."""
+"""Read the files that Claude Code keeps for each process and each session."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
 from fleettrio._util.processes import environment_of
 
-__all__ = ("session_of_process",)
+__all__ = ("is_saved", "session_of_process")
 
 _MAX_FILE_BYTES = 65_536
 
@@ -19,10 +20,18 @@ class _SessionFile(msgspec.Struct):
 
 
 def session_of_process(pid: int) -> str:
-    folder = Path(environment_of(pid).get("CLAUDE_CONFIG_DIR") or Path.home() / ".claude")
     try:
-        with open(folder / "sessions" / f"{pid}.json", "rb") as file:
+        with open(_folder(environment_of(pid)) / "sessions" / f"{pid}.json", "rb") as file:
             record = msgspec.json.decode(file.read(_MAX_FILE_BYTES), type=_SessionFile)
     except (OSError, msgspec.MsgspecError):
         return ""
     return record.session if record.pid in (0, pid) else ""
+
+
+def is_saved(session: str, env: Mapping[str, str]) -> bool:
+    """Return whether the session has a transcript. It is created at the first prompt."""
+    return any((project / f"{session}.jsonl").is_file() for project in _folder(env).glob("projects/*"))
+
+
+def _folder(env: Mapping[str, str]) -> Path:
+    return Path(env.get("CLAUDE_CONFIG_DIR") or Path(env.get("HOME") or Path.home()) / ".claude")

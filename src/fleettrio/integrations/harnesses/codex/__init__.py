@@ -19,6 +19,7 @@ INTEGRATION = Integration(
     example="--search",
     utilities=launch.UTILITIES,
     launch=launch.launch,
+    resume=launch.RESUME,
     plan=setup.plan,
     conflicts=setup.conflicts,
     dialect=Codex(),

@@ -7,13 +7,29 @@ from collections.abc import Mapping
 
 from fleettrio.integrations.harnesses.codex import configuration
 from fleettrio.integrations.harnesses.launch import UUID, Launch
+from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("UTILITIES", "launch")
+__all__ = ("RESUME", "UTILITIES", "launch")
 
 UTILITIES = frozenset(
     {"agents", "app-server", "apply", "a", "archive", "cloud", "completion", "debug", "delete", "doctor", "exec-server"}
     | {"features", "help", "login", "logout", "mcp", "mcp-server", "migrate-nfs-db", "migrate-rollouts", "plugin"}
     | {"queue", "remote-control", "sandbox", "unarchive", "update"}
+)
+_KEPT_SETTINGS = ("approval_policy", "model", "model_provider", "model_reasoning_effort", "sandbox_mode")
+RESUME = Resume(
+    arguments=("resume",),
+    flags=frozenset(
+        {"--approve-for-me", "--dangerously-bypass-approvals-and-sandbox", "--no-alt-screen", "--oss", "--search"}
+        | {"--yolo"}
+    ),
+    options=frozenset(
+        {"--add-dir", "--ask-for-approval", "-a", "--cd", "-C", "--disable", "--enable", "--local-provider"}
+        | {"--model", "-m", "--profile", "-p", "--sandbox", "-s"}
+        | {f"{option} {key}" for option in ("--config", "-c") for key in _KEPT_SETTINGS}
+    ),
+    selectors=frozenset({"--all", "--image", "-i", "--last"}),
+    variables=("CODEX_HOME",),
 )
 _HELP_S = 15.0
 

@@ -14,6 +14,7 @@ INTEGRATION = Integration(
     example="--continue",
     utilities=launch.UTILITIES,
     launch=launch.launch,
+    resume=launch.RESUME,
     plan=setup.plan,
     conflicts=lambda _folder: (),
     dialect=OpenCode(),

@@ -8,12 +8,20 @@ from collections.abc import Mapping
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.launch import Launch, option_value
 from fleettrio.integrations.harnesses.opencode import configuration
+from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("UTILITIES", "launch")
+__all__ = ("RESUME", "UTILITIES", "launch")
 
 UTILITIES = frozenset(
     {"acp", "agent", "auth", "completion", "db", "debug", "export", "github", "import", "mcp", "models", "plugin"}
     | {"pr", "providers", "serve", "session", "stats", "uninstall", "upgrade", "web"}
+)
+RESUME = Resume(
+    arguments=("--session",),
+    flags=frozenset({"--auto"}),
+    options=frozenset({"--agent", "--model", "-m"}),
+    selectors=frozenset({"--continue", "-c", "--fork", "--prompt", "--session", "-s"}),
+    variables=("OPENCODE_CONFIG", "OPENCODE_CONFIG_DIR", "OPENCODE_PERMISSION", "XDG_DATA_HOME"),
 )
 _CONFIG = "OPENCODE_CONFIG_CONTENT"
 
