@@ -1,4 +1,4 @@
-"""A scripted model server for the Anthropic Messages, OpenAI Responses and Chat Completions APIs.
+"""A scripted model server for the Anthropic Messages, OpenAI Responses, Chat Completions and Gemini APIs.
 
 The newest scripted input since the model's last output decides the response:
 
@@ -34,6 +34,8 @@ def texts(content: Any) -> list[str]:
     for part in content or []:
         if part.get("type") == "tool_result":
             found.append(RESULT + " ".join(texts(part.get("content"))))
+        elif "functionResponse" in part:
+            found.append(RESULT + " ".join(map(str, part["functionResponse"]["response"].values())))
         elif isinstance(part.get("text"), str):
             found.append(part["text"])
     return found
@@ -42,19 +44,19 @@ def texts(content: Any) -> list[str]:
 def new_input(request):
     """Return the texts that follow the model's last output."""
     parts = []
-    for item in request.get("messages") or request["input"]:
-        if item.get("role") == "assistant" or item.get("type") == "function_call":
+    for item in request.get("messages") or request.get("contents") or request["input"]:
+        if item.get("role") in ("assistant", "model") or item.get("type") == "function_call":
             parts = []
         elif item.get("role") == "tool" or item.get("type") == "function_call_output":
             parts.append(RESULT + " ".join(texts(item.get("content") or item.get("output"))))
         else:
-            parts += texts(item.get("content"))
+            parts += texts(item.get("content") or item.get("parts"))
     return parts
 
 
 def tool_names(request):
     names = []
-    for tool in request.get("tools") or []:
+    for tool in (one for group in request.get("tools") or [] for one in group.get("functionDeclarations", [group])):
         own = tool.get("function", tool).get("name", "")
         names += [f"{own}__{inner['name']}" for inner in tool["tools"]] if "tools" in tool else [own]
     return names
@@ -122,11 +124,16 @@ def chat(asked, said, tool, arguments):
     return [*(("", base | {"choices": [{"index": 0, **chunk}]}) for chunk in chunks), ("", "[DONE]")]
 
 
+def gemini(_asked, said, tool, arguments):
+    part = {"functionCall": {"name": tool, "args": arguments}} if tool else {"text": said}
+    return [("", {"candidates": [{"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}]})]
+
+
 def name(kind: str) -> str:
     return f"{kind}_{time.time_ns()}"
 
 
-APIS = {"/messages": anthropic, "/responses": responses, "/chat/completions": chat}
+APIS = {"/messages": anthropic, "/responses": responses, "/chat/completions": chat, ":streamGenerateContent": gemini}
 SCRIPT = re.compile(r"(?:HOLD (\w+) )?(?:(SAY|REPLY|CALL|STALL) ([a-z]\w+)|(FAIL) now)")
 REPLY = re.compile(r"(\w*fleet_reply)\(id\W+([0-9a-f]{8})")
 READ = re.compile(r"(\w*fleet_read)\(id\W+([0-9a-f]{8})(?:\W+offset=(\d+))?")
