@@ -65,14 +65,13 @@ panes: dev ## run the tmux pane failure tests, twenty rounds
 inspector: dev ## call every tool with the MCP inspector; needs npm
 	$(BIN)/python -m tests.e2e.mcp.inspector
 
-CLAUDE := latest
-CODEX := latest
-OPENCODE := latest
-real: dev ## install Claude Code, Codex and opencode from npm and test them offline; CODEX=0.171.0 picks a version
-	npm install --prefix .clients --no-audit --no-fund --loglevel error \
-		@anthropic-ai/claude-code@$(CLAUDE) @openai/codex@$(CODEX) opencode-ai@$(OPENCODE)
-	npm list --prefix .clients
-	PATH="$(CURDIR)/.clients/node_modules/.bin:$$PATH" $(BIN)/python -m pytest -v -o faulthandler_timeout=0 tests/real $(ARGS)
+CLIENT :=
+# Only from the command line: some clients set variables of these names in their shells.
+VERSIONS := $(filter $(addsuffix =%,CLAUDE CODEX OPENCODE PI COPILOT QWEN GEMINI CLAUDE_ACP CODEX_ACP),$(MAKEOVERRIDES))
+real: dev ## install the real clients from npm and test them offline; CLIENT='pi codex' selects some, CODEX=0.171.0 a version
+	$(BIN)/python -m tests.real.packages .clients $(CLIENT) $(VERSIONS)
+	PATH="$(CURDIR)/.clients/node_modules/.bin:$$PATH" $(BIN)/python -m pytest -v -o faulthandler_timeout=0 tests/real \
+		$(addprefix --client=,$(CLIENT)) $(ARGS)
 
 SEEDS := 20000
 sim: dev ## run the simulation with many seeds: make sim SEEDS=20000

@@ -3,6 +3,8 @@
 import json
 import re
 
+import pytest
+
 from fleettrio.testing.waiting import wait_until
 from tests.integration.launch.conftest import git
 from tests.real.clients import Client, fleet, word
@@ -34,6 +36,7 @@ def result_in(text):
     return json.JSONDecoder().raw_decode(text, text.index("{", text.index(RESULT)))[0]
 
 
+@pytest.mark.clients("claude", "codex")
 def test_claude_code_hands_git_work_to_codex_and_gets_a_file_back(broker):
     saved = {}
 

@@ -158,6 +158,7 @@ def test_question_is_shown_but_left_to_the_terminal(broker, harness, tool):
         assert task.result() == (0, [("done", True)])
 
 
+@pytest.mark.clients("claude")
 def test_request_of_a_stream_agent_is_approved(broker):
     with two_hosts(broker, 600) as (operator, laptop, model):
         client = Client("claude", laptop, model)

@@ -12,6 +12,7 @@ def desk():
         yield hosts["desk"], model
 
 
+@pytest.mark.clients("codex")
 def test_two_sessions_of_the_shared_codex_server_answer_as_themselves(desk):
     with Client("codex", *desk, "a").running("setup") as a, Client("codex", *desk, "b").running("attach") as b:
         for client in (b, a):
@@ -34,6 +35,7 @@ def test_message_queued_before_the_start_is_answered_by_tool(desk, harness):
         assert request.result() == (0, [("early", False)])
 
 
+@pytest.mark.clients("opencode")
 def test_opencode_with_a_server_is_reached_by_http(desk, free_tcp_port):
     with Client("opencode", *desk).running("launch", f"--port {free_tcp_port}") as client:
         client.assert_answers()

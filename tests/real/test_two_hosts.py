@@ -2,6 +2,8 @@
 
 import difflib
 
+import pytest
+
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from tests.real.clients import Client, fleet, word
@@ -20,6 +22,7 @@ def source(result):
     return "".join(FUNCTION.format(n=n, result=result) for n in range(72)).splitlines(keepends=True)
 
 
+@pytest.mark.clients("claude", "codex")
 def test_claude_code_delegates_a_diff_to_codex(broker):
     diff = "".join(difflib.unified_diff(source("any"), source("Promise<User>"), "a/users.ts", "b/users.ts"))
     assert len(diff) >= 20_000
@@ -46,6 +49,7 @@ def test_claude_code_delegates_a_diff_to_codex(broker):
         assert replies == [{"state": "drained"}], "one reply, acknowledged, so it cannot be delivered again"
 
 
+@pytest.mark.clients("claude", "codex")
 def test_claude_code_makes_ten_calls_to_codex_in_one_turn(broker):
     with (
         fleet(broker, "desk", "laptop") as hosts,

@@ -1,0 +1,38 @@
+"""`--client NAME` selects the tests that need no client other than the named ones.
+
+A test needs the clients in its `clients` marker, in its parameters (`codex`, or a variant such as `codex-launch`), and
+the one in its module's name (`test_pi.py`).
+"""
+
+import re
+
+import pytest
+
+from tests.real.packages import PACKAGES
+
+NAME = re.compile(f"({'|'.join(sorted(PACKAGES, key=len, reverse=True))})(?:$|[- ])")
+
+
+def pytest_addoption(parser):
+    parser.addoption("--client", action="append", choices=list(PACKAGES), help="test only this client; repeatable")
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "clients(*names): the real clients that the test starts")
+
+
+def needed_clients(item):
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    texts = [item.path.stem.removeprefix("test_"), *(one for one in parameters if isinstance(one, str))]
+    marked = {name for marker in item.iter_markers("clients") for name in marker.args}
+    return marked | {found[1] for text in texts if (found := NAME.match(text))}
+
+
+def pytest_collection_modifyitems(config, items):
+    if not (selected := set(config.getoption("client") or ())):
+        return
+    needs = {item: needed_clients(item) for item in items}
+    if unmarked := [item.nodeid for item in items if not needs[item]]:
+        raise pytest.UsageError(f"add @pytest.mark.clients(NAME, ...) to: {', '.join(unmarked)}")
+    config.hook.pytest_deselected(items=[item for item in items if not needs[item] <= selected])
+    items[:] = [item for item in items if needs[item] <= selected]
