@@ -29,7 +29,7 @@ from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.private_files import private_problem
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.harnesses.programs import can_run, hook_argv, mcp_command
-from fleettrio.integrations.setup.changes import Setup
+from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check
 
@@ -134,6 +134,10 @@ def _check_harnesses(env: Mapping[str, str], paths: Paths) -> list[Check]:
 
 
 def _check_harness(harness: str, env: Mapping[str, str], paths: Paths) -> Iterator[Check]:
+    if harness not in harnesses_with_setup():
+        if shutil.which(harness, path=env.get("PATH")):
+            yield Check(harness, ok=True, detail=f"needs no setup: use `fleettrio {harness}`")
+        return
     command = f"fleettrio setup {harness}"
     try:
         setup = Setup(harness, env, UndoLog(paths))

@@ -19,8 +19,7 @@ from fleettrio.cli.common.output import echo, print_json
 from fleettrio.client.connection import CallFailed, ConnectionLost
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import FAILED
-from fleettrio.integrations.harnesses import HARNESSES
-from fleettrio.integrations.setup.changes import Setup
+from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check, DoctorReport, Done, Empty
 from fleettrio.transports.text.sanitise import one_line
@@ -94,7 +93,7 @@ def _fix_setup() -> int:
 def _restore_setups(env: Mapping[str, str], paths: Paths) -> list[str]:
     """Restore missing entries of earlier setups and return the files written. May raise `ConfigError`."""
     written = []
-    for harness in HARNESSES:
+    for harness in harnesses_with_setup():
         setup = Setup(harness, env, UndoLog(paths))
         if setup.is_recorded and (changes := setup.plan_install()):
             setup.install(changes)

@@ -13,7 +13,7 @@ from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import resolve_paths
 from fleettrio.integrations.harnesses import HARNESSES
-from fleettrio.integrations.setup.changes import Change, Setup, require_writable
+from fleettrio.integrations.setup.changes import Change, Setup, harnesses_with_setup, require_writable
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.transports.text.sanitise import clean
 
@@ -24,7 +24,7 @@ __all__ = ("confirm", "display_path", "setup", "undo_setup")
     epilog="\b\nExamples:\n  fleettrio setup claude\n  fleettrio setup codex --dry-run\n"
     "  fleettrio setup claude --undo",
 )
-@click.argument("harness", type=click.Choice(list(HARNESSES)))
+@click.argument("harness", type=click.Choice(list(HARNESSES)), metavar=f"{{{'|'.join(harnesses_with_setup())}}}")
 @click.option("--undo", is_flag=True, help="Undo the setup and restore the original files.")
 @click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
 @click.option("--dry-run", is_flag=True, help="Show the changes without applying them.")

@@ -24,8 +24,7 @@ from fleettrio.daemon.store.snapshot import pending_work
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.deploy.services.catalogue import log_file
 from fleettrio.errors import FAILED, ConfigError, StoreError
-from fleettrio.integrations.harnesses import HARNESSES
-from fleettrio.integrations.setup.changes import Setup
+from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 
 __all__ = ("uninstall",)
@@ -50,7 +49,7 @@ def uninstall(purge: bool, yes: bool) -> int:
         _warn_of_data_loss(paths)
         _warn_of_bridge(paths)
     confirm("Undo all harness setups and stop the daemon?", yes=yes)
-    problems = sum(not _try_undo(harness, paths) for harness in HARNESSES)
+    problems = sum(not _try_undo(harness, paths) for harness in harnesses_with_setup())
     echo(stop_daemon() or "the daemon is not running")
     if stop_managed_broker(paths):
         echo("the broker has stopped")

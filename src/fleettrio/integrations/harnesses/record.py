@@ -36,9 +36,9 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
 
     # Setup
 
-    plan: Callable[[Mapping[str, str], Style], Plan]
-    """Return the edits that `setup` makes. File locations follow the harness's own environment variables."""
-    conflicts: Callable[[Path], Iterable[Conflict]]
+    plan: Callable[[Mapping[str, str], Style], Plan] | None
+    """Return the edits that `setup` makes, where the harness's variables point. None if it has no setup."""
+    conflicts: Callable[[Path], Iterable[Conflict]] | None
     """Find the conflicts in the plan's folder. Raises `ConfigError` if a file cannot be read."""
 
     # Hooks

@@ -20,7 +20,7 @@ import msgspec
 
 from fleettrio import __version__
 from fleettrio._util.dotfiles import Dotfile, missing_folders, read_dotfile, write_dotfile, write_error
-from fleettrio.errors import ConfigError
+from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.integrations.edits.conflicts import Conflict
 from fleettrio.integrations.edits.entries import Created, Edit, FileEdit
 from fleettrio.integrations.edits.plans import home_of
@@ -28,7 +28,7 @@ from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.integrations.harnesses.programs import Style, finds_programs, launchers
 from fleettrio.integrations.setup.undo_log import FileRecord, Record, UndoLog, digest
 
-__all__ = ("Change", "Setup", "require_writable")
+__all__ = ("Change", "Setup", "harnesses_with_setup", "require_writable")
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -44,15 +44,23 @@ class Change(msgspec.Struct, frozen=True):
     """The folders created for the file, innermost first."""
 
 
+def harnesses_with_setup() -> list[str]:
+    """Return the harnesses that `setup` supports. The others are configured only by `fleettrio HARNESS`."""
+    return [harness for harness in HARNESSES if integration_of(harness).plan]
+
+
 class Setup:
     """Installs and removes fleettrio's configuration for one harness, using this home's undo log."""
 
     def __init__(self, harness: str, env: Mapping[str, str], undo_log: UndoLog) -> None:
         self.harness, self.title = harness, HARNESSES[harness]
         self._integration = integration_of(harness)
-        self.plan = self._integration.plan(env, Style.PORTABLE)
-        self._released = {edit.path: edit for edit in self._integration.plan(env, Style.RELEASED).edits}
-        self._reporting = {edit.path: edit for edit in self._integration.plan(env, Style.REPORTING).edits}
+        plan = self._integration.plan
+        if plan is None:
+            raise FleetTrioError(f"{self.title} needs no setup", hint=f"start it with `fleettrio {harness}`")
+        self.plan = plan(env, Style.PORTABLE)
+        self._released = {edit.path: edit for edit in plan(env, Style.RELEASED).edits}
+        self._reporting = {edit.path: edit for edit in plan(env, Style.REPORTING).edits}
         self._launchers = [FileEdit(*script, b"fleettrio") for script in launchers(harness, home_of(env)).items()]
         self._env = env
         self._undo_log = undo_log
@@ -82,7 +90,8 @@ class Setup:
 
     def conflicts(self) -> list[Conflict]:
         """Return the settings that keep the integration from working. May raise `ConfigError`."""
-        return list(self._integration.conflicts(self.plan.folder))
+        find = self._integration.conflicts
+        return list(find(self.plan.folder)) if find else []
 
     # Installing
 

@@ -12,11 +12,12 @@ import pytest
 from fleettrio import schema
 from fleettrio._util.dotfiles import read_dotfile, write_dotfile
 from fleettrio.integrations.edits.toml_edit import read_toml
-from fleettrio.integrations.harnesses import HARNESSES, integration_of, programs
+from fleettrio.integrations.harnesses import integration_of, programs
+from fleettrio.integrations.setup.changes import harnesses_with_setup
 
 SHARED = {"CLAUDE_CONFIG_DIR": "claude", "CODEX_HOME": "codex", "XDG_CONFIG_HOME": "."}
 
-pytestmark = pytest.mark.parametrize("harness", HARNESSES)
+pytestmark = pytest.mark.parametrize("harness", harnesses_with_setup())
 
 
 class Machine:

@@ -6,7 +6,7 @@ import pathlib
 
 import pytest
 
-from fleettrio.integrations.harnesses import HARNESSES
+from fleettrio.integrations.setup.changes import harnesses_with_setup
 from tests.support.cli.fake_daemon import Cli
 
 EMPTY_SETTINGS = {
@@ -30,7 +30,7 @@ def read_files(folder: pathlib.Path) -> dict[str, bytes]:
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
-@pytest.mark.parametrize("harness", HARNESSES)
+@pytest.mark.parametrize("harness", harnesses_with_setup())
 def test_undo_without_setup_writes_nothing(cli: Cli, user_home: pathlib.Path, harness: str) -> None:
     done = cli("setup", harness, "--undo", "--yes")
     assert done.code == 0
