@@ -9,15 +9,11 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-
-KEY = "sk-ant-test-0123456789abcdefghij"
-PROMPTS = {"claude": "❯\xa0", "codex": "› Ask Codex", "opencode": "╹▀"}
-OPTIONS = {"claude": "--permission-mode default", "codex": "", "opencode": ""}
+from tests.real.harnesses import CLIENTS
 
 
 def word():
@@ -50,6 +46,7 @@ class Request:
 class Client:
     def __init__(self, harness, host, model, name="real"):
         self.harness, self.host, self.model, self.name = harness, host, model, name
+        self.facts = CLIENTS[harness]
         self.home = host.paths.config_dir.parent / f"{host.name}-home"
         self.work = self.home / "work"
         self.env = {
@@ -60,15 +57,10 @@ class Client:
             "TMPDIR": str(self.home),
             "TMUX_TMPDIR": host.env["TMUX_TMPDIR"],
             "FLEETTRIO_HOME": host.env["FLEETTRIO_HOME"],
-            "ANTHROPIC_BASE_URL": model.url,
-            "ANTHROPIC_API_KEY": KEY,
-            "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
-            "OPENCODE_DISABLE_AUTOUPDATE": "1",
-            "OPENCODE_DISABLE_MODELS_FETCH": "1",
-            "SCRIPT_KEY": "none",
             # Any other request ends at the scripted model, which refuses to be a proxy.
             "HTTPS_PROXY": model.url,
             "NO_PROXY": "127.0.0.1,localhost",
+            **self.facts.env(model.url),
         }
         if not self.home.exists():
             self._configure()
@@ -76,33 +68,7 @@ class Client:
     def _configure(self):
         """Answer the first-run questions and select the scripted model."""
         self.work.mkdir(parents=True)
-        url = f"{self.model.url}/v1"
-        provider = {"npm": "@ai-sdk/openai-compatible", "options": {"baseURL": url, "apiKey": "none"}}
-        plugin_api = {"dependencies": {"@opencode-ai/plugin": "*"}}
-        files = {
-            ".claude.json": {
-                "hasCompletedOnboarding": True,
-                "theme": "dark",
-                "projects": {str(self.work): {"hasTrustDialogAccepted": True}},
-                "customApiKeyResponses": {"approved": [KEY[-20:]], "rejected": []},
-            },
-            ".codex/config.toml": (
-                'model = "scripted"\nmodel_provider = "scripted"\ncheck_for_update_on_startup = false\n'
-                'approval_policy = "on-request"\nsandbox_mode = "workspace-write"\n'
-                f'[model_providers.scripted]\nname = "scripted"\nbase_url = "{url}"\nwire_api = "responses"\n'
-                f'env_key = "SCRIPT_KEY"\n[projects."{self.work}"]\ntrust_level = "trusted"\n'
-            ),
-            ".config/opencode/opencode.json": {
-                "model": "scripted/m",
-                "provider": {"scripted": provider | {"models": {"m": {"name": "m"}}}},
-                "permission": {"bash": "ask"},
-            },
-            # Without these, opencode fetches its plugin API from npm at start-up.
-            ".config/opencode/package.json": plugin_api,
-            ".config/opencode/package-lock.json": {"packages": {"": plugin_api}},
-            ".config/opencode/node_modules/.keep": "",
-        }
-        for name, content in files.items():
+        for name, content in self.facts.files(self.model.url, self.work).items():
             (self.home / name).parent.mkdir(parents=True, exist_ok=True)
             (self.home / name).write_text(content if isinstance(content, str) else json.dumps(content))
 
@@ -112,7 +78,7 @@ class Client:
 
         Mode `attach` is for a home in which another client has already been set up. `after_setup` is a shell command.
         """
-        options = f"{OPTIONS[self.harness]} {options}"
+        options = f"{self.facts.options} {options}"
         if mode == "launch":
             command = f"fleettrio {self.harness} --name {self.name} -- {options}"
         else:
@@ -122,24 +88,14 @@ class Client:
         self.tmux("new-session", "-d", "-x", "150", "-y", "45", "-c", str(self.work), "sh")
         try:
             self.keys(command, "Enter")
-            if (self.harness, mode) == ("codex", "setup"):
-                self.wait_screen("Hooks need review")
-                wait_until("the hooks are trusted", self._trust_hooks)
-            self.wait_screen(PROMPTS[self.harness])
+            self.facts.after_start(self, mode)
+            self.wait_screen(self.facts.prompt)
             self.wait_status("idle")
             yield self
         finally:
             print(self.name, self.screen())
             self.tmux("kill-server")
             self._end_background_processes()
-
-    def _trust_hooks(self):
-        """Advance the dialog by one key. Codex discards keys that are pressed while it opens."""
-        screen = self.screen()
-        if "Hooks need review" in screen:
-            self.keys("Enter" if "› 2." in screen else "Down" if "› 1." in screen else "Up")
-            time.sleep(0.5)  # for the redraw
-        return "trusted_hash" in (self.home / ".codex/config.toml").read_text()
 
     def _end_background_processes(self):
         """End what outlives the terminal, such as Codex's server. Only this client's processes have its home."""
@@ -171,11 +127,7 @@ class Client:
         self.keys("Enter")
 
     def interrupt(self):
-        if self.harness == "opencode":
-            self.wait_screen("esc interrupt")
-            self.keys("Escape")
-            self.wait_screen("again to interrupt")
-        self.keys("Escape")
+        self.facts.interrupt(self)
 
     def send(self, text, *options):
         return Request(self.host, self.name, text, *options)
@@ -199,13 +151,14 @@ class Client:
     def call(self, tool, **arguments):
         """Return the script that makes the model call a tool."""
         name = word()
-        prefix = "fleet_" if self.harness == "opencode" and tool.startswith("fleet_") else ""
+        prefix = self.facts.tool_prefix if tool.startswith("fleet_") else ""
         self.model.calls[name] = (prefix + tool, arguments)
         return f"CALL {name}"
 
+    def shell(self, command):
+        """Return the script for a shell command that needs the user's permission, if the client asks for any."""
+        tool, arguments = self.facts.shell_call(command)
+        return self.call(tool, **arguments)
+
     def touch(self, path):
-        """Return the script for a shell command that needs the user's permission."""
-        command = shlex.join(["touch", str(path)])
-        if self.harness == "codex":
-            return self.call("exec_command", cmd=command, sandbox_permissions="require_escalated", justification="test")
-        return self.call("Bash" if self.harness == "claude" else "bash", command=command, description="test")
+        return self.shell(shlex.join(["touch", str(path)]))

@@ -8,6 +8,7 @@ import re
 
 import pytest
 
+from tests.real.harnesses import CLIENTS
 from tests.real.packages import PACKAGES
 
 NAME = re.compile(f"({'|'.join(sorted(PACKAGES, key=len, reverse=True))})(?:$|[- ])")
@@ -19,6 +20,7 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "clients(*names): the real clients that the test starts")
+    config.addinivalue_line("markers", "needs(fact): only for the clients for which this field of `Facts` is set")
 
 
 def needed_clients(item):
@@ -28,7 +30,13 @@ def needed_clients(item):
     return marked | {found[1] for text in texts if (found := NAME.match(text))}
 
 
+def applies(item):
+    facts = [marker.args[0] for marker in item.iter_markers("needs")]
+    return all(getattr(CLIENTS[client], fact) for client in needed_clients(item) for fact in facts)
+
+
 def pytest_collection_modifyitems(config, items):
+    items[:] = filter(applies, items)  # after parametrising, so that the tests of one session stay together
     if not (selected := set(config.getoption("client") or ())):
         return
     needs = {item: needed_clients(item) for item in items}

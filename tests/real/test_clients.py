@@ -8,13 +8,12 @@ import pytest
 
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import MARK, unframe
-from tests.real.clients import PROMPTS, Client, fleet, word
+from tests.real.clients import Client, fleet, word
+from tests.real.harnesses import SESSIONS
 from tests.real.model import Model
 
-DIALOGS = "Do you want to proceed|Would you like to run|Permission required"
 
-
-@pytest.fixture(scope="module", params=[f"{harness}-{mode}" for harness in PROMPTS for mode in ("launch", "setup")])
+@pytest.fixture(scope="module", params=SESSIONS)
 def session(request):
     harness, mode = request.param.split("-")
     with fleet(None, "desk") as hosts, Model() as model, Client(harness, hosts["desk"], model).running(mode) as client:
@@ -67,7 +66,7 @@ def test_draft_is_neither_changed_nor_submitted(client):
     client.wait_status("idle")
     client.draft(draft)
     request = client.send(f"SAY {text}")
-    if client.harness == "claude":
+    if client.facts.wakes_with_draft:
         client.wait_model(text)
     else:
         wait_queued(client, request, "draft")
@@ -77,10 +76,11 @@ def test_draft_is_neither_changed_nor_submitted(client):
     assert not client.model.saw(draft)
 
 
+@pytest.mark.needs("dialog")
 def test_permission_prompt_is_not_answered(client):
     path, text = client.work / word(), word()
     client.prompt(client.touch(path))
-    client.wait_screen(DIALOGS)
+    client.wait_screen(client.facts.dialog)
     client.wait_status("blocked")
     request = client.send(f"SAY {text}")
     wait_queued(client, request, "permission prompt")
@@ -89,10 +89,11 @@ def test_permission_prompt_is_not_answered(client):
     assert not path.exists()
 
 
+@pytest.mark.needs("dialog")
 def test_task_is_answered_after_its_permission_is_granted(client):
     path = client.work / word()
     request = client.send(client.touch(path))
-    client.wait_screen(DIALOGS)
+    client.wait_screen(client.facts.dialog)
     client.wait_status("blocked")
     client.keys("Enter")
     assert request.result() == (0, [("done", True)])
@@ -129,7 +130,7 @@ def test_clear(client):
     assert client.send(f"SAY {text}").result()[0] == 0
     client.wait_status("idle")
     client.wait_screen(text)
-    client.prompt("/clear")
+    client.prompt(client.facts.clear)
     wait_until("the conversation is cleared", lambda: text not in client.screen())
     assert client.send("REPLY cleared").result() == (0, [("cleared", False)])
     client.assert_answers()

@@ -8,13 +8,13 @@ import pytest
 
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
-from tests.real.clients import PROMPTS, Client, Request, fleet, word
+from tests.real.clients import Client, Request, fleet, word
+from tests.real.harnesses import TERMINALS
 from tests.real.model import UNFINISHED, Model
 
 AGENT = "real@desk"
-DIALOGS = "Do you want to proceed|Would you like to run|Permission required"
 STREAM = "claude -p --input-format stream-json --output-format stream-json --verbose --allowedTools Bash"
-TERMINALS = [*PROMPTS, "opencode-http"]
+PANES = [*TERMINALS, "opencode-http"]
 
 
 class Remote:
@@ -80,7 +80,7 @@ def session(request, broker):
 def pytest_generate_tests(metafunc):
     """Order the tests by session, so that each client starts once."""
     has_terminal = "terminal" in metafunc.fixturenames
-    metafunc.parametrize("session", TERMINALS if has_terminal else [*TERMINALS, "claude-stream"], indirect=True)
+    metafunc.parametrize("session", PANES if has_terminal else [*PANES, "claude-stream"], indirect=True)
 
 
 @pytest.fixture
@@ -144,11 +144,13 @@ def test_interrupt_ends_a_shell_command(remote):
     if client.harness == "codex":
         request = remote.send(client.call("exec_command", cmd=" ".join(command), yield_time_ms=30_000))
     else:
-        tool = "Bash" if client.harness == "claude" else "bash"
-        request = remote.send(client.call(tool, command=f"touch began; {' '.join(command)}", description="test"))
-        if remote.kind != "claude-stream":
+        request = remote.send(client.shell(f"touch began; {' '.join(command)}"))
+        if client.facts.decides and remote.kind != "claude-stream":
             wait_until("peek shows the request", lambda: (remote.peek().get("dialog") or {}).get("request"))
             remote.host.ok("approve", AGENT)
+        elif client.facts.dialog and remote.kind != "claude-stream":
+            client.wait_screen(client.facts.dialog)
+            client.keys("Enter")
     wait_until("the command runs", is_running)
     remote.interrupt(request)
     wait_until("the command has ended", lambda: not is_running())
@@ -167,10 +169,11 @@ def test_interrupt_mid_stream_keeps_the_draft(remote, terminal):
     assert not remote.model.saw(draft)
 
 
+@pytest.mark.needs("dialog")
 def test_interrupt_at_a_permission_prompt_runs_nothing(remote, terminal):
     path = terminal.work / word()
     request = remote.send(terminal.touch(path))
-    terminal.wait_screen(DIALOGS)
+    terminal.wait_screen(terminal.facts.dialog)
     terminal.wait_status("blocked")
     remote.interrupt(request)
     remote.assert_answers()
@@ -178,15 +181,15 @@ def test_interrupt_at_a_permission_prompt_runs_nothing(remote, terminal):
 
 
 def test_prompt_queued_in_the_client(remote, terminal):
-    """Claude Code and Codex run it as the next turn. opencode ends it with the interrupted one."""
+    """It either runs as the next turn or ends with the interrupted one."""
     gate, running = remote.held()
     terminal.wait_model(gate)
     gate, queued = remote.held("--when", "now")
-    terminal.wait_screen("Queued ·|Messages to be submitted|QUEUED")
+    terminal.wait_screen(terminal.facts.queued)
     remote.host.ok("interrupt", AGENT)
     assert running.result() == (3, [])
     remote.model.gates[gate].set()
-    assert queued.result() == ((3, []) if terminal.harness == "opencode" else (0, [(gate, True)]))
+    assert queued.result() == ((0, [(gate, True)]) if terminal.facts.runs_queued_after_interrupt else (3, []))
     remote.assert_answers()
 
 

@@ -7,12 +7,11 @@ import subprocess
 import pytest
 
 from fleettrio.testing.waiting import wait_until
-from tests.real.clients import PROMPTS, Client, Request, fleet, word
+from tests.real.clients import Client, Request, fleet, word
+from tests.real.harnesses import SESSIONS, TERMINALS
 from tests.real.model import Model
 
 AGENT = "real@laptop"
-DIALOGS = "Do you want to proceed|Would you like to run|Permission required"
-SESSIONS = [f"{harness}-{mode}" for harness in PROMPTS for mode in ("launch", "setup")]
 
 
 class Operator:
@@ -61,6 +60,7 @@ def session(request, broker):
         yield operator, client
 
 
+@pytest.mark.needs("decides")
 class TestEachClient:
     @pytest.fixture
     def asked(self, session):
@@ -85,13 +85,13 @@ class TestEachClient:
     def test_denied_tool_does_not_run(self, asked):
         operator, client, path, task, request = asked
         assert operator.decide("deny", request) == 0
-        assert task.result() == ((3, []) if client.harness == "opencode" else (0, [("done", True)]))
+        assert task.result() == ((3, []) if client.facts.denial_ends_turn else (0, [("done", True)]))
         assert not path.exists()
 
     def test_late_decision_does_not_apply_to_the_next_request(self, asked):
         operator, client, path, task, first = asked
         if client.harness != "codex":
-            client.wait_screen(DIALOGS)
+            client.wait_screen(client.facts.dialog)
         client.keys("Escape")
         assert task.result() == (3, [])
         assert operator.decide("approve", first) == 3
@@ -109,17 +109,15 @@ class TestEachClient:
         client.assert_answers()
 
 
-@pytest.mark.parametrize("harness", PROMPTS)
+@pytest.mark.needs("decides")
+@pytest.mark.parametrize("harness", TERMINALS)
 def test_user_can_answer_at_once_and_a_later_denial_is_refused(broker, harness):
     with two_hosts(broker, 0) as (operator, laptop, model), Client(harness, laptop, model).running("launch") as client:
         started, may_end = client.work / word(), client.work / word()
-        script = client.touch(started)
-        arguments = model.calls[script.split()[1]][1]
-        arguments["cmd" if harness == "codex" else "command"] += f"; until test -e {may_end}; do sleep 0.1; done"
-        task = operator.send(script)
+        task = operator.send(client.shell(f"touch {started}; until test -e {may_end}; do sleep 0.1; done"))
         request = operator.wait_dialog(started)
         assert bool(request) == (harness != "codex")
-        client.wait_screen(DIALOGS)
+        client.wait_screen(client.facts.dialog)
         client.keys("Enter")
         wait_until("the tool runs", started.exists)
         wait_until("no dialog is shown", lambda: not operator.peek().get("dialog"))

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.real.clients import PROMPTS, Client, fleet
+from tests.real.clients import Client, fleet
+from tests.real.harnesses import CLIENTS, TERMINALS
 from tests.real.model import Model
 
 
@@ -22,13 +23,13 @@ def test_two_sessions_of_the_shared_codex_server_answer_as_themselves(desk):
             client.assert_answers()
 
 
-@pytest.mark.parametrize("harness", PROMPTS)
+@pytest.mark.parametrize("harness", TERMINALS)
 def test_message_queued_before_the_start_is_answered_by_tool(desk, harness):
     client = Client(harness, *desk)
     with client.running("launch"):
         client.assert_answers()
         client.wait_status("idle")
-        client.prompt("/exit")
+        client.prompt(client.facts.exit)
         client.wait_status("away")
     request = client.send("REPLY early")
     with client.running("launch"):
@@ -44,12 +45,13 @@ def test_opencode_with_a_server_is_reached_by_http(desk, free_tcp_port):
         assert request.output["messages"][0]["via"] == "http"
 
 
-@pytest.mark.parametrize("command", ["claude -- -p", "codex -- exec --skip-git-repo-check", "opencode -- run"])
-def test_waiting_hook_does_not_keep_a_headless_run_alive(desk, command):
-    client = Client(command.split()[0], *desk)
+@pytest.mark.needs("headless")
+@pytest.mark.parametrize("harness", TERMINALS)
+def test_waiting_hook_does_not_keep_a_headless_run_alive(desk, harness):
+    client = Client(harness, *desk)
     client.tmux("new-session", "-d", "-c", str(client.work), "sh")
     try:
-        client.keys(f"fleettrio {command} 'SAY headless'; echo exit=$?", "Enter")
+        client.keys(f"fleettrio {harness} -- {client.facts.headless} 'SAY headless'; echo exit=$?", "Enter")
         client.wait_screen("exit=0")
         assert client.model.saw("headless")
     finally:
@@ -57,7 +59,7 @@ def test_waiting_hook_does_not_keep_a_headless_run_alive(desk, command):
         client.tmux("kill-server")
 
 
-@pytest.mark.parametrize("harness", PROMPTS)
+@pytest.mark.parametrize("harness", [name for name, facts in CLIENTS.items() if "setup" in facts.modes])
 def test_launch_after_setup_delivers_each_message_once(desk, harness):
     client = Client(harness, *desk)
     with client.running("setup"):

@@ -9,7 +9,8 @@ import pytest
 from fleettrio.schema import Confirm, Send, Wait
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.text.frame import unframe
-from tests.real.clients import PROMPTS, Client, fleet, word
+from tests.real.clients import Client, fleet, word
+from tests.real.harnesses import CLIENTS, TERMINALS
 from tests.real.model import Model
 
 MESSAGES = 50
@@ -37,7 +38,7 @@ def start(client):
     return client.running("setup", after_setup="python edit.py")
 
 
-@pytest.fixture(params=PROMPTS)
+@pytest.fixture(params=[name for name in TERMINALS if CLIENTS[name].typed])
 def client(request):
     with ThreadPoolExecutor(1) as pool, fleet(None, "desk") as hosts, Model() as model:
         client = Client(request.param, hosts["desk"], model)

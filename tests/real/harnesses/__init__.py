@@ -1,0 +1,51 @@
+"""What the tests need to know about each real client. Each module here, named after the program, defines `FACTS`."""
+
+import importlib
+import pkgutil
+from collections.abc import Callable
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, kw_only=True)
+class Facts:
+    env: Callable
+    """Return the variables that keep the client offline, from the scripted model's URL."""
+    files: Callable
+    """Return the content (text or JSON) of each file in its home, from that URL and the working directory."""
+    shell_call: Callable
+    """Return the tool and the arguments that run a command line. The call needs permission if the client ever asks."""
+    tool_prefix: str = ""
+    """The prefix of the MCP tools, unless it ends in `__`."""
+
+    modes: tuple[str, ...] = ("launch",)
+    """How it starts in a terminal: `launch` (by `fleettrio CLIENT`) and `setup`. If empty, no scenario runs it."""
+    options: str = ""
+    prompt: str = ""
+    """A pattern for the screen once it has started."""
+    after_start: Callable = lambda _client, _mode: None
+    """Answer the questions that precede the prompt."""
+    interrupt: Callable = lambda client: client.keys("Escape")
+    clear: str = "/clear"
+    exit: str = "/exit"
+    headless: str = ""
+    """The arguments that precede the prompt of a run without a terminal interface."""
+    wakes_with_draft: bool = False
+    """Whether a message is delivered while the composer holds a draft."""
+    typed: bool = True
+    """Whether messages for the idle client can be typed into its pane, rather than always go through a hook."""
+    queued: str = ""
+    """A pattern for the screen while a `--when now` message is queued in the client."""
+    runs_queued_after_interrupt: bool = True
+
+    dialog: str = ""
+    """A pattern for its permission prompt. Empty if it never asks."""
+    decides: bool = False
+    """Whether `approve` and `deny` can answer that prompt."""
+    denial_ends_turn: bool = False
+
+
+CLIENTS = {
+    module.name: importlib.import_module(f"{__name__}.{module.name}").FACTS for module in pkgutil.iter_modules(__path__)
+}
+TERMINALS = [name for name, facts in CLIENTS.items() if facts.modes]
+SESSIONS = [f"{name}-{mode}" for name, facts in CLIENTS.items() for mode in facts.modes]
