@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.panes.terminal import PaneFacts, Screen
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.harness import harness_names, load_harness, parse_harness, read_screen
@@ -122,7 +123,7 @@ def test_every_recorded_dialog_is_blocked_regardless_of_the_title() -> None:
 
 
 def test_built_in_harnesses_load_and_only_line_lacks_bracketed_paste() -> None:
-    assert harness_names() == ("claude", "codex", "line", "opencode", "script")
+    assert harness_names() == tuple(sorted((*HARNESSES, "line", "script")))
     assert {name for name in harness_names() if not load_harness(name).bracketed_paste} == {"line"}
     assert load_harness("") is load_harness("line") or load_harness("") == load_harness("line")
 

@@ -22,6 +22,7 @@ HARNESSES = {
     "claude": "Claude Code",
     "codex": "Codex",
     "opencode": "opencode",
+    "pi": "pi",
 }
 """The name and title of each harness, in display order."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import math
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -169,7 +170,7 @@ def _harness_of(ctx: _Context) -> str:
     """Return the harness that the client identifies itself as, or an empty string for other programs."""
     client = ctx.session.client_params
     name = client.client_info.name.casefold() if client is not None else ""
-    return next((harness for harness in HARNESSES if name.startswith(harness)), "")
+    return next((harness for harness in HARNESSES if re.match(rf"{harness}(?![a-z])", name)), "")
 
 
 def _wants_progress(meta: Mapping[str, Any] | None) -> bool:

@@ -1,0 +1,36 @@
+"""The integration with pi."""
+
+from __future__ import annotations
+
+from fleettrio.integrations.harnesses.pi import launch
+from fleettrio.integrations.harnesses.pi.dialect import Pi
+from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.record import Integration
+
+__all__ = ("INTEGRATION",)
+
+INTEGRATION = Integration(
+    install="npm install -g @earendil-works/pi-coding-agent",
+    example="--tools read,grep,find,ls",
+    utilities=launch.UTILITIES,
+    launch=launch.launch,
+    resume=launch.RESUME,
+    plan=None,
+    conflicts=None,
+    dialect=Pi(),
+    transcript_has_state=False,
+    prefers_typing=False,
+    limits_wakes=False,
+    has_http_api=False,
+    fallback_transport=None,
+    transport_variables=(),
+    tool_prefix=f"mcp__{MCP_NAME}__",
+    result_budget=18_000,  # the limit is 20 KiB
+    line_size=0,
+    marks=("PI_CODING_AGENT",),
+    hook_variables=(),
+    pid_variable=None,
+    session_variable=None,
+    session_of_process=None,
+    is_shared_server=None,
+)
