@@ -202,6 +202,15 @@ class ClientsSection(msgspec.Struct, frozen=True):
     """
 
 
+class RelaunchSection(msgspec.Struct, frozen=True):
+    """`[relaunch]`: starting agents again after a reboot."""
+
+    at_start: bool = False
+    """Run `fleettrio relaunch` whenever the daemon starts, such as from its service at boot."""
+    window_s: Annotated[float, msgspec.Meta(ge=0, le=3600)] = 60.0
+    """An agent that exits up to this many seconds before the daemon is relaunched, as a shutdown may have ended it."""
+
+
 class TimersSection(msgspec.Struct, frozen=True):
     """`[timers]`: presence and shutdown timing."""
 
@@ -242,6 +251,7 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "files": FilesSection,
     "timers": TimersSection,
     "clients": ClientsSection,
+    "relaunch": RelaunchSection,
     "notify": NotifySection,
     "log": LogSection,
     "metrics": MetricsSection,
@@ -270,6 +280,7 @@ class Config(msgspec.Struct, frozen=True):
     metrics: MetricsSection = MetricsSection()
     loops: LoopsSection = LoopsSection()
     files: FilesSection = FilesSection()
+    relaunch: RelaunchSection = RelaunchSection()
 
     @property
     def bridge_root(self) -> Path:
@@ -332,6 +343,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
     store = decode_section(StoreSection, "store", tables.get("store", {}), problems)
     attachments = decode_section(FilesSection, "files", tables.get("files", {}), problems)
     timers = decode_section(TimersSection, "timers", tables.get("timers", {}), problems)
+    relaunch = decode_section(RelaunchSection, "relaunch", tables.get("relaunch", {}), problems)
     clients = decode_section(ClientsSection, "clients", tables.get("clients", {}), problems)
     notify = decode_section(NotifySection, "notify", tables.get("notify", {}), problems)
     log = decode_section(LogSection, "log", tables.get("log", {}), problems)
@@ -370,6 +382,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
         files=attachments,
         timers=timers,
         clients=clients,
+        relaunch=relaunch,
         notify=msgspec.structs.replace(notify, command=expand_command(notify.command)),
         log=log,
         metrics=metrics,

@@ -63,6 +63,7 @@ from fleettrio.daemon.runtime.executor import Executor, StoreRequest
 from fleettrio.daemon.runtime.files.handles import Handles
 from fleettrio.daemon.runtime.files.task import FileTask
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
+from fleettrio.daemon.runtime.relaunch import ExitTracker, relaunch_at_start
 from fleettrio.daemon.runtime.relay.service import RelayService
 from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.daemon.runtime.session import Session
@@ -150,7 +151,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         notify_send, notify_recv = trio.open_memory_channel[do.Notify](NOTIFY_CAPACITY)
         steer_send, steer_recv = trio.open_memory_channel[do.Steer](steering.MAX_JOBS)
         stall_detector = StallDetector(stall_limit(config.broker_section.heartbeat_s))
-        token = read_operator_token(config.paths) or ""
+        token, stopping = read_operator_token(config.paths) or "", trio.Event()
         executor = Executor(
             gateway,
             store,
@@ -168,7 +169,6 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         verifier = Verifier(identity.fleet)
         trust = TrustReloader(config, identity, verifier, executor)
         rotator = KeyRotator(config.paths, identity, executor, verifier.opener, trust.reload)
-        stopping = trio.Event()
         _apply_problems(identity, gateway, store)
         bridge = _add_bridge(config, rotator.signer(identity.fleet_id), executor, verifier)
         relay = _relay(config, rotator.signer(identity.fleet_id), executor, verifier, contents.settings, trust)
@@ -185,9 +185,9 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await _start_drift(local, drift_recv, executor)
             sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
             await local.start(watch_session_files, executor)
-            await local.start(_run_agents, watch_recv, executor, environments, token)
+            await local.start(_run_agents, watch_recv, executor, environments, ExitTracker(config, gateway), token)
             local.start_soon(run_steering, steer_recv, executor, config.paths)
-            launcher = _start_launches(local, launch_recv, config, executor, env, token)
+            launches = _start_launches(local, launch_recv, config, executor, env, token)
             _start_store_upkeep(local, store, clock, config)
             local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
@@ -201,7 +201,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 trust,
                 rotator,
                 relay_admin,
-                launcher,
+                launches,
                 notifier,
                 sessions,
                 hooks,
@@ -212,6 +212,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 token,
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
+            local.start_soon(relaunch_at_start, config, env, token)
             await _run_sessions(config, identity, executor, verifier, trust, rotator, relay, stopping)
             log.info("stopping")
             local.cancel_scope.cancel()
@@ -238,10 +239,11 @@ def _start_launches(
     executor: Executor,
     env: Mapping[str, str],
     token: str,
-) -> Launcher:
+) -> LaunchRunner:
     launcher, profiles = Launcher(config.paths, env), {each.name: each for each in config.profiles}
-    nursery.start_soon(_run_launches, actions, LaunchRunner(launcher, profiles, executor, env, token))
-    return launcher
+    launches = LaunchRunner(launcher, profiles, executor, env, token)
+    nursery.start_soon(_run_launches, actions, launches)
+    return launches
 
 
 def _start_store_upkeep(nursery: trio.Nursery, store: Store, clock: SystemClock, config: Config) -> None:
@@ -522,6 +524,7 @@ async def _run_agents(
     watches: trio.MemoryReceiveChannel[do.WatchEntity],
     executor: Executor,
     environments: Environments,
+    exits: ExitTracker,
     operator_token: str,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
@@ -534,6 +537,7 @@ async def _run_agents(
         async with trio.open_nursery() as nursery:
             async for watch in watches:
                 entity = watch.entity
+                nursery.start_soon(exits.track, entity.gid)
                 before = running.get(entity.gid)
                 if before and not before.is_outdated(watch):
                     continue

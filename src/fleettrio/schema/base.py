@@ -43,6 +43,7 @@ class Empty(msgspec.Struct, forbid_unknown_fields=True):
     - `down`: Stop the daemon.
     - `beside`: Return the caller's queued messages and the events since the operator was last active.
     - `metrics`: Return the daemon's Prometheus metrics.
+    - `relaunch.candidates`: List the local agents, and whether each ended with the previous daemon.
     """
 
 

@@ -5,6 +5,7 @@ import shlex
 import pytest
 
 from fleettrio.integrations.harnesses import integration_of
+from fleettrio.integrations.harnesses.resume import Resume
 
 
 @pytest.mark.parametrize(
@@ -25,6 +26,21 @@ from fleettrio.integrations.harnesses import integration_of
 )
 def test_only_listed_options_are_kept_and_others_are_reported_without_values(harness, given, kept, dropped):
     assert integration_of(harness).resume.select(shlex.split(given)) == (kept.split(), dropped.split())
+
+
+def test_short_option_may_have_several_letters():
+    resume = Resume(arguments=(), flags=frozenset({"-nt"}), options=frozenset({"-xt"}))
+    assert resume.select(["-nt", "fix it", "-xt", "bash"]) == (["-nt", "-xt", "bash"], [])
+
+
+def test_profile_keeps_unlisted_options_but_no_prompt():
+    given = ["--port", "4096", "--prompt", "fix it", "--auto", "folder", "--continue"]
+    assert integration_of("opencode").resume.select(given, keeps_unlisted=True) == (["--port", "4096", "--auto"], [])
+
+
+@pytest.mark.parametrize("session", ["", "--auto", "../other", "a b", "*"])
+def test_session_id_that_could_be_an_option_or_path_is_not_resumed(session):
+    assert integration_of("opencode").resume.continuing(session, {}) == ()
 
 
 def test_claude_session_is_saved_once_it_has_a_transcript(tmp_path):

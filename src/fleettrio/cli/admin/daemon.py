@@ -24,6 +24,7 @@ from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, w
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import Paths, make_run_dir, resolve_paths
 from fleettrio.config.settings import load_config
+from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.schema import KEPT_OFF, Empty, Status
@@ -203,7 +204,8 @@ def restart_daemon(*, wait_ready: bool, keep_env: bool = False, with_broker: boo
     if with_broker and find_broker(paths) is None:
         hint = "omit --with-broker, or set one up with `fleettrio up --with-broker`"
         raise ConfigError(["this host has no managed broker"], hint=hint)
-    stop_daemon()
+    if stop_daemon():
+        LaunchRecords(paths).confirm_exit()  # the agents that have just exited were not ended by a shutdown
     if with_broker:
         stop_managed_broker(paths)
     return start_host(paths, wait_ready=wait_ready, keep_env=keep_env)

@@ -131,6 +131,7 @@ def _owned_paths(paths: Paths) -> list[Path]:
         state / "output",
         state / "streams",
         state / "environments",
+        state / "launches",
         paths.run_dir,
     ]
     return list(dict.fromkeys(path for path in candidates if os.path.lexists(path)))

@@ -19,18 +19,21 @@ from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connec
 from fleettrio.cli.common.current_pane import current_pane
 from fleettrio.cli.common.ignored import given_options
 from fleettrio.cli.common.options import not_blank
-from fleettrio.cli.common.output import note, print_json, warn_ignored
+from fleettrio.cli.common.output import note, print_json, warn, warn_ignored
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import Client
-from fleettrio.errors import NO_BROKER, FleetTrioError
+from fleettrio.config.paths import resolve_paths
+from fleettrio.daemon.launch.records import LaunchRecord, LaunchRecords
+from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.integrations.harnesses.launch import Launch, is_utility
+from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-__all__ = ("ensure_daemon", "launch_command")
+__all__ = ("START_TIMEOUT_S", "ensure_daemon", "launch_command")
 
-_START_TIMEOUT_S = 60.0
+START_TIMEOUT_S = 60.0
 
 
 def launch_command(harness: str) -> click.Command:
@@ -97,6 +100,7 @@ def launch_command(harness: str) -> click.Command:
         if request.pane:
             with ensure_daemon() as client:
                 attached = _attach(client, request, program, ("PATH", *integration.transport_variables))
+            _save_record(attached.gid, integration.resume, arguments)
             note(f"{attached.name}@{attached.host} receives messages in this pane")
             return _exec(program, launch, {TOKEN_VARIABLE: attached.token, "FLEETTRIO_NAME": attached.name})
         if here:
@@ -127,6 +131,17 @@ def _attach(client: Client, request: Attach, program: str, variables: Sequence[s
         client.call("detach", Detach(attached.name))
         raise FleetTrioError(f"{program} is not executable", hint="reinstall it")
     return attached
+
+
+def _save_record(gid: str, resume: Resume, arguments: Sequence[str]) -> None:
+    """Save the settings that `relaunch` needs. The agent starts even if that fails."""
+    kept, dropped = resume.select(arguments)
+    env = {name: os.environ[name] for name in ("PATH", *resume.variables) if name in os.environ}
+    record = LaunchRecord(program=os.getpid(), arguments=kept, dropped=dropped, env=env)
+    try:
+        LaunchRecords(resolve_paths(os.environ)).save(gid, record)
+    except ConfigError as error:
+        warn(f"`fleettrio relaunch` will not be able to start this agent: {error}")
 
 
 def _exec(program: str, launch: Launch, identity: dict[str, str]) -> int:
@@ -160,7 +175,7 @@ def _start_in_new_session(
         pane = NewPane(harness, [sys.executable, "-P", "-m", "fleettrio", harness, "--here", *flags, "--", *arguments])
         if not detach:
             return pane.show()
-        agent = pane.wait_attached(client, _START_TIMEOUT_S)
+        agent = pane.wait_attached(client, START_TIMEOUT_S)
     if as_json:
         print_json(agent)
     else:

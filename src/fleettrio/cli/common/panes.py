@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import secrets
 import shutil
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import trio
 
@@ -31,21 +32,20 @@ _TOKEN = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 
 
 class NewPane:
-    """A new tmux pane that runs `argv` with this command's environment. `title` prefixes the session name."""
+    """A new tmux pane that runs `argv` in `cwd` with `env`, by default this command's. `title` prefixes its name."""
 
-    def __init__(self, title: str, argv: Sequence[str]) -> None:
+    def __init__(self, title: str, argv: Sequence[str], *, cwd: str = "", env: Mapping[str, str] = os.environ) -> None:
         if shutil.which("tmux") is None:
             hint = "install tmux, or start the agent in another multiplexer and use `fleettrio attach`"
             raise FleetTrioError("tmux is not installed; it is needed to deliver messages to the agent", hint=hint)
         # The command runs again in the pane, on behalf of the same caller and in the same repository.
-        own = {key: value for key, value in os.environ.items() if key == _TOKEN or key.startswith("GIT_")}
-        env = inheritable(os.environ) | own | {key: os.environ[key] for key in HARNESS_MARKS if key in os.environ}
+        own = {key: value for key, value in env.items() if key == _TOKEN or key.startswith("GIT_")}
+        env = inheritable(env) | own | {key: env[key] for key in HARNESS_MARKS if key in env}
         self._env = env
         self._server = PrivateTmuxServer(server_name(resolve_paths(os.environ)), env, scope_prefix(env))
-        self._pane: Pane = trio.run(self._start, f"{title}-{secrets.token_hex(2)}", argv)
-
-    async def _start(self, name: str, argv: Sequence[str]) -> Pane:
-        return await self._server.start(name, "", argv, os.getcwd(), self._env)
+        name = f"{title}-{secrets.token_hex(2)}"
+        self._pane: Pane = trio.run(self._server.start, name, "", argv, cwd or os.getcwd(), env)
+        self.pid = self._pane.pid
 
     @property
     def attach_command(self) -> str:
@@ -58,12 +58,12 @@ class NewPane:
             self._wait_for_detach(tmux_client)
         code = self._exit_code()
         if code is None:
-            trio.run(self._close_on_exit)
+            self.release()
             note(f"the agent is still running; to reattach: {self.attach_command}")
             return 0
-        if code != 0:
-            self._print_last_lines()
-        trio.run(self._server.end, self._pane)
+        lines = self.close()
+        for line in lines if code != 0 else ():
+            note(line)
         return code
 
     def _exit_code(self) -> int | None:
@@ -104,21 +104,23 @@ class NewPane:
             fleet: Fleet = client.call("list", Empty())
             agent = next((agent for agent in fleet.agents if agent.pid == self._pane.pid), None)
             if agent is not None:
-                trio.run(self._close_on_exit)
+                self.release()
                 return agent
             if trio.run(self._server.exit_code, self._pane.pane) is not None:
-                self._print_last_lines()
-                trio.run(self._server.end, self._pane)
+                for line in self.close():
+                    note(line)
                 raise FleetTrioError("the program exited before attaching as an agent", hint="see its output above")
             time.sleep(_POLL_S)
         raise FleetTrioError(
             f"the agent did not attach within {limit_s:.0f} s", hint=f"inspect the pane: {self.attach_command}"
         )
 
-    def _print_last_lines(self) -> None:
-        for line in trio.run(self._server.last_lines, self._pane.pane, _LAST_LINES):
-            note(line)
+    def close(self) -> tuple[str, ...]:
+        """Close the pane, and return the last lines of its screen."""
+        lines = trio.run(self._server.last_lines, self._pane.pane, _LAST_LINES)
+        trio.run(self._server.end, self._pane)
+        return lines
 
-    async def _close_on_exit(self) -> None:
+    def release(self) -> None:
         """Make the pane close when its program exits."""
-        await self._server.keep_screen(self._pane, keep=False)
+        trio.run(functools.partial(self._server.keep_screen, self._pane, keep=False))

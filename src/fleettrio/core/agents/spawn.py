@@ -12,7 +12,7 @@ Rules:
 3. The agent accepts no messages until it is ready. Its inbox is then opened at the broker, the agent is announced, and
    only then does the requester get the `ready` receipt, so an initial prompt sent straight away can be routed.
 4. An agent that the previous process left `starting` is either adopted, or ended and reported as `crashed-mid-spawn`.
-   No agent is launched twice.
+   No agent is launched twice, unless the operator relaunches one whose program has ended.
 """
 
 from __future__ import annotations
@@ -83,6 +83,10 @@ class Admission:
             return "name", f"an agent named {body.name} already exists on {self._me.host}"
         if invalid := [group for group in body.groups if not is_name(group)]:
             return "group", f"invalid group name {invalid[0]!r}"
+        return self.check_capacity(profile)
+
+    def check_capacity(self, profile: Spawnable) -> tuple[str, str] | None:
+        """Return the reason code and error text if no further agent of this profile may run, otherwise None."""
         if self._count_in_use(profile.name) >= profile.max_agents:
             return (
                 "max",
@@ -142,7 +146,7 @@ class Spawns:
         self._presence = presence
         self._control_server = control_server
         self._standalone = standalone
-        self._admission = Admission(me, roster, self.profiles, self.rows, grants)
+        self.admission = Admission(me, roster, self.profiles, self.rows, grants)
         self._set_depth = set_depth
         self._seen = seen
         self._unannounced: set[Gid] = set()
@@ -186,13 +190,13 @@ class Spawns:
         spawn_id = Gid(envelope.spawn_id or "")
         if derive_gid(self._me.fleet_id, self._me.host, body.salt) != spawn_id:
             raise Refused("wrong-host", "the spawn id does not match the gid derived from its salt on this host")
-        if not self._admission.is_authorised(envelope.host, body.profile):
+        if not self.admission.is_authorised(envelope.host, body.profile):
             raise Refused("not-authorised", f"{envelope.host} was not granted spawn:{body.profile}"[:200])
         if known := self.rows.get(spawn_id):
             return self._answer_known(known, envelope, row, now)
         if self._roster.knows(spawn_id) or spawn_id in (self._me.gid, self._me.human):
             raise Refused("conflict", "the spawn id is the gid of another agent")
-        if problem := self._admission.check(body, envelope):
+        if problem := self.admission.check(body, envelope):
             return self._control_server.finish(
                 row, now, InboxState.FAILED, reason=_REASON_PREFIX + problem[0], detail=problem[1]
             )
@@ -227,7 +231,7 @@ class Spawns:
         )
         entity = Entity(
             gid=spawn_id,
-            name=body.name or self._admission.free_name(profile.name),
+            name=body.name or self.admission.free_name(profile.name),
             salt=body.salt,
             role=profile.role,
             takes="push",
@@ -246,6 +250,8 @@ class Spawns:
     # --- launcher events
 
     def _launched(self, event: Launched, now: Now) -> list[Action]:
+        if self.needs_adoption(event.spawn_id):  # relaunched; attaching it records its location
+            return self._change(event.spawn_id, now, started=event.started)
         entity = self._roster.starting.get(event.spawn_id)
         if entity is None or self.rows[event.spawn_id].state is not SpawnState.STARTING:
             return []  # stopped in the meantime; the launcher finds the process by its spawn id and ends it

@@ -35,7 +35,7 @@ from fleettrio.wire.bodies import StopBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("KEEPS_RUNNING", "NOT_STOPPED", "TRANSPORT_DETAILS", "Stops")
+__all__ = ("KEEPS_RUNNING", "NOT_STOPPED", "STOPPED", "TRANSPORT_DETAILS", "Stops")
 
 GONE = "recipient-gone"
 STOPPED = "stopped"

@@ -26,6 +26,7 @@ from fleettrio.daemon.api.admin.status import StatusMethods
 from fleettrio.daemon.api.agents.attach import AttachMethods
 from fleettrio.daemon.api.agents.claims import ClaimMethods
 from fleettrio.daemon.api.agents.prune import PruneMethods
+from fleettrio.daemon.api.agents.relaunch import RelaunchMethods
 from fleettrio.daemon.api.agents.spawn import SpawnMethods
 from fleettrio.daemon.api.auth.callers import CallerRules, TokenUse, hash_token
 from fleettrio.daemon.api.auth.processes import read_process
@@ -39,9 +40,10 @@ from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.server.listener import Connection, serve
 from fleettrio.daemon.api.server.sessions import Sessions
-from fleettrio.daemon.launch.launcher import Launcher
+from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.rotation import KeyRotator
+from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.daemon.store.former_gids import FormerGids
 from fleettrio.ids import Gid
@@ -57,7 +59,7 @@ async def run_local_socket(
     trust: TrustReloader,
     rotator: KeyRotator,
     relay: RelayAdmin | None,
-    launcher: Launcher,
+    launches: LaunchRunner,
     notifier: Notifier,
     sessions: Sessions,
     hooks: HookMethods,
@@ -77,6 +79,7 @@ async def run_local_socket(
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
     attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
     activity = ActivityMethods(executor, traffic)
+    relaunch = RelaunchMethods(executor, launches, LaunchRecords(config.paths))
     handlers = (
         messages,
         files,
@@ -91,7 +94,8 @@ async def run_local_socket(
         AskMethods(executor, messages),
         SpawnMethods(executor),
         messages.steering,
-        PruneMethods(executor, launcher),
+        PruneMethods(executor, launches.launcher),
+        relaunch,
         DeadLetterMethods(executor, trust),
         PauseMethods(executor),
         OverviewMethods(executor),
@@ -102,6 +106,7 @@ async def run_local_socket(
     )
     methods = {name: method for handler in handlers for name, method in handler.methods().items()}
     methods["pull"] = attach.reviving(methods["pull"])
+    methods["detach"] = relaunch.unmarking(methods["detach"])
     methods["send_many"] = activity.noting_batches(methods["send_many"])
 
     async def on_disconnect(connection: Connection) -> None:

@@ -30,8 +30,9 @@ from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.herdr import HerdrRuntime
 from fleettrio.daemon.launch.ready import is_listening, until_ready
 from fleettrio.daemon.launch.sandbox import agent_command
-from fleettrio.daemon.launch.worktree import make_worktree, remove_worktree
+from fleettrio.daemon.launch.worktree import Worktree, find_worktree, make_worktree, remove_worktree
 from fleettrio.ids import Gid
+from fleettrio.integrations.harnesses import find_integration
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
@@ -129,20 +130,62 @@ class Launcher:
 
         On failure, cleans up and raises `LaunchError`. After cancellation, call `end` with the spawn id to clean up.
         """
-        profile = spec.profile
-        folder = await trio.to_thread.run_sync(resolve_cwd, spec.cwd or profile.cwd, profile.roots)
-        env = self._environment(spec)
-        if profile.runtime != "herdr":  # herdr locates the program itself
-            _check_program(profile, folder, env)
-        if profile.ready == "port" and await is_listening(profile.port):
-            raise LaunchError("command", f"port {profile.port} is already in use by another program")
+        folder = await trio.to_thread.run_sync(resolve_cwd, spec.cwd or spec.profile.cwd, spec.profile.roots)
+        await self._check(spec, folder)
         name = session_name(spec.spawn_id, spec.name)
         created = await make_worktree(folder, self._worktrees, name, self._env) if spec.worktree else None
+        try:
+            return await self._start(spec, folder, created)
+        except LaunchError:
+            await self.end(spec.spawn_id, worktree=str(created.path) if created else "")
+            raise
+
+    async def relaunch(self, spec: LaunchSpec, before: Launched, *, dry_run: bool = False) -> Launched:
+        """Start an agent again in its directory, as `launch` does. Its worktree is never removed.
+
+        After a failure or cancellation, call `terminate` to clean up. A dry run only checks, and returns `before`.
+        """
+        if spec.profile.runtime != before.transport:
+            raise LaunchError("runtime", f"the runtime of profile {spec.profile.name} is no longer {before.transport}")
+        roots = [before.worktree] if before.worktree else spec.profile.roots
+        if not await trio.Path(before.cwd).is_dir():
+            raise LaunchError("cwd", f"its directory {before.cwd} does not exist")
+        folder = await trio.to_thread.run_sync(resolve_cwd, before.cwd, roots)
+        worktree = find_worktree(Path(before.worktree), folder) if before.worktree else None
+        await self._check(spec, folder)
+        if dry_run:
+            return before
+        await self.terminate(spec.spawn_id, before)  # its pane may remain
+        return await self._start(spec, folder, worktree)
+
+    def resuming(self, spec: LaunchSpec, session: str) -> tuple[LaunchSpec, bool]:
+        """Make the command continue `session` and drop its initial prompt. Also return whether it continues it.
+
+        A command in which the harness's name is not a word of its own stays as it is. Blocks briefly.
+        """
+        profile, integration = spec.profile, find_integration(spec.profile.harness)
+        programs = [os.path.basename(word) for word in profile.command]
+        if integration is None or profile.harness not in programs:
+            return spec, False
+        after = programs.index(profile.harness) + 1
+        continuing = integration.resume.continuing(session, self._environment(spec))
+        kept, _ = integration.resume.select(profile.command[after:], keeps_unlisted=True)
+        profile = msgspec.structs.replace(profile, command=(*profile.command[:after], *continuing, *kept))
+        return msgspec.structs.replace(spec, profile=profile), bool(continuing)
+
+    async def _check(self, spec: LaunchSpec, folder: Path) -> None:
+        profile = spec.profile
+        if profile.runtime != "herdr":  # herdr locates the program itself
+            _check_program(profile, folder, self._environment(spec))
+        if profile.ready == "port" and await is_listening(profile.port):
+            raise LaunchError("command", f"port {profile.port} is already in use by another program")
+
+    async def _start(self, spec: LaunchSpec, folder: Path, created: Worktree | None) -> Launched:
+        profile, env, name = spec.profile, self._environment(spec), session_name(spec.spawn_id, spec.name)
         cwd, worktree = (str(created.cwd), str(created.path)) if created else (str(folder), "")
         try:
             argv = await trio.to_thread.run_sync(agent_command, profile, Path(cwd), created, self._paths, self._env)
         except OSError as error:
-            await self.end(spec.spawn_id, worktree=worktree)
             raise LaunchError("runtime", f"cannot prepare the sandbox: {error}") from error
         if profile.runtime == "process":
             return Launched(transport="process", target=_command_line(profile, argv), cwd=cwd, worktree=worktree)
@@ -153,7 +196,6 @@ class Launcher:
         try:
             pane = await self._tmux.start(name, spec.spawn_id, argv, cwd, env)
         except TmuxError as error:
-            await self.end(spec.spawn_id, worktree=worktree)
             raise LaunchError("runtime", str(error)) from error
         process = process_of(pane.pid)
         if process is None:
@@ -194,6 +236,12 @@ class Launcher:
 
         This is idempotent. After cancellation the agent may still be running; call `end` again.
         """
+        await self.terminate(spawn_id, recorded)
+        folder = Path(worktree) if worktree else self._worktree_of(spawn_id)
+        return await self.drop_worktree(folder) if folder is not None else ""
+
+    async def terminate(self, spawn_id: Gid, recorded: Launched | None) -> None:
+        """Stop the agent as `end` does, but keep its worktree."""
         pane = await self._tmux.find(spawn_id)
         if pane is not None:
             await self.end_pane(pane)
@@ -201,8 +249,6 @@ class Launcher:
             await self._herdr.end(_suffix(spawn_id))
         elif recorded.transport == "herdr":
             await self._herdr.end(_suffix(spawn_id), recorded.target, Process(recorded.pid, recorded.started))
-        folder = Path(worktree) if worktree else self._worktree_of(spawn_id)
-        return await self.drop_worktree(folder) if folder is not None else ""
 
     async def running(self) -> dict[Gid, Pane]:
         """Return the agent panes of the private tmux server, keyed by spawn id."""
@@ -227,11 +273,7 @@ class Launcher:
     async def _launch_in_herdr(
         self, spec: LaunchSpec, name: str, env: Mapping[str, str], cwd: str, worktree: str
     ) -> Launched:
-        try:
-            pane = await self._herdr.start(name, spec.profile, cwd, env)
-        except LaunchError:
-            await self.end(spec.spawn_id, worktree=worktree)
-            raise
+        pane = await self._herdr.start(name, spec.profile, cwd, env)
         process = process_of(pane.pid) or Process(pane.pid, 0)
         return Launched(
             transport="herdr",

@@ -32,7 +32,7 @@ from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import Checkout, linked_git_dir, read_link, unsaved_work
 from fleettrio.daemon.launch.errors import LaunchError
 
-__all__ = ("Worktree", "make_worktree", "remove_worktree")
+__all__ = ("Worktree", "find_worktree", "make_worktree", "remove_worktree")
 
 LIMIT_S = 60.0
 """Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""
@@ -75,6 +75,14 @@ def _trusted_git_dir(path: Path) -> Path | None:
     """Return the git directory of an agent's worktree, or None if the link to it has been changed."""
     git_dir, record = linked_git_dir(path), _record_of(path)
     return git_dir if not record.exists() or read_link(record) == git_dir else None
+
+
+def find_worktree(path: Path, cwd: Path) -> Worktree:
+    """Return an agent's existing worktree. Raises `LaunchError` if its link to the repository cannot be trusted."""
+    git_dir = _trusted_git_dir(path)
+    if git_dir is None:
+        raise LaunchError("worktree", f"{path} is no longer linked to the repository that it was created from")
+    return Worktree(path, BRANCH_PREFIX + path.name, cwd, git_dir)
 
 
 # --- creation

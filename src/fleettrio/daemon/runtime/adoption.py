@@ -29,8 +29,8 @@ from fleettrio.ids import FleetId, Gid
 
 __all__ = ("adopt_identity", "remove_former_inboxes")
 
-_FOLDERS = ("environments", "output", "streams")
-"""The directories of `transports` whose entries have names that start with a gid."""
+_FOLDERS = ("environments", "launches", "output", "streams")
+"""The state directories whose entries have names that start with a gid."""
 
 log = get_logger("adoption")
 

@@ -15,6 +15,8 @@ import msgspec
 __all__ = ("Resume",)
 
 _OPTION = re.compile(r"(--[A-Za-z][\w-]*)(?:=(.*))?|(-[A-Za-z])=?(.+)?", re.DOTALL)
+_SESSION = re.compile(r"\w[\w.-]*", re.ASCII)
+"""An agent reports its own session id, which must therefore never be taken for an option or a path."""
 
 
 class Resume(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,8 +37,16 @@ class Resume(msgspec.Struct, frozen=True, kw_only=True):
     is_saved: Callable[[str, Mapping[str, str]], bool] | None = None
     """Return whether the harness, with this environment, has saved a session. None if it can resume every known id."""
 
-    def select(self, arguments: Sequence[str]) -> tuple[list[str], list[str]]:
-        """Return the arguments to keep, and the names of the options that are dropped."""
+    def continuing(self, session: str, env: Mapping[str, str]) -> tuple[str, ...]:
+        """Return the arguments that continue `session`, or none if the harness cannot resume it."""
+        is_resumable = _SESSION.fullmatch(session) and (self.is_saved is None or self.is_saved(session, env))
+        return (*self.arguments, session) if is_resumable else ()
+
+    def select(self, arguments: Sequence[str], *, keeps_unlisted: bool = False) -> tuple[list[str], list[str]]:
+        """Return the arguments to keep, and the names of the options that are dropped.
+
+        `keeps_unlisted` is for a command that need not be saved. Unlisted options are then kept with up to one value.
+        """
         given = list(itertools.takewhile(lambda arg: arg != "--", arguments))
         kept: list[str] = []
         dropped: list[str] = []
@@ -44,15 +54,19 @@ class Resume(msgspec.Struct, frozen=True, kw_only=True):
             if (match := _OPTION.fullmatch(arg)) is None:
                 continue
             name, value = match[1] or match[3], match[2] if match[1] else match[4]
+            if any(arg in names for names in (self.flags, self.options, self.lists, self.selectors)):
+                name, value = arg, None  # a short option may have several letters
             rest = given[index + 1 :] if value is None else []
             values = list(itertools.takewhile(lambda later: not later.startswith("-"), rest))
             key = (value or "".join(values[:1])).partition("=")[0]
+            if name in self.selectors:
+                continue
             if name in self.flags:
                 kept.append(arg)
             elif name in self.lists:
                 kept += [arg, *values]
-            elif name in self.options or f"{name} {key}" in self.options:
+            elif keeps_unlisted or name in self.options or f"{name} {key}" in self.options:
                 kept += [arg, *values[:1]]
-            elif name not in self.selectors and name not in dropped:
+            elif name not in dropped:
                 dropped.append(name)
         return kept, dropped

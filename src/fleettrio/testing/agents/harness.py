@@ -1,7 +1,7 @@
 """A fake Claude Code or Codex: `python -m fleettrio.testing.agents.harness claude --log FILE [options]`.
 
-It has an input box, hooks, a session file and a transcript. It honours the real programs' `--settings`, `--session-id`
-and `-c` options and ignores the rest. A turn lasts `--work` seconds or, with `--hold`, until SIGUSR2.
+It has an input box, hooks, a session file and a transcript. It honours the real programs' `--settings`, `--session-id`,
+`--resume`, `resume` and `-c` and ignores the rest. A turn lasts `--work` seconds or, with `--hold`, until SIGUSR2.
 
 SIGUSR1 opens a permission prompt, SIGUSR2 approves the prompt or ends the turn, and SIGVTALRM calls a tool. `/clear`,
 `/quit` and Codex's `/stop` are commands, Escape interrupts, and Up moves a queued prompt back into the input box.
@@ -91,10 +91,12 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--lose", default="", metavar="EVENT", help="discard the output of this event's hooks")
     parser.add_argument("--more", type=_json, default={}, help="JSON object of extra fields for every hook's input")
     parser.add_argument("--settings", action="append", default=[])
-    parser.add_argument("--session-id", default="")
+    parser.add_argument("--session-id", "--resume", default="")
     parser.add_argument("-c", "--config", action="append", default=[])
     arguments = [*sys.argv[1:2], *shlex.split(os.environ.get("STANDIN_OPTIONS", "")), *sys.argv[2:]]
-    options, _ = parser.parse_known_args(arguments)
+    options, others = parser.parse_known_args(arguments)
+    if "resume" in others[:-1]:
+        options.session_id = others[others.index("resume") + 1]
     options.prompt = []
     options.paste, options.mode, options.swallow_as = True, "idle", "nothing"
     options.dialog_on_paste = False

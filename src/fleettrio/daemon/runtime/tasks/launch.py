@@ -6,7 +6,8 @@ cancels a start in progress and waits for it to finish.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Iterator, Mapping
 
 import msgspec
 import trio
@@ -14,10 +15,11 @@ import trio
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.config.profiles import Profile
 from fleettrio.core.agents.spawn import CRASHED
-from fleettrio.core.agents.stop import NOT_STOPPED
+from fleettrio.core.agents.stop import NOT_STOPPED, STOPPED
 from fleettrio.core.model.actions import EndAgent, Launch
 from fleettrio.core.model.events import Adopted, AgentEnded, SpawnFailed, SpawnReady
 from fleettrio.core.model.events import Launched as LaunchedEvent
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import Entity, SpawnRow, SpawnState
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.launcher import Launched, Launcher, LaunchSpec
@@ -32,6 +34,7 @@ from fleettrio.transports.worker_token import worker_token
 
 __all__ = ("LaunchRunner", "describe_failure", "describe_removal")
 
+CLEAN_UP_S = 15.0
 MAX_DETAIL = 900
 """The maximum length of a failure's detail, in characters. A receipt can carry 1,024."""
 
@@ -49,7 +52,7 @@ class LaunchRunner:
         env: Mapping[str, str],
         operator_token: str,
     ) -> None:
-        self._launcher = launcher
+        self.launcher = launcher
         self._profiles = profiles
         self._executor = executor
         self._env = env
@@ -65,17 +68,72 @@ class LaunchRunner:
             with isolated("stop", action.row.spawn_id):
                 await self._end(action.row)
             return
+        with self._stoppable(action.row.spawn_id), isolated("spawn", action.entity.name):
+            with isolated("spawn", action.entity.name) as outcome:
+                await self._launch(action)
+            if outcome.error and action.row.state is not SpawnState.READY:
+                await self._give_up(action.row, LaunchError("runtime", outcome.error))
+
+    def is_starting(self, gid: Gid) -> bool:
+        return gid in self._starting
+
+    @contextlib.contextmanager
+    def _stoppable(self, gid: Gid) -> Iterator[None]:
+        """Register the block as a start, which a stop cancels and waits for."""
         scope, finished = trio.CancelScope(), trio.Event()
-        self._starting[action.row.spawn_id] = scope, finished
+        self._starting[gid] = scope, finished
         try:
-            with scope, isolated("spawn", action.entity.name):
-                with isolated("spawn", action.entity.name) as outcome:
-                    await self._launch(action)
-                if outcome.error and action.row.state is not SpawnState.READY:
-                    await self._give_up(action.row, LaunchError("runtime", outcome.error))
+            with scope:
+                yield
         finally:
-            del self._starting[action.row.spawn_id]
+            del self._starting[gid]
             finished.set()
+
+    # --- relaunching
+
+    async def respawn(self, entity: Entity, *, fresh: bool, dry_run: bool) -> bool:
+        """Start an agent whose program has ended, and return whether it continues its conversation.
+
+        On `LaunchError` or cancellation, the agent stays away and keeps its inbox and worktree.
+        """
+        spawns = self._executor.gateway.spawns
+        row = spawns.rows[entity.gid]
+        profile = self._profile(row)
+        if entity.status == "away" and (problem := spawns.admission.check_capacity(spawns.profiles[row.profile])):
+            raise LaunchError(*problem)
+        token = worker_token(self._operator_token, entity, started=True)
+        spec = LaunchSpec(spawn_id=self._started_as(row), name=entity.name, profile=profile, token=token)
+        spec, is_resumed = self.launcher.resuming(spec, "" if fresh else entity.session)
+        with self._stoppable(entity.gid):
+            if dry_run:
+                await self.launcher.relaunch(spec, _recorded_launch(row, entity), dry_run=True)
+            else:
+                await self._respawn(row, entity, spec, entity.session if is_resumed else "")
+            return is_resumed
+        raise LaunchError(STOPPED, "it was stopped meanwhile")
+
+    async def _respawn(self, row: SpawnRow, entity: Entity, spec: LaunchSpec, session: str) -> None:
+        """Keep the agent detached until it is ready, so that nothing is delivered to it earlier."""
+        executor, launched, is_attached = self._executor, _recorded_launch(row, entity), False
+        await executor.handle(DetachRequested(call := executor.calls.new(), entity.gid, forget=False))
+        await executor.calls.result(call)
+        executor.permissions.forget(entity.gid)
+        executor.agent_states.forget(entity.gid)
+        try:
+            launched = await self.launcher.relaunch(spec, launched)
+            entity = msgspec.structs.replace(entity, target=launched.target, tty=launched.tty, pid=launched.pid)
+            await self._until_ready(row, entity, spec.profile)
+            now = executor.clock.now().wall
+            entity = msgspec.structs.replace(
+                entity, status="idle", since=now, shown=False, wakes=True, session=session, api=""
+            )
+            is_attached, call = True, executor.calls.new()
+            await executor.handle(_launched_event(entity.gid, launched), AttachRequested(call, entity))
+            await executor.calls.result(call)
+        finally:
+            if not is_attached:
+                with trio.CancelScope(shield=True, deadline=trio.current_time() + CLEAN_UP_S):
+                    await self.launcher.terminate(spec.spawn_id, launched)
 
     # --- starting
 
@@ -86,7 +144,7 @@ class LaunchRunner:
         failpoint("P2-acked")
         try:
             if row.state is SpawnState.READY:
-                alive = await self._launcher.adopt(_recorded_launch(row, action.entity))
+                alive = await self.launcher.adopt(_recorded_launch(row, action.entity))
                 await self._executor.handle(Adopted(gid, alive))
                 return
             profile = self._profile(row)
@@ -102,7 +160,7 @@ class LaunchRunner:
         failpoint("P4-ready")
 
     async def _start(self, row: SpawnRow, entity: Entity, profile: Profile) -> Entity:
-        launched = await self._launcher.launch(
+        launched = await self.launcher.launch(
             LaunchSpec(
                 spawn_id=row.spawn_id,
                 name=entity.name,
@@ -113,22 +171,12 @@ class LaunchRunner:
             )
         )
         failpoint("P3-launched")
-        await self._executor.handle(
-            LaunchedEvent(
-                spawn_id=row.spawn_id,
-                target=launched.target,
-                cwd=launched.cwd,
-                tree=launched.worktree,
-                tty=launched.tty,
-                pid=launched.pid,
-                started=launched.started,
-            )
-        )
+        await self._executor.handle(_launched_event(row.spawn_id, launched))
         return msgspec.structs.replace(entity, target=launched.target, cwd=launched.cwd, pid=launched.pid)
 
     async def _resume(self, row: SpawnRow, entity: Entity) -> Entity:
         """Resume a start that an earlier daemon began, if it was fully recorded and the same process still runs."""
-        if entity.target and await self._launcher.adopt(_recorded_launch(row, entity)):
+        if entity.target and await self.launcher.adopt(_recorded_launch(row, entity)):
             return entity
         raise LaunchError(CRASHED, "the daemon stopped while the agent was starting")
 
@@ -144,7 +192,7 @@ class LaunchRunner:
             return entity.gid in seen or state not in (AgentState.UNKNOWN, AgentState.GONE)
 
         try:
-            await self._launcher.until_ready(profile, _recorded_launch(row, entity), has_state)
+            await self.launcher.until_ready(profile, _recorded_launch(row, entity), has_state)
         finally:
             seen.discard(entity.gid)
             await transport.close()
@@ -181,13 +229,28 @@ class LaunchRunner:
         note, may_be_running = "", False
         with isolated("stop", row.spawn_id) as outcome:
             try:
-                started_as = self._executor.store.former_gids.all_of(row.spawn_id)[0]  # which marks its pane
-                note = await self._launcher.end(started_as, worktree=row.tree, recorded=recorded)
+                note = await self.launcher.end(self._started_as(row), worktree=row.tree, recorded=recorded)
             except (FleetTrioError, OSError) as error:
                 log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
                 note = f"the agent's program could not be stopped: {error}"
                 may_be_running = isinstance(error, LaunchError) and error.reason == NOT_STOPPED
         return AgentEnded(row.spawn_id, outcome.error or describe_removal(note), may_be_running)
+
+    def _started_as(self, row: SpawnRow) -> Gid:
+        """Return the agent's first gid, which marks its pane."""
+        return self._executor.store.former_gids.all_of(row.spawn_id)[0]
+
+
+def _launched_event(spawn_id: Gid, launched: Launched) -> LaunchedEvent:
+    return LaunchedEvent(
+        spawn_id=spawn_id,
+        target=launched.target,
+        cwd=launched.cwd,
+        tree=launched.worktree,
+        tty=launched.tty,
+        pid=launched.pid,
+        started=launched.started,
+    )
 
 
 def _recorded_launch(row: SpawnRow, entity: Entity) -> Launched:

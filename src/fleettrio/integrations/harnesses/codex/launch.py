@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Mapping
+from pathlib import Path
 
+from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.harnesses.codex import configuration
 from fleettrio.integrations.harnesses.launch import UUID, Launch
 from fleettrio.integrations.harnesses.resume import Resume
@@ -17,6 +19,13 @@ UTILITIES = frozenset(
     | {"queue", "remote-control", "sandbox", "unarchive", "update"}
 )
 _KEPT_SETTINGS = ("approval_policy", "model", "model_provider", "model_reasoning_effort", "sandbox_mode")
+
+
+def _is_saved(session: str, env: Mapping[str, str]) -> bool:
+    folder = Path(env.get("CODEX_HOME") or home_of(env) / ".codex")
+    return any(folder.glob(f"sessions/**/*{session}*"))
+
+
 RESUME = Resume(
     arguments=("resume",),
     flags=frozenset(
@@ -30,6 +39,7 @@ RESUME = Resume(
     ),
     selectors=frozenset({"--all", "--image", "-i", "--last"}),
     variables=("CODEX_HOME",),
+    is_saved=_is_saved,
 )
 _HELP_S = 15.0
 

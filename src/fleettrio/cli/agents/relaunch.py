@@ -1,0 +1,182 @@
+"""`fleettrio relaunch`: start agents again after a reboot, with their conversations.
+
+The daemon starts spawned agents. The others start as with `fleettrio HARNESS --detach`, in this command's environment,
+because their API keys were not saved.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import time
+
+import click
+
+from fleettrio._util.files import locked
+from fleettrio.cli.agents.start import START_TIMEOUT_S, ensure_daemon
+from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect, try_connect
+from fleettrio.cli.common.options import json_option
+from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, print_json
+from fleettrio.cli.common.panes import NewPane
+from fleettrio.client.connection import Client
+from fleettrio.config.paths import resolve_paths
+from fleettrio.config.settings import load_config
+from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.launch.records import LaunchRecord, LaunchRecords
+from fleettrio.errors import FAILED, ConfigError, FleetTrioError
+from fleettrio.integrations.harnesses import HARNESSES, integration_of
+from fleettrio.schema import Empty
+from fleettrio.schema.relaunch import Candidate, Candidates, Relaunched, RelaunchReport, Respawn
+from fleettrio.transports.text.sanitise import one_line
+
+__all__ = ("relaunch",)
+
+_POLL_S = 0.1
+_MAX_DETAIL = 900
+_OUTCOMES = {
+    "resumed": ("resumed its conversation", "would resume its conversation"),
+    "fresh": ("started with a new conversation", "would start with a new conversation"),
+    "running": ("is already running", "is already running"),
+}
+"""The text for each outcome, without and with `--dry-run`."""
+
+
+@click.command(epilog="\b\nExamples:\n  fleettrio relaunch\n  fleettrio relaunch --dry-run\n  fleettrio relaunch lead")
+@click.argument("names", nargs=-1, metavar="[NAME]...")
+@click.option("--dry-run", is_flag=True, help="Show what would be started.")
+@click.option("--fresh", is_flag=True, help="Start new conversations instead of resuming the earlier ones.")
+@json_option
+def relaunch(names: tuple[str, ...], dry_run: bool, fresh: bool, as_json: bool) -> int:
+    """Start agents again after a reboot, with their conversations.
+
+    Without names, starts the agents that were running when the host went down. With names, also starts agents that have
+    exited. They start in the background, one at a time, and keep their ids and inboxes. Initial prompts and interrupted
+    tasks are not repeated. Exits with 3 if an agent cannot be started.
+    """
+    records, results = LaunchRecords(resolve_paths(os.environ)), []
+    with _connect(dry_run=dry_run) as client:
+        chosen = _choose(_candidates(client), names, client.welcome.host)
+        for name in chosen:
+            with ProgressLine() as line, locked(records.folder):  # two commands must not start the same agent
+                line.show(f"starting {name}")
+                if (agent := _candidates(client).get(name)) is None:
+                    continue
+                results.append(_relaunch(client, agent, records, fresh=fresh, dry_run=dry_run))
+            if not as_json:
+                _print_result(results[-1], dry_run=dry_run)
+        if as_json:
+            print_json(RelaunchReport(results))
+        else:
+            _print_advice(client, results)
+    return FAILED if any(result.outcome == "failed" for result in results) else 0
+
+
+def _connect(*, dry_run: bool) -> Client:
+    """Connect to the daemon, and start it if necessary, unless that would relaunch the agents during a dry run."""
+    if client := try_connect():
+        return client
+    return connect() if dry_run and load_config(os.environ).relaunch.at_start else ensure_daemon()
+
+
+def _candidates(client: Client) -> dict[str, Candidate]:
+    found: Candidates = client.call("relaunch.candidates", Empty())
+    return {agent.name: agent for agent in found.agents}
+
+
+def _choose(agents: dict[str, Candidate], names: tuple[str, ...], host: str) -> list[str]:
+    if not names:
+        return [agent.name for agent in agents.values() if agent.state == "lost"]
+    chosen = list(dict.fromkeys(name.removesuffix(f"@{host}") for name in names))
+    if unknown := [name for name in chosen if name not in agents]:
+        hint = f"run the command on the agent's host; this host has {', '.join(agents) or 'no agents'}"
+        raise FleetTrioError(f"there is no agent {unknown[0]!r} on {host}", hint=hint)
+    return chosen
+
+
+def _relaunch(client: Client, agent: Candidate, records: LaunchRecords, *, fresh: bool, dry_run: bool) -> Relaunched:
+    if agent.state in ("running", "starting"):
+        return Relaunched(agent.name, "running")
+    if agent.is_spawned:
+        result: Relaunched = client.call("relaunch.respawn", Respawn(agent.name, fresh, dry_run))
+        return result
+    try:
+        record = _record(agent, records)
+        env = _environment(agent, record)
+        resuming = () if fresh else integration_of(agent.harness).resume.continuing(agent.session, env)
+        if not dry_run:
+            _start(client, agent, [*resuming, *record.arguments], env)
+    except FleetTrioError as error:
+        reason = error.reason if isinstance(error, LaunchError) else "runtime"
+        detail = "; ".join(filter(None, (str(error), error.hint)))
+        return Relaunched(agent.name, "failed", reason, one_line(detail.encode(errors="replace"), _MAX_DETAIL))
+    return Relaunched(agent.name, "resumed" if resuming else "fresh", dropped=record.dropped)
+
+
+def _record(agent: Candidate, records: LaunchRecords) -> LaunchRecord:
+    if agent.harness not in HARNESSES:
+        raise LaunchError("record", "it was not started by fleettrio; start its program and attach it again")
+    try:
+        record = records.load(agent.gid)
+        if record is not None and record.program == agent.program:
+            return record
+        problem = "it has no launch record, because it was attached or started by an earlier release"
+    except ConfigError as error:
+        problem = str(error)
+    resuming = " ".join(integration_of(agent.harness).resume.continuing(agent.session, os.environ))
+    command = f"fleettrio {agent.harness} --name {agent.name}{f' -- {resuming}' if resuming else ''}"
+    raise LaunchError("record", f"{problem}; in {agent.cwd}, run `{command}` with your options")
+
+
+def _environment(agent: Candidate, record: LaunchRecord) -> dict[str, str]:
+    """Return the agent's environment, after checking that its directory and its program exist."""
+    integration = integration_of(agent.harness)
+    replaced = (*integration.resume.variables, TOKEN_VARIABLE)  # the pane's terminal identifies the operator
+    env = {name: value for name, value in os.environ.items() if name not in replaced} | record.env
+    folders = (
+        folder for path in (env.get("PATH"), os.environ.get("PATH")) if path for folder in path.split(os.pathsep)
+    )
+    env["PATH"] = os.pathsep.join(dict.fromkeys(folders))
+    if not os.path.isdir(agent.cwd):
+        raise LaunchError("cwd", f"its directory {agent.cwd} does not exist")
+    if shutil.which(agent.harness, path=env["PATH"]) is None:
+        raise LaunchError("command", f"{agent.harness} is not on PATH; install it: {integration.install}")
+    return env
+
+
+def _start(client: Client, agent: Candidate, arguments: list[str], env: dict[str, str]) -> None:
+    """Start the agent and wait until it is up, because simultaneous starts can invalidate a shared login."""
+    command = [sys.executable, "-P", "-m", "fleettrio", agent.harness, "--here", "--name", agent.name, "--", *arguments]
+    pane = NewPane(agent.harness, command, cwd=agent.cwd, env=env)
+    deadline = time.monotonic() + START_TIMEOUT_S
+    while not pane.has_exited:
+        now = _candidates(client).get(agent.name, agent)
+        is_late = time.monotonic() > deadline
+        if now.program == pane.pid and (now.state == "running" or is_late):  # its screen may not be recognised
+            return pane.release()
+        if is_late:
+            raise LaunchError("limit", f"it did not attach in time; inspect the pane: {pane.attach_command}")
+        time.sleep(_POLL_S)
+    raise LaunchError("died", f"it exited while starting; screen output: {' / '.join(pane.close())}")
+
+
+def _print_result(result: Relaunched, *, dry_run: bool) -> None:
+    if result.outcome == "failed":
+        return print_error(f"cannot relaunch {result.name}: {result.detail}")
+    dropped = f", without {' '.join(result.dropped)}" if result.dropped else ""
+    return echo(f"{result.name} {_OUTCOMES[result.outcome][dry_run]}{dropped}")
+
+
+def _print_advice(client: Client, results: list[Relaunched]) -> None:
+    if not results:
+        echo("there are no agents to relaunch")
+        away = [
+            one.name for one in _candidates(client).values() if one.state == "away" and one.program | one.is_spawned
+        ]
+        if away:
+            note(f"to start an agent that has exited, name it: {', '.join(away)}")
+    elif failed := [result.name for result in results if result.outcome == "failed"]:
+        note(
+            f"hint: try again with `fleettrio relaunch {' '.join(failed)}`, adding --fresh if a conversation cannot be "
+            "resumed; `fleettrio detach NAME` leaves an agent away"
+        )

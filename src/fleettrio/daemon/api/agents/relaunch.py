@@ -1,0 +1,88 @@
+"""The methods behind `fleettrio relaunch`. That command starts the agents that were not spawned by itself."""
+
+from __future__ import annotations
+
+from fleettrio import schema
+from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.launch.records import LaunchRecords
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.relaunch import is_spawned, process_of_agent
+from fleettrio.daemon.runtime.tasks.launch import LaunchRunner, describe_failure
+from fleettrio.errors import FAILED
+from fleettrio.schema.relaunch import Candidate, Candidates, Relaunched, Respawn
+
+__all__ = ("RelaunchMethods",)
+
+
+class RelaunchMethods:
+    """The handlers for `relaunch.*`. Only the operator may call them."""
+
+    def __init__(self, executor: Executor, launches: LaunchRunner, records: LaunchRecords) -> None:
+        self._gateway = executor.gateway
+        self._launches = launches
+        self._records = records
+
+    def methods(self) -> dict[str, Handler]:
+        return {"relaunch.candidates": self.candidates, "relaunch.respawn": self.respawn}
+
+    async def candidates(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> Candidates:
+        _require_operator(caller)
+        roster, human = self._gateway.roster, self._gateway.settings.me.human
+        entities = (entity for entity in (*roster.entities.values(), *roster.starting.values()) if entity.gid != human)
+        return Candidates([self._candidate(entity) for entity in sorted(entities, key=lambda entity: entity.name)])
+
+    async def respawn(self, params: Respawn, caller: Caller, _connection: Connection) -> Relaunched:
+        _require_operator(caller)
+        entity = self._gateway.roster.by_name(params.name)
+        if entity is None or not is_spawned(entity, self._gateway):
+            text = f"there is no spawned agent {params.name!r} in a terminal on this host"
+            raise CallError(FAILED, "no-such-agent", text, "`fleettrio list` shows the agents")
+        if self._state(entity) in ("running", "starting"):
+            return Relaunched(entity.name, "running")
+        try:
+            is_resumed = await self._launches.respawn(entity, fresh=params.fresh, dry_run=params.dry_run)
+        except LaunchError as error:
+            return Relaunched(entity.name, "failed", error.reason, describe_failure(error, ""))
+        return Relaunched(entity.name, "resumed" if is_resumed else "fresh")
+
+    def unmarking(self, detach: Handler) -> Handler:
+        """Wrap `detach`, so that a detached agent stays away after a reboot."""
+
+        async def handler(params: schema.Detach, caller: Caller, connection: Connection) -> object:
+            result = await detach(params, caller, connection)
+            if entity := self._gateway.roster.by_name(params.name):
+                self._records.unmark(entity.gid)
+            return result
+
+        return handler
+
+    def _candidate(self, entity: Entity) -> Candidate:
+        return Candidate(
+            gid=entity.gid,
+            name=entity.name,
+            state=self._state(entity),
+            is_spawned=is_spawned(entity, self._gateway),
+            harness=entity.harness,
+            cwd=entity.cwd,
+            session=entity.session,
+            program=entity.program,
+        )
+
+    def _state(self, entity: Entity) -> str:
+        """Judge by the agent's process, because just after a reboot the roster may not show it as away yet."""
+        if self._launches.is_starting(entity.gid):
+            return "starting"
+        process = process_of_agent(entity, self._gateway)
+        if process.is_alive if process else entity.status != "away":
+            return "running" if entity.shown else "starting"
+        return "lost" if self._records.should_run(entity.gid) else "away"
+
+
+def _require_operator(caller: Caller) -> None:
+    if not caller.is_operator:
+        reason = caller.problem or f"you are {caller.name}"
+        hint = "run it in your own terminal, outside any agent; over ssh, use `ssh -t`"
+        raise CallError(FAILED, "not-a-person", f"only the operator can relaunch agents: {reason}", hint)
