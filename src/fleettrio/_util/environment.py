@@ -21,7 +21,14 @@ __all__ = (
     "without_secrets",
 )
 
-HARNESS_MARKS = ("CLAUDECODE", "CLAUDE_CODE_SESSION_ID", "CODEX_THREAD_ID", "OPENCODE_PID", "PI_CODING_AGENT")
+HARNESS_MARKS = (
+    "CLAUDECODE",
+    "CLAUDE_CODE_SESSION_ID",
+    "CODEX_THREAD_ID",
+    "OPENCODE_PID",
+    "PI_CODING_AGENT",
+    "QWEN_CODE_SESSION_ID",
+)
 """Variables that a harness sets for its child processes."""
 LOGIN_LIMIT_S = 5.0
 

@@ -42,7 +42,15 @@ READ_LIMIT = 16 * 1024 * 1024
 ANSWER_LIMIT = 4 * 1024 * 1024
 SPOOL_LIMIT = 256
 """Saved events. Tool results may fill a quarter, which leaves room for the ends of turns."""
-FORWARDED_VARIABLES = ("TMUX", "TMUX_PANE", "HERDR_PANE_ID", "CLAUDE_PID", "CLAUDE_CODE_SESSION_ID", "OPENCODE_PID")
+FORWARDED_VARIABLES = (
+    "TMUX",
+    "TMUX_PANE",
+    "HERDR_PANE_ID",
+    "CLAUDE_PID",
+    "CLAUDE_CODE_SESSION_ID",
+    "OPENCODE_PID",
+    "QWEN_CODE_LAUNCHER_PID",
+)
 
 
 def main() -> None:
@@ -105,7 +113,8 @@ def _is_agent(payload: bytes) -> bool:
 
 
 def _spool(name: str, payload: bytes) -> None:
-    folder, limit = _spool_folder(), SPOOL_LIMIT // 4 if b'"tool_use_id":' in payload else SPOOL_LIMIT
+    is_result = b'"tool_use_id":' in payload or b'"tool_result":' in payload
+    folder, limit = _spool_folder(), SPOOL_LIMIT // 4 if is_result else SPOOL_LIMIT
     if _is_agent(payload) and len(os.listdir(folder)) <= limit:
         with open(os.open(f"{folder}.{name}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(payload)

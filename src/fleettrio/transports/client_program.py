@@ -15,9 +15,14 @@ from fleettrio._util.processes import arguments_of, environment_of, has_own_moun
 from fleettrio.core.model.rows import Entity
 from fleettrio.panes.foreground import unwrapped
 
-__all__ = ("client_environment", "client_version")
+__all__ = ("client_environment", "client_pid", "client_version")
 
 _VERSION_S = 4.0
+
+
+def client_pid(entity: Entity) -> int:
+    """Return the process id of the agent's client, or 0 if it is unknown."""
+    return entity.program or (pane.foreground_group if (pane := status_of(entity.pid)) else 0)
 
 
 def client_environment(entity: Entity, fallback: Mapping[str, str]) -> dict[str, str]:
@@ -25,7 +30,7 @@ def client_environment(entity: Entity, fallback: Mapping[str, str]) -> dict[str,
 
     Return `fallback` if that environment cannot be read, or is a sandboxed program's: it selects what the daemon runs.
     """
-    pid = entity.program or (pane.foreground_group if (pane := status_of(entity.pid)) else 0)
+    pid = client_pid(entity)
     env = environment_of(pid)
     paths = map(Path, arguments_of(pid)[:2])
     if not env or has_own_mounts(pid):

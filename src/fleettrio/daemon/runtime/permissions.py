@@ -34,7 +34,7 @@ DIALOG_S = 3.0
 """How long a session file may take to record a dialog."""
 MAX_REQUESTS = 64
 """The limit for each agent."""
-_ENDS = (EventType.TURN_ENDED, EventType.INTERRUPTED, EventType.FAILED)
+_ENDS = (EventType.TURN_ENDED, EventType.INTERRUPTED, EventType.FAILED, EventType.IDLE)
 
 
 @dataclasses.dataclass(slots=True, eq=False)

@@ -23,6 +23,7 @@ HARNESSES = {
     "codex": "Codex",
     "opencode": "opencode",
     "pi": "pi",
+    "qwen": "Qwen Code",
 }
 """The name and title of each harness, in display order."""
 

@@ -10,7 +10,7 @@ import abc
 import enum
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, ClassVar
 
 import msgspec
@@ -116,6 +116,8 @@ class Dialect(abc.ABC):
     """Whether a session starts before its first prompt, rather than with it."""
     confirms_decisions: ClassVar[bool] = False
     """Whether an event reports each answer to a permission request."""
+    unreported_prompts: Callable[[bytes, float], list[str]] | None = None
+    """Find the prompts that joined the last turn without a hook, in the end of a transcript and before a Unix time."""
 
     def read(self, data: bytes) -> HookEvent:
         """Parse hook input. Raises `Unreadable` unless it is a JSON object."""

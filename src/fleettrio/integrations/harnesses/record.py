@@ -55,7 +55,7 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
 
     has_http_api: bool
     """Whether the server that a hook reports is tried before the terminal, with the `http` transport."""
-    fallback_transport: Literal["codex-queue"] | None
+    fallback_transport: Literal["codex-queue", "input-file"] | None
     """The transport that reaches the session while its screen is not recognised."""
     transport_variables: tuple[str, ...]
     """The variables of the agent's environment that those transports need."""

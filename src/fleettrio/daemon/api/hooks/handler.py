@@ -23,6 +23,7 @@ import time
 from collections import OrderedDict
 from pathlib import Path
 
+import msgspec
 import trio
 
 from fleettrio import schema
@@ -34,7 +35,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.spool import Spool
-from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher
+from fleettrio.daemon.api.hooks.transcript import TAIL_BYTES, TranscriptWatcher
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
@@ -50,7 +51,7 @@ from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEve
 from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in, short_ids_in
-from fleettrio.transports.session_files import find_status_file
+from fleettrio.transports.session_files import find_status_file, read_tail
 
 __all__ = ("MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
 
@@ -124,6 +125,8 @@ class _Agent:
     lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
     continuations: int = 0
     """The number of times the turn was continued since the last prompt."""
+    continued_turn: str = ""
+    """The turn that was continued last. Some harnesses report a continuation as another prompt of it."""
     transcript: str = ""
     status_file: Path | None = None
 
@@ -339,6 +342,8 @@ class HookMethods:
             self._wakes_left[gid] = MAX_WAKES
         if interrupted := self._executor.agent_states.take_interrupt(gid):
             agent.turns.interrupted(*interrupted)
+        if event.kind is EventType.TURN_ENDED:
+            await self._apply_unreported_prompts(call, agent)
         ids = self._messages_in(event.prompt, gid)
         step = agent.turns.observe(
             event, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids)
@@ -357,6 +362,18 @@ class HookMethods:
             await self._sessions.confirm_tool_results(gid)
         return await self._respond(call, agent, step)
 
+    async def _apply_unreported_prompts(self, call: _Call, agent: _Agent) -> None:
+        """Add the prompts for which no hook ran to the turn that is ending. Its final output answers them too."""
+        if (find := call.dialect.unreported_prompts) is None:
+            return
+        ended_at = time.time() - (time.monotonic() - call.at)
+        for prompt in await trio.to_thread.run_sync(
+            lambda: find(read_tail(call.event.transcript, TAIL_BYTES), ended_at)
+        ):
+            event = msgspec.structs.replace(call.event, kind=EventType.PROMPT, prompt=prompt)
+            step = agent.turns.observe(event, call.at, self._messages_in(prompt, call.entity.gid), mid_turn=True)
+            await self._executor.handle(*step.events)
+
     async def _respond(self, call: _Call, agent: _Agent, step: Step) -> str:
         gid, event = call.entity.gid, call.event
         match event.kind:
@@ -366,7 +383,8 @@ class HookMethods:
                 agent.digest_session = ""
                 return await self._digest(call, agent)
             case EventType.PROMPT if not step.is_queued and call.accepts_context:
-                agent.continuations = 0
+                if step.turn != agent.continued_turn:
+                    agent.continuations = 0
                 notes = await self._digest(call, agent) or await self._digests.framed_failures(gid)
                 return await self._context(call, agent, step, notes[: MAX_CONTEXT_CHARS // 2])
             case EventType.TOOL_USE if call.accepts_context:
@@ -431,6 +449,7 @@ class HookMethods:
             text = await self._context(call, agent, step) if may_continue else ""
         if text:
             agent.continuations += 1
+            agent.continued_turn = step.turn
             await self._executor.handle(TurnSeen(gid, step.turn))
         await self._report(call, EventType.TOOL_USE if text or agent.turns.has_queued else call.event.kind)
         return text

@@ -5,6 +5,7 @@ Rules:
 2. After a task was submitted, the next message waits for the prompt hook: the screen may still look idle.
 3. An idle client whose screen shows no composer for `UNRECOGNISED_S` is reported, with its version. Nothing is typed
    into it. It is then reached by its harness's fallback transport, or by its waiting hook (`api.hooks`).
+   An input file also reaches an idle client whose composer holds a draft.
 4. An interrupt waits for the turn's prompt hook, which would otherwise report work afterwards. The client's own records
    show the end of the turn, even if a queued prompt keeps the screen busy.
 """
@@ -16,6 +17,8 @@ from collections.abc import Callable, Mapping
 import msgspec
 import trio
 
+from fleettrio._util.processes import arguments_of
+from fleettrio.config.paths import resolve_paths
 from fleettrio.core.agents.replies import GRACE_S
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.rows import Entity
@@ -24,9 +27,10 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
-from fleettrio.transports.client_program import client_environment, client_version
+from fleettrio.transports.client_program import client_environment, client_pid, client_version
 from fleettrio.transports.codex_queue import CodexQueue
 from fleettrio.transports.factory import WITHOUT_TERMINAL
+from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError
 
 __all__ = ("ClientTransport", "awaits_tools", "is_client")
@@ -35,7 +39,6 @@ UNRECOGNISED_S = 2.0
 POLL_S = 3.0
 PROMPT_HOOK_S = 2.0
 REDRAW_S, REDRAW_POLL_S = 2.0, 0.05
-_FALLBACKS = {CodexQueue.name: CodexQueue}
 
 
 def is_client(entity: Entity) -> bool:
@@ -59,6 +62,7 @@ class ClientTransport:
         self._terminal = self._chosen = terminal
         self._executor = executor
         self._states = executor.agent_states
+        self._fallback = integration_of(entity.harness).fallback_transport
         self._no_composer_since: float | None = None
 
     @property
@@ -77,6 +81,8 @@ class ClientTransport:
         found = await self._check_screen(when)
         if problem := self._states.screen_problems.get(gid):
             found = await self._reserve_fallback() or NotReady(found.state, problem)
+        elif isinstance(found, NotReady) and found.state is AgentState.IDLE and self._fallback == InputFile.name:
+            found = await self._reserve_fallback() or found
         if isinstance(found, NotReady):
             return found
         if awaits_tools(gid, self._executor):
@@ -139,18 +145,22 @@ class ClientTransport:
 
     async def _reserve_fallback(self) -> Reserved | None:
         entity = self._executor.gateway.roster.entities.get(self._entity.gid)
-        name = integration_of(self._entity.harness).fallback_transport
-        if entity is None or name is None or entity.harness != self._entity.harness:
+        if entity is None or self._fallback is None or entity.harness != self._entity.harness:
             return None
         try:
-            env = client_environment(entity, self._env)
-            fallback = _FALLBACKS[name](entity.session, env=env, echoes=self._executor.echoes)
-        except ConfigError:  # no hook has named its session yet
+            fallback = self._open_fallback(entity)
+        except ConfigError:  # no hook has named its session yet, or it has no input file
             return None
         if self._states.not_ready(entity.gid, "idle") or isinstance(found := await fallback.reserve("idle"), NotReady):
             return None
         self._chosen = fallback
         return found
+
+    def _open_fallback(self, entity: Entity) -> Transport:
+        echoes = self._executor.echoes
+        if self._fallback == InputFile.name:
+            return InputFile(arguments_of(client_pid(entity)), resolve_paths(self._env).run_dir, echoes)
+        return CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=echoes)
 
     def _awaits_prompt_hook(self) -> bool:
         gid, executor = self._entity.gid, self._executor

@@ -1,0 +1,36 @@
+"""The integration with Qwen Code."""
+
+from __future__ import annotations
+
+from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.qwen import launch
+from fleettrio.integrations.harnesses.qwen.dialect import Qwen
+from fleettrio.integrations.harnesses.record import Integration
+
+__all__ = ("INTEGRATION",)
+
+INTEGRATION = Integration(
+    install="npm install -g @qwen-code/qwen-code",
+    example="--approval-mode auto-edit",
+    utilities=launch.UTILITIES,
+    launch=launch.launch,
+    resume=launch.RESUME,
+    plan=None,
+    conflicts=None,
+    dialect=Qwen(),
+    transcript_has_state=False,
+    prefers_typing=False,
+    limits_wakes=False,
+    has_http_api=False,
+    fallback_transport="input-file",
+    transport_variables=(),
+    tool_prefix=f"mcp__{MCP_NAME}__",
+    result_budget=22_000,  # the limit is 25,000 characters or 1,000 lines
+    line_size=25,
+    marks=("QWEN_CODE_SESSION_ID",),
+    hook_variables=("QWEN_CODE_LAUNCHER_PID",),
+    pid_variable="QWEN_CODE_LAUNCHER_PID",
+    session_variable="QWEN_CODE_SESSION_ID",
+    session_of_process=None,
+    is_shared_server=None,
+)

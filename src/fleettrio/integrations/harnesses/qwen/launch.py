@@ -1,0 +1,58 @@
+"""The command line and environment that start Qwen Code as an agent."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+
+from fleettrio.config.paths import resolve_paths
+from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
+from fleettrio.integrations.harnesses.qwen import configuration
+from fleettrio.integrations.harnesses.qwen.sessions import is_saved
+from fleettrio.integrations.harnesses.resume import Resume
+
+__all__ = ("RESUME", "UTILITIES", "launch")
+
+UTILITIES = frozenset(
+    {"auth", "board", "channel", "extensions", "hooks", "mcp", "review", "sandbox", "serve", "sessions", "update"}
+    | {"--list-extensions", "-l"}
+)
+RESUME = Resume(
+    arguments=("--resume",),
+    flags=frozenset({"--experimental-lsp", "--sandbox", "-s", "--yolo", "-y"}),
+    options=frozenset(
+        {"--approval-mode", "--auth-type", "--max-session-turns", "--max-subagent-depth", "--model", "-m"}
+        | {"--output-style"}
+    ),
+    lists=frozenset(
+        {"--add-dir", "--allowed-mcp-server-names", "--allowed-tools", "--core-tools", "--disabled-slash-commands"}
+        | {"--exclude-tools", "--extensions", "-e", "--fallback-model", "--include-directories"}
+    ),
+    selectors=frozenset(
+        {"--continue", "-c", "--fork-session", "--prompt-interactive", "-i", "--resume", "-r", "--session-id"}
+    ),
+    variables=(
+        "QWEN_HOME",
+        "QWEN_RUNTIME_DIR",
+        "QWEN_CODE_SYSTEM_SETTINGS_PATH",
+        configuration.DEFAULTS_VARIABLE,
+        "OPENAI_MODEL",
+    ),
+    is_saved=is_saved,
+)
+_WITHOUT_HOOKS = ("--bare", "--safe-mode")
+
+
+def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) -> Launch:
+    if option := next((arg for arg in arguments if arg in _WITHOUT_HOOKS), None):
+        raise ConfigError(
+            [f"cannot pass {option}: it turns off the hooks and tools that fleettrio needs"],
+            hint=f"omit it, or run plain `qwen {option}`",
+        )
+    session = option_value(arguments, ("--session-id", "--resume", "-r"))
+    known = session if UUID.fullmatch(session) and "--fork-session" not in arguments else ""
+    if not option_value(arguments, ("--input-file",)) and not configuration.names_input_file(env):
+        file = resolve_paths(env).run_dir / f"input-{secrets.token_hex(8)}.jsonl"  # see `transports.input_file`
+        arguments = (f"--input-file={file}", *arguments)
+    return Launch(arguments, {configuration.DEFAULTS_VARIABLE: str(configuration.write_defaults(env))}, session=known)

@@ -1,0 +1,139 @@
+"""Qwen Code's dialect, with hook inputs and a transcript that were recorded from the real program."""
+
+import json
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.hooks.delivery import HookDeliverer
+from fleettrio.daemon.api.hooks.handler import MAX_CONTINUATIONS, HookMethods
+from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher
+from fleettrio.daemon.api.server.listener import Connection
+from fleettrio.daemon.api.server.sessions import Sessions
+from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.integrations.harnesses.dialect import EventType
+from fleettrio.integrations.harnesses.qwen.dialect import Qwen
+from fleettrio.integrations.harnesses.qwen.sessions import steering_prompts
+from fleettrio.schema import Hook
+from fleettrio.testing.broker_model.session import MemoryBroker
+from fleettrio.transports.text.frame import unframe
+from tests.support.core.builders import agent
+from tests.support.runtime_host import running
+
+RECORDED = json.loads(Path(__file__).with_name("qwen-0.24.4.json").read_text())
+TRANSCRIPT = "\n".join(map(json.dumps, RECORDED["transcript"])).encode()
+
+
+def read(name):
+    return Qwen().read(json.dumps(RECORDED[name]).encode())
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("start", EventType.SESSION_STARTED),
+        ("prompt", EventType.PROMPT),
+        ("request", EventType.NEEDS_INPUT),
+        ("dialog", EventType.OTHER),
+        ("result", EventType.TOOL_USE),
+        ("tool results", EventType.TOOL_USE),
+        ("stop", EventType.TURN_ENDED),
+        ("continuation", EventType.PROMPT),
+        ("error", EventType.FAILED),
+        ("idle", EventType.IDLE),
+        ("clear", EventType.SESSION_ENDED),
+    ],
+)
+def test_event_type(name, kind):
+    assert (read(name).kind, read(name).is_clear) == (kind, name == "clear")
+
+
+def test_events_of_a_turn_share_its_id_and_a_notification_has_none():
+    assert read("prompt").turn == read("request").turn == read("tool results").turn == read("stop").turn != ""
+    assert RECORDED["idle"]["prompt_id"]
+    assert (read("idle").turn, read("stop").final_output) == ("", "done")
+
+
+def test_requests_are_decidable_and_questions_are_not():
+    assert read("request").call == read("result").call
+    requests = [read(name) for name in ("request", "subagent request", "question")]
+    assert [(one.is_decidable, one.is_subagent) for one in requests] == [(True, False), (True, True), (False, False)]
+    assert not any(map(Qwen().shows_dialog, requests))
+
+
+@pytest.mark.parametrize(
+    ("until", "prompts"), [("51:32", []), ("51:41", ["SAY steered"]), ("51:49", ["SAY two"]), ("51:52", [])]
+)
+def test_only_the_steering_prompts_of_the_ending_turn_are_found(until, prompts):
+    at = datetime.fromisoformat(f"2026-12-28T07:{until}Z").timestamp()
+    assert steering_prompts(TRANSCRIPT[9:] + b'\n{"type": "user"}\n\xff\n[', at) == prompts
+
+
+class Session:
+    """An agent whose hooks send the recorded inputs."""
+
+    def __init__(self, host):
+        self.host, self.gid, executor = host, host.gid("worker"), host.executor
+        transcripts = TranscriptWatcher(HookDeliverer(executor))
+        self.hooks = HookMethods(executor, Sessions(executor), transcripts, Digests(executor))
+
+    async def fire(self, name, **fields):
+        hook = Hook("qwen", json.dumps(RECORDED[name] | fields).encode(), b"")
+        answer = await self.hooks.hook(hook, Caller(self.gid, "worker"), Connection(pid=1, uid=1))
+        return json.loads(answer.stdout or b"null")
+
+    async def send(self, body, when):
+        return (await self.host.send("worker", body.encode(), when=when))[0]
+
+    async def answer(self, msg_id):
+        (row,) = await self.host.store.lookup_inbox([(msg_id, self.gid)])
+        return row.answer
+
+
+@pytest.fixture
+async def session(tmp_path):
+    worker = agent("worker", "beta", harness="qwen", pid=7)
+    async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as host:
+        session = Session(host)
+        await session.fire("prompt", prompt="[fleettrio 0123abcd] an earlier message")
+        yield session
+
+
+@pytest.mark.parametrize(("body", "is_shown"), [("a & b", True), ("a < b", False)])
+async def test_body_that_would_be_escaped_is_replaced_by_a_notice(session, body, is_shown):
+    await session.send(body, "now")
+    context = (await session.fire("result"))["hookSpecificOutput"]["additionalContext"]
+    assert (unframe(context), "mcp__fleet__fleet_read" in context) == (body if is_shown else "", not is_shown)
+
+
+async def test_continuations_are_limited_although_each_runs_the_prompt_hook(session):
+    """Qwen Code would discard the ninth."""
+    for number in range(MAX_CONTINUATIONS):
+        await session.send(f"<{number}>", "turn")
+        output = await session.fire("stop", last_assistant_message=str(number))
+        assert (output["decision"], unframe(output["reason"])) == ("block", f"<{number}>")
+        await session.fire("tool results", prompt=output["reason"])
+    await session.send("one more", "turn")
+    assert await session.fire("stop") is None
+
+
+@pytest.mark.parametrize("is_steered", [False, True])
+async def test_final_output_is_withheld_if_the_user_steered_the_turn(session, tmp_path, is_steered):
+    task = await session.send("do it", "now")
+    await session.fire("result")
+    records = RECORDED["transcript"][: 5 if is_steered else 3]
+    transcript = tmp_path / "session.jsonl"
+    transcript.write_text("\n".join(json.dumps(one | {"timestamp": "2020-01-01T00:00:00Z"}) for one in records))
+    await session.fire("stop", transcript_path=str(transcript))
+    assert (await session.answer(task) == "auto") != is_steered
+
+
+async def test_request_that_the_user_refuses_is_closed_by_the_idle_notification(session):
+    permissions = session.host.executor.permissions
+    await session.fire("request")
+    await session.fire("dialog")
+    assert "touch began" in permissions.current(session.gid).text
+    await session.fire("idle")
+    assert permissions.current(session.gid) is None
