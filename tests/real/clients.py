@@ -62,15 +62,15 @@ class Client:
             "NO_PROXY": "127.0.0.1,localhost",
             **self.facts.env(model.url),
         }
-        if not self.home.exists():
-            self._configure()
+        self._configure()
 
     def _configure(self):
-        """Answer the first-run questions and select the scripted model."""
-        self.work.mkdir(parents=True)
+        """Answer the first-run questions and select the scripted model. The clients of a host share its home."""
+        self.work.mkdir(parents=True, exist_ok=True)
         for name, content in self.facts.files(self.model.url, self.work).items():
-            (self.home / name).parent.mkdir(parents=True, exist_ok=True)
-            (self.home / name).write_text(content if isinstance(content, str) else json.dumps(content))
+            if not (path := self.home / name).exists():
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_text(content if isinstance(content, str) else json.dumps(content))
 
     @contextlib.contextmanager
     def running(self, mode, options="", after_setup="true"):
