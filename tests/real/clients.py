@@ -95,9 +95,9 @@ class Client:
         finally:
             print(self.name, self.screen())
             self.tmux("kill-server")
-            self._end_background_processes()
+            self.end_processes()
 
-    def _end_background_processes(self):
+    def end_processes(self):
         """End what outlives the terminal, such as Codex's server. Only this client's processes have its home."""
         for path in Path("/proc").glob("[0-9]*/environ"):
             with contextlib.suppress(OSError):
