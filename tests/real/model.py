@@ -144,6 +144,8 @@ class Model(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.inputs = []
+        self.conversation = ""
+        """The latest request in full, as JSON."""
         self.arrivals = {}
         self.calls = {}
         self.replies = {}
@@ -171,6 +173,7 @@ class Model(ThreadingHTTPServer):
             return "title", "", {}
         text = "\n".join(new_input(request))
         self.arrivals.setdefault(text, time.monotonic())
+        self.conversation = json.dumps(request)
         self.inputs.append(text)
         scripts = list(SCRIPT.finditer(self.script(text)))
         if not scripts:
