@@ -55,6 +55,7 @@ from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.clock import StallDetector, SystemClock, stall_limit
 from fleettrio.daemon.launch.launcher import Launcher
+from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.daemon.metrics.collector import Collector
 from fleettrio.daemon.metrics.endpoint import Endpoint, open_listeners
 from fleettrio.daemon.runtime.adoption import adopt_identity, remove_former_inboxes
@@ -469,7 +470,8 @@ async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor
     """Start the tasks behind the hook methods, and apply the events that were saved while no daemon ran."""
     sessions, evidence = Sessions(executor), TranscriptWatcher(HookDeliverer(executor))
     spool = Spool(config.paths.socket.with_name("hooks"))
-    hooks = HookMethods(executor, sessions, evidence, Digests(executor), spool, config.clients.approval_wait_s)
+    wait_s, on_exit = config.clients.approval_wait_s, LaunchRecords(config.paths).unmark
+    hooks = HookMethods(executor, sessions, evidence, Digests(executor), spool, wait_s, on_exit)
     await nursery.start(run_transcript_watcher, evidence)
     await nursery.start(hooks.run_replay)
     return sessions, hooks

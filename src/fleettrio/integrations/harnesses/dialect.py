@@ -62,6 +62,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """URL of the harness's own server."""
     is_clear: bool = False
     """Whether the session is ending only to be replaced by a new one in the same process."""
+    is_exit: bool = False
+    """Whether the session is ending because the user exited the harness, rather than by a signal."""
     is_subagent: bool = False
     """Whether the event comes from a subagent rather than from the agent itself."""
     subagent: str = ""

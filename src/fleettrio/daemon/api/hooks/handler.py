@@ -21,6 +21,7 @@ import hashlib
 import math
 import time
 from collections import OrderedDict
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -161,6 +162,7 @@ class HookMethods:
         digests: Digests,
         spool: Spool | None = None,
         approval_wait_s: float = 0.0,
+        on_exit: Callable[[Gid], None] = lambda _gid: None,
     ) -> None:
         self._executor = executor
         self._sessions = sessions
@@ -169,6 +171,7 @@ class HookMethods:
         self._digests = digests
         self._spool = spool
         self._approval_wait_s = approval_wait_s
+        self._on_exit = on_exit
         self._replaying = trio.Lock()
         self._agents: dict[Gid, _Agent] = {}
         self._duplicates = DuplicateFilter()
@@ -395,6 +398,8 @@ class HookMethods:
                 await self._report(call, event.kind)
             # Codex and opencode also end sessions while they keep running; their terminal shows when they exit.
             case EventType.SESSION_ENDED if not event.is_clear and (call.dialect.begins_idle or not call.entity.pid):
+                if event.is_exit:
+                    self._on_exit(gid)
                 await self._report(call, event.kind)
         return ""
 

@@ -47,5 +47,6 @@ class Claude(CommandDialect):
             kind = _NOTIFICATION_TYPES.get(fields.text("notification_type"), EventType.OTHER)
         if event.name == "SessionStart" and fields.text("source") == "compact":
             kind = EventType.OTHER  # compaction does not start a new session
-        is_clear = event.name == "SessionEnd" and fields.text("reason") in ("clear", "resume")
-        return msgspec.structs.replace(event, kind=kind, is_clear=is_clear)
+        reason = fields.text("reason") if event.name == "SessionEnd" else ""
+        is_clear, is_exit = reason in ("clear", "resume"), reason in ("prompt_input_exit", "logout")
+        return msgspec.structs.replace(event, kind=kind, is_clear=is_clear, is_exit=is_exit)

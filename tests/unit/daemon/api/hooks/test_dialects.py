@@ -75,6 +75,8 @@ def test_compacting_or_clearing_does_not_end_the_agent() -> None:
     assert parse(Claude(), "SessionStart", source="compact").kind is EventType.OTHER
     assert parse(Claude(), "SessionEnd", reason="clear").is_clear
     assert not parse(Claude(), "SessionEnd", reason="prompt_input_exit").is_clear
+    assert parse(Claude(), "SessionEnd", reason="prompt_input_exit").is_exit
+    assert not parse(Claude(), "SessionEnd", reason="other").is_exit
 
 
 @pytest.mark.parametrize("dialect", DIALECTS.values(), ids=list(DIALECTS))
