@@ -12,6 +12,8 @@ import pytest
 from tests.architecture.sources import PACKAGE, called, imported, nodes, package
 
 NURSERY_OWNERS = {
+    "acp/adapter.py",
+    "acp/approvals.py",
     "daemon/main.py",
     "daemon/runtime/session.py",
     "daemon/api/agents/steering.py",

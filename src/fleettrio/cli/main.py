@@ -29,6 +29,7 @@ __all__ = ("COMMANDS", "cli", "main", "report_error", "report_os_error", "run")
 
 _PACKAGE = "fleettrio"
 COMMANDS = {
+    "cli.agents.acp": ("acp",),
     "cli.agents.attach": ("attach", "detach", "token"),
     "cli.agents.roster": ("list", "ping"),
     "cli.admin.broker": ("broker",),

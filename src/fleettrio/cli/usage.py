@@ -31,6 +31,7 @@ HELP_SECTIONS = {
     },
     "Agents": {
         **{harness: f"Start {title} as an agent" for harness, title in HARNESSES.items()},
+        "acp": "Start any agent that speaks the Agent Client Protocol (ACP)",
         "spawn": "Start an agent from a profile, on any host",
         "peek": "Show an agent's current task, queue, output and open dialog",
         "interrupt": "End an agent's current turn, keeping the agent and its inbox",

@@ -15,7 +15,7 @@ import msgspec
 
 from fleettrio.config.decoding import decode_section
 from fleettrio.config.tilde import expand_command, expand_variable
-from fleettrio.wire.gids import is_name
+from fleettrio.wire.gids import OPERATOR_RULE, is_name, is_operator_address
 
 __all__ = ("MOUNTS", "PROFILES", "Profile", "read_profiles")
 
@@ -24,6 +24,7 @@ PROFILES = "profile"
 MOUNTS = "{mounts}"
 """The placeholder in `sandbox` that stands for bubblewrap's mount options (`launch.sandbox`)."""
 _LONG_RUNNING_CHECKS = ("quiet", "pattern", "port")
+_ACP_KEYS = ("mode", "auth", "approver", "approval_s")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _RESERVED_PREFIX = "FLEETTRIO_"
 _Seconds = Annotated[float, msgspec.Meta(gt=0, le=3600)]
@@ -43,9 +44,10 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     two."""
     env: dict[str, str] = {}
     """Additional environment variables. A leading `~` is expanded. Their names must not begin with `FLEETTRIO_`."""
-    runtime: Literal["tmux", "process", "herdr"] = "tmux"
+    runtime: Literal["tmux", "process", "herdr", "acp"] = "tmux"
     """Where the agent runs. `tmux`: in a tmux pane. `process`: the command runs once per message, with the text on its
-    standard input. `herdr`: in a workspace of the local herdr server, which must know the command by name."""
+    standard input. `herdr`: in a workspace of the local herdr server, which must know the command by name. `acp`: in
+    the background, as a program that speaks the Agent Client Protocol."""
     sandbox: tuple[str, ...] = ()
     """A wrapper that is prepended to `command`, such as `["bwrap", "--ro-bind", …]`. In it, `{cwd}` is the working
     directory, `{socket_dir}` is the folder of the daemon's socket, and the word `{mounts}` is the `bwrap` options that
@@ -72,6 +74,18 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     reply. `nag`: it is reminded once. `manual`: the task is only reported as unanswered."""
     role: str = "worker"
     """The role with which agents of this profile are announced to the fleet."""
+    mode: str = ""
+    """With `runtime = "acp"`: one of the program's modes, which decide when it asks for permission."""
+    auth: str = ""
+    """With `runtime = "acp"`: the authentication method to use if the program requires one."""
+    approver: str = "human"
+    """With `runtime = "acp"`: the operator who gets the agent's permission requests, `human` or `human@HOST`."""
+    approval_s: Annotated[float, msgspec.Meta(gt=0, le=86_400)] = 3_600.0
+    """With `runtime = "acp"`: a permission request is refused if it is not decided within this many seconds."""
+
+    @property
+    def transport(self) -> str:
+        return "stream" if self.runtime == "acp" else self.runtime
 
     @property
     def argv(self) -> tuple[str, ...]:
@@ -110,6 +124,7 @@ def _validate(profile: Profile, own_harnesses: Path) -> list[str]:
         *_harness_errors(profile, own_harnesses),
         *_folder_errors(profile),
         *_ready_errors(profile),
+        *_acp_errors(profile),
         *(f"groups: {group!r} is not a valid group name" for group in profile.groups if not is_name(group)),
     ]
 
@@ -147,6 +162,15 @@ def _harness_errors(profile: Profile, own: Path) -> list[str]:
     return [f"harness: unknown harness {profile.harness!r} (available: {' '.join(known)})"]
 
 
+def _acp_errors(profile: Profile) -> list[str]:
+    if profile.runtime != "acp":
+        given = [key for key in _ACP_KEYS if getattr(profile, key) != getattr(Profile(), key)]
+        given += ["harness"] * (profile.harness == "acp")
+        return [f'{key}: has no effect unless runtime = "acp"' for key in given]
+    errors = [] if is_operator_address(profile.approver) else [f"approver: {OPERATOR_RULE}"]
+    return errors + ['harness: must be empty with runtime = "acp"'] * (profile.harness not in ("", "acp"))
+
+
 def _folder_errors(profile: Profile) -> list[str]:
     if not profile.roots and not profile.cwd:
         return ["roots: name at least one folder in which this profile may start agents"]
@@ -168,6 +192,8 @@ def _is_under_any(cwd: str, roots: Sequence[str]) -> bool:
 
 def _ready_errors(profile: Profile) -> list[str]:
     errors = []
+    if profile.runtime == "acp" and profile.ready in _LONG_RUNNING_CHECKS:
+        errors.append("ready: an ACP program reports when it is ready; remove this key")
     if profile.runtime == "process" and profile.ready in _LONG_RUNNING_CHECKS:
         errors.append(f'ready: {profile.ready!r} needs a long-running program; use "hook" with runtime = "process"')
     try:
@@ -190,6 +216,7 @@ def _expanded(profile: Profile) -> Profile:
     argv, wrapper = expand_command(profile.argv), len(profile.sandbox)
     return msgspec.structs.replace(
         profile,
+        harness="acp" if profile.runtime == "acp" else profile.harness,
         cwd=cwd or (roots[0] if roots else ""),
         roots=roots,
         sandbox=argv[:wrapper],

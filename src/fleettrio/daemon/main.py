@@ -377,7 +377,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
                 Spawnable(
                     name=profile.name,
                     max_agents=profile.max,
-                    transport=profile.runtime,
+                    transport=profile.transport,
                     role=profile.role,
                     harness=profile.harness,
                     groups=profile.groups,
@@ -540,6 +540,9 @@ async def _run_agents(
             async for watch in watches:
                 entity = watch.entity
                 nursery.start_soon(exits.track, entity.gid)
+                current = executor.gateway.roster.entities.get(entity.gid)
+                if watch.present and (current is None or current.is_detached or current.status == "stopping"):
+                    continue  # a detach or stop has overtaken this action while it waited for its commit
                 before = running.get(entity.gid)
                 if before and not before.is_outdated(watch):
                     continue

@@ -130,9 +130,11 @@ class AgentView(msgspec.Struct, kw_only=True):
     pid: int = 0
     """The agent's process id, or 0 if unknown."""
     problem: str = ""
-    """Set while the screen of a local agent is not recognised; names the client version."""
+    """Why a local agent gets no messages: its screen is not recognised, or its ACP program has failed."""
     head: str = ""
     """The commit that the agent's git worktree was last seen at; empty if unknown."""
+    about: str = ""
+    """The program, version and mode of a local ACP agent. Empty until it is ready."""
 
 
 METHODS: Methods = {

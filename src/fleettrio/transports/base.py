@@ -132,6 +132,8 @@ class Turn(msgspec.Struct, frozen=True):
 
     words: bytes | None
     how: str
+    detail: str = ""
+    """The cause of an error, as one sanitised line for the sender."""
 
 
 @runtime_checkable

@@ -31,7 +31,7 @@ from fleettrio.panes.processes import Process, end_process, process_of, scope_pr
 from fleettrio.transports.process import TAIL_BYTES, open_output
 from fleettrio.transports.session_files import read_tail
 
-__all__ = ("ChildProcess", "OutputOverflow")
+__all__ = ("MAX_NOTE", "ChildProcess", "OutputOverflow")
 
 MAX_LINE_BYTES = 4 * 1024 * 1024
 """Longer output lines are discarded."""
@@ -43,8 +43,9 @@ MAX_READ_LINES = 2_000
 """Lines per call of `lines`. The caller parses each, so short lines cost far more than their size suggests."""
 
 
-STATE_FILE_BYTES = 256
-"""Fixed size of the state file, which holds four values."""
+STATE_FILE_BYTES = 2_048
+"""Fixed size of the state file, which holds four values and a note of up to `MAX_NOTE` characters."""
+MAX_NOTE = 100
 
 
 class OutputOverflow(Exception):
@@ -63,9 +64,11 @@ class ChildProcess:
         """Whether the child was sent a message and has not finished the resulting turn."""
         self.has_unread_output = False
         """Whether the last call of `lines` stopped before the end of the output."""
+        self.note = ""
+        """What the caller has saved about this process."""
         self._process: Process | None = None
-        self._offset = 0
-        """Number of output bytes read so far."""
+        self._offset = self._saved_offset = 0
+        """Number of output bytes read so far, and where the next daemon starts to read."""
         self._load_state()
 
     @property
@@ -76,8 +79,8 @@ class ChildProcess:
     def generation(self) -> str:
         return f"{self._process.pid}/{self._process.started}" if self._process else ""
 
-    def start(self) -> None:
-        """Start a new process, blocking during the fork. Raises `OSError`."""
+    def start(self, **variables: str) -> None:
+        """Start a new process with these additional `variables`, blocking during the fork. Raises `OSError`."""
         make_private_folder(self._folder)
         for file in (self._pipe, self._output):
             file.unlink(missing_ok=True)
@@ -92,12 +95,12 @@ class ChildProcess:
                 stdout=output,
                 stderr=errors,
                 cwd=self._cwd,
-                env=self._env,
+                env=self._env | variables,
                 start_new_session=True,
             )
         threading.Thread(target=child.wait, name=f"wait-{child.pid}", daemon=True).start()
         self._process = process_of(child.pid)
-        self._partial_line, self._offset = b"", 0
+        self._partial_line, self._offset, self.note = b"", 0, ""
         self._save_state(in_turn=False)
 
     def begin_turn(self) -> None:
@@ -112,19 +115,28 @@ class ChildProcess:
         """Record that the turn has ended. The child becomes idle even if that raises `OSError`."""
         self._save_state(in_turn=False)
 
+    def save_note(self, note: str) -> None:
+        """Keep `note` for as long as this process runs. It is set even if that raises `OSError`."""
+        self.note = note[:MAX_NOTE]
+        self._write_state()
+
     def _save_state(self, *, in_turn: bool) -> None:
+        self.in_turn, self._saved_offset = in_turn, self._offset - len(self._partial_line)
+        self._write_state()
+
+    def _write_state(self) -> None:
         """Persist the child's state for the next daemon. Raises `OSError`.
 
         The file is overwritten by a single fixed-length write. That is atomic except on power loss, which the child
         does not survive either.
         """
-        self.in_turn = in_turn
         process = self._process or Process(0, 0)
         state = {
             "pid": process.pid,
             "started": process.started,
-            "in_turn": in_turn,
-            "read": self._offset - len(self._partial_line),
+            "in_turn": self.in_turn,
+            "read": self._saved_offset,
+            "note": self.note,
         }
         file = os.open(self._state_file, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         try:
@@ -190,6 +202,7 @@ class ChildProcess:
             if is_read and not self.in_turn and self._offset > TRUNCATE_ABOVE_BYTES:
                 os.truncate(self._output, 0)
                 self._offset = 0
+                self._save_state(in_turn=False)
 
     def tails(self) -> tuple[list[bytes], bytes]:
         """Return the last whole lines of the child's output, and the end of its standard error. Blocks."""
@@ -216,7 +229,8 @@ class ChildProcess:
         try:
             state = json.loads(self._state_file.read_bytes())
             found = Process(int(state["pid"]), int(state["started"]))
-            self.in_turn, self._offset = bool(state["in_turn"]), int(state["read"])
+            self.in_turn, self.note = bool(state["in_turn"]), str(state.get("note", ""))
+            self._offset = self._saved_offset = int(state["read"])
         except (OSError, ValueError, KeyError, TypeError):
             return
         self._process = found if found.pid > 1 else None

@@ -12,7 +12,9 @@ from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.integrations.harnesses import find_integration
+from fleettrio.transports.acp import AcpTransport
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.child_process import ChildProcess
 from fleettrio.transports.codex_queue import CodexQueue
@@ -36,6 +38,7 @@ __all__ = (
     "open_transport_or_null",
     "pull_transport",
     "terminate_orphans",
+    "terminate_stream",
     "transport_key",
     "transport_names",
 )
@@ -146,6 +149,9 @@ def _configured_transport(
         case "process":
             output = resolve_paths(env).state_dir / "output" / f"{entity.gid}.log"
             return ProcessTransport(_argv(entity), env=_child_env(env, token), cwd=entity.cwd, output=output)
+        case "stream" if harness.stream == ACP:
+            command, folder = AcpCommand.from_words(_argv(entity)), _stream_folder(entity, env)
+            return AcpTransport(command, entity.session, env=_child_env(env, token), cwd=entity.cwd, folder=folder)
         case "stream":
             return StreamTransport(
                 _argv(entity),
@@ -179,9 +185,18 @@ async def terminate_orphans(entities: Iterable[Entity], env: Mapping[str, str]) 
     folders, in_use = resolve_paths(env).state_dir / "streams", {_stream_folder(entity, env) for entity in entities}
     for folder in sorted(set(folders.glob("*")) - in_use):
         log.warning("terminating the orphaned process of a detached agent", folder=folder.name)
-        orphan = ChildProcess((), env={}, cwd="", folder=folder)
-        await orphan.end()
-        orphan.remove_files()
+        await _terminate(folder)
+
+
+async def terminate_stream(entity: Entity, env: Mapping[str, str]) -> None:
+    """Terminate the process of a stream agent, whether or not a transport is open for it."""
+    await _terminate(_stream_folder(entity, env))
+
+
+async def _terminate(folder: Path) -> None:
+    child = ChildProcess((), env={}, cwd="", folder=folder)
+    await child.end()
+    child.remove_files()
 
 
 def _child_env(env: Mapping[str, str], token: str = "") -> dict[str, str]:

@@ -59,7 +59,7 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     about: str = ""
     composer: str = ""
     programs: list[str] = []
-    stream: Literal["lines", "stream-json"] = "lines"
+    stream: Literal["lines", "stream-json", "acp"] = "lines"
     bracketed_paste: bool = False
     composer_is_last_line: bool = False
     draft_ornament: str = ""

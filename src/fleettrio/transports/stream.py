@@ -126,11 +126,14 @@ class StreamTransport:
     async def output(self, lines: int) -> str:
         """Return the program's recent output in readable form, followed by the end of its standard error."""
         output, errors = await trio.to_thread.run_sync(self._child.tails)
-        described = [text for line in output[-_MAX_DESCRIBED_LINES:] if (text := self._dialect.describe(line))]
+        described = self._describe(output)
         if errors.strip():
             last_errors = errors.decode("utf-8", "replace").splitlines()[-(lines // 4 + 1 if described else lines) :]
             described += ["[standard error]", *last_errors]
         return "\n".join(described)
+
+    def _describe(self, lines: Sequence[bytes]) -> list[str]:
+        return [text for line in lines[-_MAX_DESCRIBED_LINES:] if (text := self._dialect.describe(line))]
 
     async def interrupt(self, is_running: Callable[[], bool]) -> None:
         """End the turn. One that completes before the program sees the request keeps its result."""
@@ -202,20 +205,23 @@ class StreamTransport:
                 now + self._restart_delay_s,
                 min(self._restart_delay_s * 2, MAX_RESTART_DELAY_S),
             )
-            if self._child.in_turn:
-                self._end_turn(Turn(None, "error"))
+        if self._child.in_turn:  # also if it exited while no daemon ran
+            self._end_turn(Turn(None, "error"))
         if now < self._not_before:
             wait_s = self._not_before - now
             return NotReady(AgentState.GONE, f"the program exited and will restart in {wait_s:.0f} s", gone=True)
         if find_program(self._program, self._cwd, self._path) is None:
             return NotReady(AgentState.UNKNOWN, f"the program {self._program} was not found or is not executable")
         try:
-            self._child.start()
+            self._start()
         except OSError as error:
             return NotReady(AgentState.UNKNOWN, f"{self._program} could not be started: {error.strerror}")
         log.info("program started", program=self._program, process=self._child.generation)
         self._was_alive, self._started_at = True, now
         return Reserved(self._child.generation, AgentState.IDLE)
+
+    def _start(self) -> None:
+        self._child.start()
 
     async def _poll_output(self) -> None:
         """Process new output, and terminate the program if it has exceeded the output limit."""
@@ -229,18 +235,20 @@ class StreamTransport:
         """Process new output. Return False if the program has exceeded the output limit."""
         try:
             for line in self._child.lines():
-                match self._dialect.decode(line):
-                    case Turn() as turn:
-                        if self._child.in_turn:
-                            self._end_turn(turn)
-                    case TurnStarted(is_interruptible):
-                        self._began = True
-                        self._accepts_interrupt |= is_interruptible
+                self._on_line(line)
         except OutputOverflow:
             return False
         except OSError as error:
             log.warning("cannot read the program's output", program=self._program, problem=str(error))
         return True
+
+    def _on_line(self, line: bytes) -> None:
+        match self._dialect.decode(line):
+            case Turn() as turn if self._child.in_turn:
+                self._end_turn(turn)
+            case TurnStarted(is_interruptible):
+                self._began = True
+                self._accepts_interrupt |= is_interruptible
 
     def _end_turn(self, turn: Turn) -> None:
         try:

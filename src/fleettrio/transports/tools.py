@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
+from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses import HARNESSES, find_integration
 
 __all__ = ("SHELL", "Interface", "ToolClient", "ToolRegistry")
@@ -102,7 +103,7 @@ class ToolRegistry:
         program, the MCP client may not be the process that reads the text. Both get the command as a fallback.
         """
         client = self._find(gid)
-        if harness in HARNESSES:
+        if harness in (*HARNESSES, ACP):
             return Interface(
                 commands=client is None,
                 harness=harness,

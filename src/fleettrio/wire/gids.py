@@ -16,6 +16,7 @@ __all__ = (
     "GATEWAY_SALT",
     "HUMAN_SALT",
     "NAME_RULE",
+    "OPERATOR_RULE",
     "RESERVED_NAMES",
     "MsgIds",
     "derive_gid",
@@ -23,6 +24,7 @@ __all__ = (
     "is_gid",
     "is_msg_id",
     "is_name",
+    "is_operator_address",
     "is_trace_id",
     "msg_id_wall_ms",
     "new_msg_id",
@@ -33,6 +35,7 @@ GATEWAY_SALT = bytes(16)
 HUMAN_SALT = b"\x01" * 16
 NAME_RULE = "lower-case letters, digits and hyphens, at most 32, not one of: " + " ".join(sorted(RESERVED_NAMES))
 """A description of the names that `is_name` accepts, for error messages."""
+OPERATOR_RULE = "must be an operator: human or human@HOST"
 _FLEET_ID = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
@@ -83,6 +86,11 @@ def msg_id_wall_ms(msg_id: MsgId) -> int:
 
 def is_fleet_id(value: str) -> bool:
     return _FLEET_ID.fullmatch(value) is not None
+
+
+def is_operator_address(address: str) -> bool:
+    name, at, host = address.partition("@")
+    return name == "human" and (not at or is_name(host))
 
 
 def _uuid(raw: bytes, *, version: int) -> str:

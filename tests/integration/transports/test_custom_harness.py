@@ -63,7 +63,7 @@ def test_corrected_file_is_reloaded(harness_dir: Path) -> None:
 @pytest.mark.parametrize("name", ["Murmur.toml", "-x.toml", "a b.toml", "murmur.toml~", "x" * 40 + ".toml"])
 def test_files_with_invalid_names_are_ignored(harness_dir: Path, name: str) -> None:
     (harness_dir / name).write_text(FILE)
-    assert harness_names() == tuple(sorted((*HARNESSES, "line", "script")))
+    assert harness_names() == tuple(sorted((*HARNESSES, "acp", "line", "script")))
 
 
 def test_harness_directory_is_optional(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -209,7 +209,7 @@ async def test_excessive_output_within_a_turn_terminates_the_program(
 
 async def test_many_short_lines_do_not_block_other_tasks(agent: StreamAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     decoded, between_switches = [], []
-    monkeypatch.setattr(stream_dialects, "_parse_object", lambda line: decoded.append(line) or {})
+    monkeypatch.setattr(stream_dialects, "parse_object", lambda line: decoded.append(line) or {})
     transport = agent.open(argv=["sh", "-c", "read -r line"])
     await reserve(transport)
     lines = [b"%d" % number for number in range(100_000)]

@@ -123,7 +123,7 @@ def test_every_recorded_dialog_is_blocked_regardless_of_the_title() -> None:
 
 
 def test_built_in_harnesses_load_and_only_line_lacks_bracketed_paste() -> None:
-    assert harness_names() == tuple(sorted((*HARNESSES, "line", "script")))
+    assert harness_names() == tuple(sorted((*HARNESSES, "acp", "line", "script")))
     assert {name for name in harness_names() if not load_harness(name).bracketed_paste} == {"line"}
     assert load_harness("") is load_harness("line") or load_harness("") == load_harness("line")
 

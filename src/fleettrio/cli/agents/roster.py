@@ -68,7 +68,7 @@ def _print_agents(agents: list[AgentView]) -> None:
     )
     for agent in agents:
         if agent.problem:
-            echo(one_line(f"problem: {agent.address}: {agent.problem}; run fleettrio doctor", 300), indent="  ")
+            echo(one_line(f"problem: {agent.address}: {agent.problem}; run fleettrio doctor", 800), indent="  ")
 
 
 def _format_role(agent: AgentView) -> str:

@@ -147,6 +147,7 @@ class AgentRegistry:
         elif event.observed and not entity.shown:
             entity = self._roster.put_unannounced(msgspec.structs.replace(entity, shown=True))
             actions.append(RecordEntity(entity))
+        actions += self._inbox.push_delivery.set_problem(gid, event.problem, now)
         return [*actions, *(self._inbox.push_delivery.pump(gid, now) if status == "idle" else [])]
 
     def tree_moved(self, event: TreeMoved, now: Now) -> list[Action]:
@@ -179,7 +180,8 @@ class AgentRegistry:
             return []
         receipts = self._inbox.push_delivery.report_screen(event.gid, event.why if event.unrecognised else "", now)
         if event.gone:
-            return [*receipts, *self.on_agent_seen(AgentSeen(event.gid, "away"), now)]
+            away = AgentSeen(event.gid, "away", problem=self._inbox.push_delivery.problem(event.gid))
+            return [*receipts, *self.on_agent_seen(away, now)]
         is_busy = event.status in ("working", "blocked")
         return [
             *receipts,

@@ -58,6 +58,8 @@ class _AgentState(msgspec.Struct):
     counted: Key | None = None
     """The message that was last passed to `on_delivered`."""
     may_have_screen_holds: bool = True
+    problem: str = ""
+    """Why the agent's program has failed, while it is away."""
 
 
 class PushDelivery:
@@ -139,7 +141,8 @@ class PushDelivery:
     def _unavailable_reason(self, entity: Entity) -> str:
         """Return why this agent cannot receive a message now, or "" if it can."""
         if entity.status in UNAVAILABLE_STATUSES:
-            return f"{entity.name} is {entity.status}"
+            problem = self.problem(entity.gid)
+            return f"{entity.name} is {entity.status}" + (f": {problem}" if problem else "")
         return "the previous message is awaiting confirmation" if self._has_hook_delivery(entity.gid) else ""
 
     def _next_deliverable(self, queued: RecipientQueue, now: Now) -> tuple[InboxRow | None, list[Action]]:
@@ -273,12 +276,22 @@ class PushDelivery:
     def reattached(self, gid: Gid, now: Now) -> list[Action]:
         """Discard the reasons for waiting that applied to the agent's previous attachment."""
         if agent := self._agents.get(gid):
-            agent.backoff_s, agent.wait_reason, agent.since = RETRY_FIRST_S, "", WallMs(0)
+            agent.backoff_s, agent.wait_reason, agent.since, agent.problem = RETRY_FIRST_S, "", WallMs(0), ""
         return self.report_screen(gid, "", now)
 
     def forget(self, gid: Gid) -> None:
         self._agents.pop(gid, None)
         self._timers.cancel(("gate", gid))
+
+    def set_problem(self, gid: Gid, problem: str, now: Now) -> list[Action]:
+        """Record why the agent's program has failed, or that it works again, for the senders of queued messages."""
+        if problem == self.problem(gid):
+            return []
+        self._agent(gid).problem = problem
+        return self.pump(gid, now) if problem else []
+
+    def problem(self, gid: Gid) -> str:
+        return self._agents[gid].problem if gid in self._agents else ""
 
     def wait_reason(self, gid: Gid) -> tuple[str, WallMs]:
         """Return why the agent's next message is still queued and since when, or `("", 0)` if unknown."""

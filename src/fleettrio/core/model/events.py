@@ -307,6 +307,8 @@ class AgentSeen(Event, frozen=True):
     gid: Gid
     status: str
     observed: bool = False
+    problem: str = ""
+    """Why the agent is away, if its program has failed."""
 
 
 class SessionSeen(Event, frozen=True):

@@ -416,8 +416,9 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_detached(self) -> bool:
-        """Whether this agent was detached from its pane or has exited, so that only an attach can bring it back."""
-        return self.status == "away" and not self.wakes and self.takes == "push" and self.pid > 0
+        """Whether this agent was detached or has exited, so that only an attach can bring it back."""
+        has_program = self.pid > 0 or self.transport in ("process", "stream")
+        return self.status == "away" and not self.wakes and self.takes == "push" and has_program
 
     @property
     def process(self) -> int:

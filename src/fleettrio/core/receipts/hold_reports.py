@@ -83,4 +83,6 @@ class HoldReports:
             return NOT_READY, decision.reason
         why, since = self._inbox.push_delivery.wait_reason(row.gid)
         is_steady = why and since and now.wall - since >= STEADY_MS
-        return (NOT_READY, why) if is_steady and self._roster.entities[row.gid].status == "idle" else ("", row.detail)
+        # Otherwise the status that the roster announces explains the delay.
+        is_news = self._roster.entities[row.gid].status == "idle" or self._inbox.push_delivery.problem(row.gid)
+        return (NOT_READY, why) if is_steady and is_news else ("", row.detail)

@@ -32,6 +32,7 @@ from fleettrio.daemon.launch.ready import is_listening, until_ready
 from fleettrio.daemon.launch.sandbox import agent_command
 from fleettrio.daemon.launch.worktree import Worktree, find_worktree, make_worktree, remove_worktree
 from fleettrio.ids import Gid
+from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.integrations.harnesses import find_integration
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.panes.tmux import TmuxError
@@ -189,6 +190,9 @@ class Launcher:
             raise LaunchError("runtime", f"cannot prepare the sandbox: {error}") from error
         if profile.runtime == "process":
             return Launched(transport="process", target=_command_line(profile, argv), cwd=cwd, worktree=worktree)
+        if profile.runtime == ACP:
+            command = AcpCommand(argv, profile.mode, profile.auth, profile.approver, profile.approval_s, profile.env)
+            return Launched(transport="stream", target=shlex.join(command.words()), cwd=cwd, worktree=worktree)
         agent_keys = {"FLEETTRIO_TOKEN", "FLEETTRIO_NAME", *profile.env}
         if profile.runtime == "herdr":
             herdr_env = {key: value for key, value in env.items() if key in agent_keys or key == "FLEETTRIO_HOME"}
@@ -227,7 +231,7 @@ class Launcher:
 
     async def adopt(self, launched: Launched) -> bool:
         """Return whether an agent started by a previous daemon is still running as the same process."""
-        if launched.transport == "process":
+        if launched.transport in ("process", "stream"):  # its transport runs it
             return True
         return launched.started > 0 and Process(launched.pid, launched.started).is_alive
 

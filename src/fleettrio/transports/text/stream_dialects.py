@@ -21,7 +21,7 @@ import msgspec
 
 from fleettrio.transports.base import Text, Turn
 
-__all__ = ("LINES", "STREAM_JSON", "Dialect", "TurnStarted", "dialect_of")
+__all__ = ("LINES", "STREAM_JSON", "Dialect", "TurnStarted", "dialect_of", "encode_line", "parse_object")
 
 MAX_RESULT_CHARS = 48 * 1024
 """Longer final output is cut from the front, because its end usually contains the conclusion."""
@@ -52,10 +52,10 @@ class Dialect(Protocol):
 
 class _Lines:
     def encode(self, text: Text) -> bytes:
-        return _encode_line({"type": "message", "id": text.short_id, "text": text.framed})
+        return encode_line({"type": "message", "id": text.short_id, "text": text.framed})
 
     def decode(self, line: bytes) -> TurnStarted | Turn | None:
-        event = _parse_object(line)
+        event = parse_object(line)
         match event.get("type"):
             case "began":
                 return TurnStarted(event.get("interruptible") is True)
@@ -64,10 +64,10 @@ class _Lines:
         return None
 
     def encode_interrupt(self) -> bytes:
-        return _encode_line({"type": "interrupt"})
+        return encode_line({"type": "interrupt"})
 
     def describe(self, line: bytes) -> str:
-        match _parse_object(line):
+        match parse_object(line):
             case {"type": "result", "text": str(text)}:
                 return text
             case {"type": "began" | "result"}:
@@ -78,10 +78,10 @@ class _Lines:
 class _StreamJson:
     def encode(self, text: Text) -> bytes:
         content = [{"type": "text", "text": text.framed}]
-        return _encode_line({"type": "user", "message": {"role": "user", "content": content}})
+        return encode_line({"type": "user", "message": {"role": "user", "content": content}})
 
     def decode(self, line: bytes) -> TurnStarted | Turn | None:
-        event = _parse_object(line)
+        event = parse_object(line)
         match event.get("type"):
             case "result":
                 return _turn(event.get("result"), failed=event.get("is_error", False))
@@ -91,10 +91,10 @@ class _StreamJson:
 
     def encode_interrupt(self) -> bytes:
         request = {"subtype": "interrupt"}
-        return _encode_line({"type": "control_request", "request_id": secrets.token_hex(8), "request": request})
+        return encode_line({"type": "control_request", "request_id": secrets.token_hex(8), "request": request})
 
     def describe(self, line: bytes) -> str:
-        match _parse_object(line):
+        match parse_object(line):
             case {"type": "assistant" | "user", "message": {"content": list(blocks)}}:
                 return "\n".join(filter(None, map(_describe_block, blocks)))
             case {"type": _}:
@@ -122,11 +122,11 @@ def dialect_of(name: str) -> Dialect:
     return STREAM_JSON if name == "stream-json" else LINES
 
 
-def _encode_line(message: object) -> bytes:
+def encode_line(message: object) -> bytes:
     return json.dumps(message, ensure_ascii=False).encode() + b"\n"
 
 
-def _parse_object(line: bytes) -> dict[str, Any]:
+def parse_object(line: bytes) -> dict[str, Any]:
     """Parse a line as a JSON object, tolerating lone surrogates. Return {} for anything else."""
     try:
         event = json.loads(line)

@@ -28,6 +28,7 @@ from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.times import clock
 from fleettrio.daemon.launch.launcher import attach_command
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.deliver import acp_transport
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.ids import HostId, WallMs
@@ -136,6 +137,7 @@ class FleetView:
         transports = (
             ("hook", *transport_names(entity)) if agent_states.has_hooks(entity.gid) else transport_names(entity)
         )
+        acp = acp_transport(entity.gid, self._executor)
         return schema.AgentView(
             gid=entity.gid,
             name=entity.name,
@@ -157,8 +159,9 @@ class FleetView:
             attach=attach_command(self._config.paths, entity),
             session=entity.session,
             pid=entity.process,
-            problem=agent_states.screen_problems.get(entity.gid, ""),
+            problem=acp.problem if acp else agent_states.screen_problems.get(entity.gid, ""),
             head=entity.head,
+            about=acp.about if acp else "",
         )
 
     def _remote_agent(self, remote: PeerEntity) -> schema.AgentView:

@@ -28,6 +28,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
+from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.transports.base import NotReady
 from fleettrio.transports.environments import Environments
@@ -159,8 +160,9 @@ class AttachMethods:
         return Entity(**{name: getattr(known, name) for name in kept}, since=self._executor.clock.now().wall)
 
     async def _locate(self, params: schema.Attach, caller: Caller, connection: Connection) -> Location:
-        if params.harness:
-            load_harness(params.harness)
+        is_acp = bool(params.harness) and load_harness(params.harness).stream == ACP
+        if is_acp and not (params.command and params.stream):
+            raise CallError(USAGE, "usage", "an ACP agent needs a command", "fleettrio acp --name NAME -- COMMAND")
         if params.pane:
             found = _pane_location(await inspect_tmux_pane(params, caller, connection))
             if params.program:
@@ -169,7 +171,8 @@ class AttachMethods:
         if params.transport == "herdr":
             return _pane_location(await inspect_herdr_terminal(params, caller, connection))
         if params.command:
-            _check_program(params.command[0], params.cwd, self._environments.resolve("process", params.env or b""))
+            program = (AcpCommand.from_words(params.command).argv if is_acp else params.command)[0]
+            _check_program(program, params.cwd, self._environments.resolve("process", params.env or b""))
             return Location("stream" if params.stream else "process", shlex.join(params.command), wakes=True)
         if params.transport:
             return await _locate_by_transport(params, self._environments.resolve(params.transport, params.env or b""))

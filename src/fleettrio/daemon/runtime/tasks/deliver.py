@@ -15,9 +15,10 @@ import secrets
 import trio
 
 from fleettrio._util.observe import failpoint, get_logger
+from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.core.model.actions import Nudge, Reserve
 from fleettrio.core.model.drift import Drift
-from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected
+from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected, SessionSeen
 from fleettrio.core.model.rows import Entity, InboxRow
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.runtime.executor import DeliveryAction, Executor, not_delivered
@@ -28,6 +29,7 @@ from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
 from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid
+from fleettrio.transports.acp import AcpTransport
 from fleettrio.transports.base import (
     AgentState,
     Delivery,
@@ -42,7 +44,7 @@ from fleettrio.transports.text.digest import summarise_queued
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("nudge", "nudge_text", "reserve", "run_deliver", "write")
+__all__ = ("acp_transport", "nudge", "nudge_text", "reserve", "run_deliver", "write")
 
 NUDGE_WRITE_LIMIT_S = 60.0
 LINE_LIMIT = 400
@@ -77,6 +79,12 @@ async def run_deliver(
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
             await _fail_queued(worker.work, executor)
             await transport.close()
+
+
+def acp_transport(gid: Gid, executor: Executor) -> AcpTransport | None:
+    """Return the agent's transport if it is an ACP agent that has not been detached."""
+    worker = executor.workers.get(gid)
+    return worker.transport if worker is not None and isinstance(worker.transport, AcpTransport) else None
 
 
 class _Worker:
@@ -132,7 +140,7 @@ async def _deliver(
     managed = transport if isinstance(transport, ManagedTransport) else None
     while True:
         current = executor.gateway.roster.entities.get(entity.gid, entity)
-        idle_s = transport.poll_interval_s if isinstance(transport, ClientTransport) else IDLE_POLL_S
+        idle_s = transport.poll_interval_s if isinstance(transport, ClientTransport | AcpTransport) else IDLE_POLL_S
         request = await worker.next(_poll_interval_s(current, executor, idle_s))
         if request is None:
             await _report_state(entity.gid, transport, executor)
@@ -160,24 +168,29 @@ async def _report_state(gid: Gid, transport: Transport, executor: Executor) -> N
         await _report_turns(gid, transport, executor)
     status = _status(state)
     known = executor.gateway.roster.entities.get(gid)
-    await executor.handle(*_seen(gid, status, state is not AgentState.UNKNOWN, executor))
+    problem = transport.problem if isinstance(transport, AcpTransport) else ""
+    await executor.handle(*_seen(gid, status, state is not AgentState.UNKNOWN, executor, problem))
     if known is not None and known.status != status:
         await announce_worktree(gid, executor)
 
 
 async def _report_turns(gid: Gid, transport: ManagedTransport, executor: Executor) -> None:
-    """Report the turns that the program has finished, with their final output."""
+    """Report the turns that the program has finished, with their final output, and the session that they ran in."""
+    known = executor.gateway.roster.entities.get(gid)
+    if isinstance(transport, AcpTransport) and known is not None and transport.session not in ("", known.session):
+        await executor.handle(SessionSeen(gid, transport.session, ""))
     for turn in transport.turns_over():
-        await executor.handle(turn_ended(gid, turn.words, turn.how, executor))
+        how = f"{END_DETAILS[turn.how]}: {turn.detail}" if turn.detail else turn.how
+        await executor.handle(turn_ended(gid, turn.words, how, executor))
 
 
 def _poll_interval_s(entity: Entity, executor: Executor, idle_s: float) -> float:
     """Return how long to wait for work before checking the agent's state again."""
     if entity.status in ("working", "blocked") or executor.gateway.is_turn_ending(entity.gid):
-        return BUSY_POLL_S
+        return min(BUSY_POLL_S, idle_s)
     if entity.status == "away":
         away_s = (executor.clock.now().wall - entity.since) / 1000
-        return min(max(away_s, AWAY_POLL_S), IDLE_POLL_S)
+        return min(max(away_s, AWAY_POLL_S), IDLE_POLL_S if idle_s >= AWAY_POLL_S else idle_s)
     return idle_s
 
 
@@ -218,6 +231,8 @@ async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Re
 async def _check_ready(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | NotReady:
     """Run all readiness checks. The state that the harness reports overrides a screen that looks ready."""
     found = await transport.reserve(row.when)
+    if isinstance(transport, ManagedTransport):  # if the program has exited, `away` would end its task without a result
+        await _report_turns(row.gid, transport, executor)
     if isinstance(found, NotReady):
         return found
     await executor.agent_states.refresh_file(row.gid)
@@ -288,11 +303,11 @@ def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
     return Text(framed=line, notice=line, short_id=nonce, nonce=nonce)
 
 
-def _seen(gid: Gid, status: str, observed: bool, executor: Executor) -> list[AgentSeen]:
+def _seen(gid: Gid, status: str, observed: bool, executor: Executor, problem: str = "") -> list[AgentSeen]:
     """Report a status, unless the agent has since become a plain pull client: nothing would ever correct it."""
     entity = executor.gateway.roster.entities.get(gid)
     is_unwatched = entity is not None and entity.transport == "pull" and not entity.target
-    return [] if is_unwatched else [AgentSeen(gid, status, observed=observed)]
+    return [] if is_unwatched else [AgentSeen(gid, status, observed, problem)]
 
 
 def _status(state: AgentState) -> str:

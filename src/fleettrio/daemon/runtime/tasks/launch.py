@@ -22,13 +22,14 @@ from fleettrio.core.model.events import Launched as LaunchedEvent
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import Entity, SpawnRow, SpawnState
 from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.launcher import Launched, Launcher, LaunchSpec
+from fleettrio.daemon.launch.launcher import LAST_LINES, Launched, Launcher, LaunchSpec
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.ids import Gid
+from fleettrio.transports.acp import STARTING_POLL_S, AcpTransport
 from fleettrio.transports.base import AgentState
-from fleettrio.transports.factory import open_transport
+from fleettrio.transports.factory import open_transport, terminate_stream
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.transports.worker_token import worker_token
 
@@ -182,9 +183,11 @@ class LaunchRunner:
 
     async def _until_ready(self, row: SpawnRow, entity: Entity, profile: Profile) -> None:
         try:
-            transport = open_transport(entity, self._env)
+            transport = open_transport(entity, self._env, worker_token(self._operator_token, entity))
         except ConfigError as error:
             raise LaunchError("runtime", str(error)) from error
+        if isinstance(transport, AcpTransport):
+            return await _until_acp_ready(transport, profile.limit_s)
         seen = self._executor.gateway.roster.seen_starting
 
         async def has_state() -> bool:
@@ -229,6 +232,8 @@ class LaunchRunner:
         note, may_be_running = "", False
         with isolated("stop", row.spawn_id) as outcome:
             try:
+                if entity is not None and entity.transport == "stream":  # before its worktree is inspected
+                    await terminate_stream(entity, self._env)
                 note = await self.launcher.end(self._started_as(row), worktree=row.tree, recorded=recorded)
             except (FleetTrioError, OSError) as error:
                 log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
@@ -251,6 +256,19 @@ def _launched_event(spawn_id: Gid, launched: Launched) -> LaunchedEvent:
         pid=launched.pid,
         started=launched.started,
     )
+
+
+async def _until_acp_ready(transport: AcpTransport, limit_s: float) -> None:
+    """Start the program and wait until its session is open. The agent's delivery task then adopts it."""
+    error = LaunchError("limit", f"the agent was not ready within {limit_s:g} s")
+    with trio.move_on_after(limit_s):
+        while await transport.state() is not AgentState.GONE:
+            if transport.about:
+                return
+            await trio.sleep(STARTING_POLL_S)
+        error = LaunchError("died", transport.problem or "the agent exited before it was ready")
+    error.screen = tuple((await transport.output(LAST_LINES)).splitlines()[-LAST_LINES:])
+    raise error
 
 
 def _recorded_launch(row: SpawnRow, entity: Entity) -> Launched:

@@ -14,6 +14,7 @@ from fleettrio.config.paths import Paths
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.launch.launcher import attach_command
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.deliver import acp_transport
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.schema.steering import DialogView, Peeked, TaskView
 from fleettrio.transports.steering import Observable, SteeringError
@@ -33,14 +34,16 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     gateway, me = executor.gateway, executor.gateway.settings.me.host
     output = await _output(gid, min(lines, MAX_LINES), executor)
     await executor.permissions.refresh(gid)
+    acp = acp_transport(gid, executor)
+    request = await acp.current_request() if acp else None
     if (entity := gateway.roster.entities.get(gid)) is None:
         raise SteeringError("recipient-gone", "there is no such agent")
     turn, queue = gateway.turns.current(gid, executor.clock.now()), gateway.ledger.queue(gid)
     task = next(iter(turn.messages.values() if turn and turn.messages else gateway.tasks_without_turn(gid)), None)
-    dialog = executor.permissions.current(gid)
+    dialog = request or executor.permissions.current(gid)
     if dialog is not None and not dialog.request and entity.status == "working":  # it was answered in the terminal
         dialog = None
-    if dialog is None and entity.status == "blocked":
+    if dialog is None and entity.status == "blocked" and acp is None:
         dialog = DialogView(request="", text="")
     may = [grant for grant in ("interrupt", "approve") if gateway.fleet.may_steer(host, me, grant)]
     # A command runs before its delivery is reported.

@@ -12,6 +12,7 @@ from fleettrio.core.agents.steering import TURN_OVER
 from fleettrio.core.model.actions import Steer
 from fleettrio.core.model.events import Steered
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.deliver import acp_transport
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.peek import peek
 from fleettrio.ids import Gid
@@ -48,6 +49,8 @@ async def _perform(action: Steer, executor: Executor, paths: Paths) -> Mapping[s
         return await peek(request.agent, request.lines, action.host, executor, paths)
     if request.op == INTERRUPT:
         await _interrupt(request.agent, request.turn, executor)
+    elif acp := acp_transport(request.agent, executor):
+        await acp.decide(request.request, allow=request.op == APPROVE)
     else:
         await executor.permissions.decide(request.agent, request.request, allow=request.op == APPROVE)
     return {}

@@ -1,0 +1,32 @@
+"""The adapter's entry point. Its arguments are the words of an `AcpCommand`."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+
+import trio
+
+from fleettrio.acp.adapter import run_adapter
+from fleettrio.acp.connection import Failure
+from fleettrio.acp.lines import emit
+from fleettrio.errors import first_of
+from fleettrio.integrations.acp.command import SESSION_VARIABLE, AcpCommand
+
+__all__ = ("main",)
+
+
+def main() -> None:
+    """Serve until the program fails. Then report why, and end it together with its children."""
+    try:
+        trio.run(run_adapter, AcpCommand.from_words(sys.argv[1:]), os.environ.pop(SESSION_VARIABLE, ""))
+    except* Failure as failures:
+        emit("failed", problem=str(first_of(failures)))
+    finally:
+        if os.getpgrp() == os.getpid():  # the daemon starts the adapter in a session of its own
+            os.killpg(0, signal.SIGTERM)
+
+
+if __name__ == "__main__":
+    main()

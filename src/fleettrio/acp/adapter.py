@@ -1,0 +1,188 @@
+"""Turn each of the daemon's messages into a prompt, and the program's updates into a result."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+
+import trio
+
+from fleettrio.acp.approvals import Approvals, Request, title_of
+from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object
+from fleettrio.acp.lines import LineReader, emit, record
+from fleettrio.acp.session import LOG_IN, Session, open_session
+from fleettrio.integrations.acp.clients import extra_arguments, is_fleet_tool
+from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.harnesses.programs import mcp_command
+
+__all__ = ("run_adapter",)
+
+MAX_ANSWER = 48 * 1024
+"""The number of characters that are kept, from the end."""
+MAX_CALLS = 64
+"""The limit for remembered tool calls, and for open permission requests."""
+_EXIT_S = 1.0
+"""How long to wait for the rest of the output after the program's exit, or for its exit after the output ends."""
+
+
+async def run_adapter(command: AcpCommand, saved: str) -> None:
+    """Run the program, continuing the conversation `saved`, until that raises `Failure`."""
+    argv = [*command.argv, *extra_arguments(command.argv, mcp_command())]
+    try:
+        process = await trio.lowlevel.open_process(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    except OSError as error:
+        raise Failure(f"the program {argv[0]} cannot be started: {error.strerror}") from None
+    agent = Connection(process)
+    async with trio.open_nursery() as nursery:
+        adapter = _Adapter(agent, command, nursery)
+
+        async def watch_exit() -> None:  # one of its children may hold its output open
+            await process.wait()
+            nursery.cancel_scope.deadline = trio.current_time() + _EXIT_S
+
+        nursery.start_soon(watch_exit)
+        nursery.start_soon(adapter.serve, saved)
+        await agent.read(adapter.handle)
+        nursery.cancel_scope.cancel()
+    with trio.move_on_after(_EXIT_S):
+        await process.wait()
+    code = process.returncode
+    ending = "closed its output" if code is None else f"exited with code {code}" if code >= 0 else f"got signal {-code}"
+    raise Failure(f"the program {ending}" + ("" if adapter.session else " before it opened an ACP session"))
+
+
+class _Adapter:
+    def __init__(self, agent: Connection, command: AcpCommand, nursery: trio.Nursery) -> None:
+        self._agent, self._command, self._nursery = agent, command, nursery
+        self._approvals = Approvals(command, nursery)
+        self.session: Session | None = None
+        self._in_turn = self._is_cancelled = False
+        self._answer = self._refused = ""
+        """The text since the last tool call, and the title of the last call that was refused."""
+        self._message_id: object = None
+        self._calls: dict[str, Json] = {}
+        self._requests: dict[str, Request] = {}
+        """The open permission requests, by their JSON-RPC id in JSON form."""
+
+    async def serve(self, saved: str) -> None:
+        """Open the session, and then act on the daemon's lines."""
+        self.session = session = await open_session(self._agent, self._command, saved)
+        emit("ready", about=session.about)
+        record(f"[{'continuing' if session.id == saved else 'new'} conversation with {session.about}]")
+        if session.not_restored:
+            emit("session", id=session.id)
+            notice = f"Started a new conversation, because {saved} could not be continued: {session.not_restored}"
+            self._nursery.start_soon(self._approvals.tell, notice)
+        async for line in LineReader(trio.lowlevel.FdStream(os.dup(0))):
+            match json.loads(line):
+                case {"type": "message", "text": text}:
+                    await self._nursery.start(self._run_turn, session, text)
+                case {"type": "interrupt"} if self._in_turn or self._requests:
+                    self._is_cancelled = True
+                    await self._agent.send(method="session/cancel", params={"sessionId": session.id})
+                    self._cancel_requests()
+                case {"type": "decide", "request": named, "allow": allow}:
+                    for request in self._requests.values():
+                        if request.id == named:
+                            request.close(request.option(allow=allow))
+
+    async def _run_turn(
+        self, session: Session, text: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        self._in_turn, self._is_cancelled, self._answer, self._refused = True, False, "", ""
+        self._calls.clear()
+        emit("began", interruptible=True)  # some programs send no update until the model answers
+        emit("session", id=session.id)  # one without a prompt may not be restorable
+        record(text)
+        task_status.started()
+        try:
+            end = await self._agent.call(
+                "session/prompt", sessionId=session.id, prompt=[{"type": "text", "text": text}]
+            )
+            problem = "" if end.get("stopReason") == "end_turn" else f"the agent stopped: {end.get('stopReason')}"
+        except AgentError as error:
+            problem = f"{LOG_IN}: {error}" if error.needs_login else str(error) or "the agent reported an error"
+        self._in_turn = False
+        self._cancel_requests()
+        answer = self._answer.strip()
+        if self._is_cancelled:
+            problem = "interrupted"
+        elif self._refused and (problem or not answer):
+            problem = f"permission was refused for: {self._refused}"
+        elif self._refused:
+            answer += f"\n\n[permission was refused for: {self._refused}]"
+        record(f"[turn failed: {problem}]" if problem else "[turn ended]")
+        emit("result", text=answer, problem=problem[:MAX_ANSWER])
+
+    def handle(self, message: Json) -> None:
+        """Act on a request or notification from the program."""
+        params, session = as_object(message.get("params")), self.session
+        match message["method"]:
+            case "session/request_permission" if "id" in message:
+                self._on_permission_request(message["id"], params)
+            case _ if "id" in message:
+                error = {"code": -32601, "message": "Method not found"}
+                self._nursery.start_soon(lambda: self._agent.send(id=message["id"], error=error))
+            case "session/update" if session:  # until it is open, updates replay its history
+                self._on_update(session, params)
+            case "$/cancel_request" if request := self._requests.get(json.dumps(params.get("requestId"))):
+                request.withdraw()
+
+    def _on_update(self, session: Session, params: Json) -> None:
+        update, is_own = as_object(params.get("update")), params.get("sessionId") == session.id
+        match update:
+            case {"sessionUpdate": "agent_message_chunk", "content": {"text": str(text)}} if is_own:
+                is_next = self._answer and (update.get("messageId") or self._message_id) != self._message_id
+                self._message_id = update.get("messageId") or self._message_id
+                text = f"\n\n{text}" if is_next else text
+                self._answer = (self._answer + text)[-MAX_ANSWER:]
+                record(text, is_fragment=True)
+            case {"sessionUpdate": "tool_call" | "tool_call_update"}:
+                self._track(params, update)
+            case {"sessionUpdate": "current_mode_update" | "config_option_update"} if is_own:
+                session.observe(update)
+                emit("ready", about=session.about)
+
+    def _track(self, params: Json, update: Json) -> Json:
+        """Merge what is known of a tool call, and return it. A permission request may give only its id."""
+        key = f"{params.get('sessionId')}/{update.get('toolCallId')}"
+        known = self._calls.pop(key, None)
+        is_new = known is None or update.get("sessionUpdate") == "tool_call"  # an id may be used again
+        before = {} if is_new or known is None else known
+        call = before | {name: value for name, value in update.items() if value is not None}
+        call["_meta"] = as_object(before.get("_meta")) | as_object(update.get("_meta"))
+        is_over = call.get("status") in ("completed", "failed")
+        self._calls[key] = {"title": call.get("title")} if is_over else call
+        if len(self._calls) > MAX_CALLS:
+            del self._calls[next(iter(self._calls))]
+        if is_new:
+            self._answer = ""
+        if is_new or title_of(call) != title_of(before) or call.get("status") == "failed":
+            record(f"[tool{' failed' * (call.get('status') == 'failed')}] {title_of(call)}")
+        return call
+
+    def _on_permission_request(self, number: object, params: Json) -> None:
+        request = Request(self._track(params, as_object(params.get("toolCall"))), params.get("options"))
+        key = json.dumps(number)
+        if (self._in_turn and self._is_cancelled) or len(self._requests) >= MAX_CALLS or key in self._requests:
+            request.withdraw()
+        elif is_fleet_tool(request.call) and (option := request.option(allow=True)):
+            request.close(option)
+        else:
+            self._requests[key] = request
+            self._approvals.open(request)
+        self._nursery.start_soon(self._respond, number, request)
+
+    async def _respond(self, number: object, request: Request) -> None:
+        await self._approvals.wait(request)
+        if self._requests.get(key := json.dumps(number)) is request:
+            del self._requests[key]
+        if self._in_turn and not request.is_allowed and not request.is_withdrawn:
+            self._refused = title_of(request.call)
+        outcome = {"outcome": "selected", "optionId": request.chosen.get("optionId")} if request.chosen else None
+        await self._agent.send(id=number, result={"outcome": outcome or {"outcome": "cancelled"}})
+
+    def _cancel_requests(self) -> None:
+        for request in self._requests.values():
+            request.withdraw()

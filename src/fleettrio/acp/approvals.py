@@ -1,0 +1,156 @@
+"""Ask an operator to decide the permission requests of an ACP program.
+
+Invariants:
+1. A request is decided once, by whichever comes first: `approve` or `deny`, the reply to the message that announced it,
+   its timeout, or the end of its turn.
+2. Only an operator allows anything. A timeout or an unclear reply refuses the request.
+3. Options are selected by kind. One that adds a rule to the program's settings is selected only by its number.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import secrets
+
+import trio
+
+from fleettrio.acp.connection import Json, as_object
+from fleettrio.acp.lines import emit, record
+from fleettrio.acp.session import objects
+from fleettrio.client.asynchronous import AsyncClient, AsyncMessage, connect_async
+from fleettrio.client.errors import ClientError
+from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.harnesses.dialogs import describe
+
+__all__ = ("Approvals", "Request", "title_of")
+
+_ALLOW, _REJECT = "allow_once", "reject_once"
+_KINDS = {_ALLOW: "allow once", _REJECT: "refuse", "allow_always": "always allow", "reject_always": "always refuse"}
+_YES = frozenset({"y", "yes", "allow", "approve"})
+MAX_LATE = 8
+"""How many closed requests still catch a late reply, which would otherwise reach the agent as a prompt."""
+
+
+@dataclasses.dataclass(eq=False)
+class Request:
+    """A permission request for the tool call `call`."""
+
+    call: Json
+    offered: object
+    id: str = dataclasses.field(default_factory=lambda: secrets.token_hex(6))
+    chosen: Json | None = None
+    is_withdrawn: bool = False
+    closed: trio.Event = dataclasses.field(default_factory=trio.Event)
+
+    @property
+    def options(self) -> list[Json]:
+        return [one for kind in _KINDS for one in objects(self.offered) if one.get("kind") == kind]
+
+    @property
+    def is_allowed(self) -> bool:
+        return self.chosen is not None and self.chosen["kind"].startswith("allow")
+
+    @property
+    def text(self) -> str:
+        """Describe the call in full. Its title alone may be the model's own words."""
+        raw = self.call.get("rawInput")
+        details = dict(raw) if isinstance(raw, dict) else {"input": raw} if raw else {}
+        for number, part in enumerate(objects(self.call.get("content")), 1):
+            shown = as_object(part.get("content")).get("text")
+            for name, value in ({"content": shown} if shown else part).items():
+                if name not in ("type", "_meta") and value and value not in details.values():
+                    details[f"{name} ({number})" if name in details else name] = value
+        tool = self.call.get("name") or as_object(self.call.get("_meta")).get("toolName") or self.call.get("kind")
+        title = str(self.call.get("title") or "")  # in full, because it may be the only copy of a command
+        return describe(f"[{tool or 'tool'}] {title}".rstrip().replace("\n", "\n    "), details)
+
+    def option(self, *, allow: bool) -> Json | None:
+        return next((one for one in self.options if one["kind"] == (_ALLOW if allow else _REJECT)), None)
+
+    def close(self, chosen: Json | None) -> None:
+        """Select an option, or cancel the request with None. Only the first call counts."""
+        if not self.closed.is_set():
+            self.chosen = chosen
+            self.closed.set()
+            emit("unblocked", request=self.id, allowed=self.is_allowed)
+            record(f"[permission {'granted' if self.is_allowed else 'refused'}] {title_of(self.call)}")
+
+    def withdraw(self) -> None:
+        """Close the request because the program no longer needs it."""
+        self.is_withdrawn = self.is_withdrawn or not self.closed.is_set()
+        self.close(None)
+
+
+class Approvals:
+    """Sends each request to the approver as a message, and withdraws the message when the request closes."""
+
+    def __init__(self, command: AcpCommand, nursery: trio.Nursery) -> None:
+        self._nursery = nursery
+        self._approver, self._limit_s = command.approver, command.approval_s
+        self._late: collections.deque[trio.CancelScope] = collections.deque()
+
+    def open(self, request: Request) -> None:
+        """Report `request` to the daemon and to the approver."""
+        emit("blocked", request=request.id, text=request.text, approvable=request.option(allow=True) is not None)
+        self._nursery.start_soon(self._correspond, request)
+
+    async def wait(self, request: Request) -> None:
+        """Wait until `request` is closed, and refuse it at the timeout."""
+        with trio.move_on_after(self._limit_s):
+            await request.closed.wait()
+        request.close(request.option(allow=False))
+
+    async def tell(self, text: str) -> None:
+        """Send the approver a notice, and record it."""
+        record(text)
+        with contextlib.suppress(ClientError):
+            async with connect_async() as client:
+                await client.send(self._approver, text, wants_reply=False, intent="warning", queue=True)
+
+    async def _correspond(self, request: Request) -> None:
+        try:
+            async with connect_async(reconnect_s=self._limit_s) as client:
+                text, expires_s = self._message(request), max(self._limit_s, 60)
+                sent = await client.send(self._approver, text, wants_reply=True, expires_s=expires_s, queue=True)
+                with trio.CancelScope() as waiting:
+                    async with trio.open_nursery() as nursery:
+                        nursery.start_soon(self._withdraw, request, client, sent.id, waiting)
+                        await _apply(await client.wait(sent.id, timeout_s=None), request)
+                        waiting.cancel()
+        except* ClientError as errors:
+            if not request.closed.is_set():
+                record(f"[cannot ask {self._approver}; use approve or deny] {errors.exceptions[0]}")
+
+    async def _withdraw(self, request: Request, client: AsyncClient, msg_id: str, waiting: trio.CancelScope) -> None:
+        await request.closed.wait()
+        with contextlib.suppress(ClientError):  # a recall ends the wait with an error
+            await client.cancel(msg_id)
+        self._late.append(waiting)
+        if len(self._late) > MAX_LATE:
+            self._late.popleft().cancel()
+
+    def _message(self, request: Request) -> str:
+        menu = [f"{number}. {_label(option)}" for number, option in enumerate(request.options, 1)]
+        ending = f"Reply with a number. Any other reply, or none within {self._limit_s:g} s, refuses it."
+        return "\n".join((f"Permission needed: {request.text}", "", *menu, ending))
+
+
+async def _apply(reply: AsyncMessage, request: Request) -> None:
+    word = reply.text.strip().rstrip(".").lower()
+    numbered = {str(number): option for number, option in enumerate(request.options, 1)}
+    if request.closed.is_set():
+        outcome = "granted" if request.is_allowed else "refused"
+        await reply.reply(f"Your reply had no effect: that request was already {outcome}.")
+    else:
+        request.close(numbered.get(word) or request.option(allow=word in _YES))
+
+
+def _label(option: Json) -> str:
+    return describe(f"{_KINDS[option['kind']]}: {' '.join(str(option.get('name')).split())[:200]}", {})
+
+
+def title_of(call: Json) -> str:
+    """Return one line that names a tool call."""
+    return " ".join(str(call.get("title") or call.get("name") or call.get("kind") or "tool").split())[:1_000]

@@ -1,0 +1,102 @@
+"""JSON-RPC 2.0 over a child's standard input and output, with one message per line."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+import json
+from collections.abc import Callable
+from typing import Any
+
+import trio
+
+from fleettrio.acp.lines import MAX_LINE_BYTES, LineReader, LineTooLong, record
+
+__all__ = ("AgentError", "Connection", "Failure", "Json", "as_object")
+
+Json = dict[str, Any]
+_MAX_QUOTED = 200
+
+
+class Failure(Exception):
+    """The program cannot serve as an agent, and must be restarted. The text says why."""
+
+
+class AgentError(Exception):
+    """The program answered a request with an error."""
+
+    def __init__(self, error: object) -> None:
+        fields = as_object(error)
+        data = fields.get("data")
+        detail = data if isinstance(data, str) else json.dumps(data, ensure_ascii=False) if data else ""
+        super().__init__(" ".join(filter(None, (str(fields.get("message", error)), detail))))
+        self.needs_login = fields.get("code") == -32000
+
+
+@dataclasses.dataclass
+class _Call:
+    done: trio.Event = dataclasses.field(default_factory=trio.Event)
+    response: Json = dataclasses.field(default_factory=dict)
+
+
+class Connection:
+    """Sends requests to `process` and receives its messages, while `read` runs."""
+
+    def __init__(self, process: trio.Process) -> None:
+        assert process.stdin
+        assert process.stdout
+        self._input, self._lines = process.stdin, LineReader(process.stdout)
+        self._ids = itertools.count(1)
+        self._calls: dict[int, _Call] = {}
+        self._writing = trio.StrictFIFOLock()
+
+    async def call(self, method: str, **params: object) -> Json:
+        """Return the result of a request. Raises `AgentError`. If the program exits, this waits until cancelled."""
+        number = next(self._ids)
+        self._calls[number] = call = _Call()
+        await self.send(id=number, method=method, params=params)
+        await call.done.wait()
+        if call.response.get("error") is not None:
+            raise AgentError(call.response["error"])
+        return as_object(call.response.get("result"))
+
+    async def send(self, **message: object) -> None:
+        """Write one message. A program that has closed its input is about to exit, which is reported then."""
+        async with self._writing:
+            with contextlib.suppress(trio.BrokenResourceError):
+                await self._input.send_all(json.dumps({"jsonrpc": "2.0", **message}).encode() + b"\n")
+
+    async def read(self, handle: Callable[[Json], None]) -> None:
+        """Pass requests and notifications to `handle`, in order, until the output ends. Raises `Failure`."""
+        try:
+            async for line in self._lines:
+                match _parse(line):
+                    case {"method": str()} as message:
+                        handle(message)
+                    case {"id": int(number)} as response if call := self._calls.pop(number, None):
+                        call.response = response
+                        call.done.set()
+                    case {"id": None, "error": error}:  # it could not read a request, which will get no response
+                        raise Failure(f"the program rejected a message: {AgentError(error)}")
+        except LineTooLong:
+            raise Failure(f"the program wrote a line of more than {MAX_LINE_BYTES >> 20} MiB") from None
+
+
+def _parse(line: bytes) -> Json:
+    """Parse a message. Banners and log lines are only recorded, but a damaged message may be an awaited response."""
+    text = line.decode("utf-8", "replace").strip()
+    try:
+        message = as_object(json.loads(text))
+    except (ValueError, RecursionError):
+        if text.startswith('{"') or '"jsonrpc"' in text:
+            raise Failure(f"the program wrote a malformed message: {text[:_MAX_QUOTED]}") from None
+        message = {}
+    if text and not message.keys() & {"jsonrpc", "method", "id"}:
+        record(f"[not ACP] {text[:_MAX_QUOTED]}")
+    return message
+
+
+def as_object(value: object) -> Json:
+    """Return `value` if it is a JSON object, and otherwise an empty one."""
+    return value if isinstance(value, dict) else {}

@@ -1,0 +1,129 @@
+"""Initialise an ACP program, and open its session in the requested mode."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Iterator
+
+import trio
+
+from fleettrio import __version__
+from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object
+from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
+
+__all__ = ("LOG_IN", "Session", "objects", "open_session")
+
+VERSION = 1
+INITIALISE_S, SESSION_S = 120.0, 300.0
+LOG_IN = "the program is not logged in; log in with its own command"
+_NOT_ACP = "check that the command has the option that selects ACP, such as --acp"
+
+
+@dataclasses.dataclass
+class Session:
+    """An open session."""
+
+    id: str
+    program: str
+    """The program's name and version, as it reports them."""
+    mode: str
+    not_restored: str = ""
+    """Why the saved conversation could not be continued."""
+
+    @property
+    def about(self) -> str:
+        return self.program + (f", mode {self.mode}" if self.mode else "")
+
+    def observe(self, update: Json) -> None:
+        """Follow a change of mode."""
+        self.mode = str(update.get("currentModeId") or _mode_option(update).get("currentValue") or self.mode)
+
+
+async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Session:
+    """Continue the conversation `saved` if there is one and the program can, or else start one. Raises `Failure`."""
+    hello = await _initialise(agent)
+    with trio.move_on_after(SESSION_S):
+        try:
+            try:
+                opened, not_restored = await _open(agent, hello, saved)
+            except AgentError as error:
+                if not (error.needs_login and command.auth):
+                    raise
+                await agent.call("authenticate", methodId=command.auth)
+                opened, not_restored = await _open(agent, hello, saved)
+        except AgentError as error:
+            methods = ", ".join(str(one.get("id")) for one in objects(hello.get("authMethods")))
+            advice = LOG_IN + (f", or select a method with --auth ({methods})" if methods else "")
+            raise Failure(f"{advice if error.needs_login else 'the program cannot open a session'}: {error}") from None
+        if not isinstance(opened.get("sessionId"), str):
+            raise Failure("the program opened a session without an id")
+        info = as_object(hello.get("agentInfo"))
+        program = f"{info.get('name') or os.path.basename(command.argv[0])} {info.get('version') or ''}".strip()
+        return Session(opened["sessionId"], program, await _select_mode(agent, opened, command.mode), not_restored)
+    raise Failure(f"the program did not open a session within {SESSION_S:g} s")
+
+
+async def _initialise(agent: Connection) -> Json:
+    with trio.move_on_after(INITIALISE_S):
+        client = {"name": "fleettrio", "version": __version__}
+        try:
+            hello = await agent.call("initialize", protocolVersion=VERSION, clientCapabilities={}, clientInfo=client)
+        except AgentError as error:
+            raise Failure(f"the program refused the ACP handshake ({error}); {_NOT_ACP}") from None
+        if (version := hello.get("protocolVersion")) != VERSION:
+            raise Failure(f"the program speaks ACP version {version}, but fleettrio needs version {VERSION}")
+        return hello
+    raise Failure(f"the program did not answer the ACP handshake within {INITIALISE_S:g} s; {_NOT_ACP}")
+
+
+async def _open(agent: Connection, hello: Json, saved: str) -> tuple[Json, str]:
+    """Return the response that opened the session, with its id, and the reason if it is not the saved one."""
+    program, *arguments = mcp_command()
+    env = [{"name": name, "value": os.environ[name]} for name in forwarded_variables() if name in os.environ]
+    setup = {"cwd": os.getcwd(), "mcpServers": [{"name": MCP_NAME, "command": program, "args": arguments, "env": env}]}
+    can = as_object(hello.get("agentCapabilities"))
+    offered = {
+        "session/resume": as_object(can.get("sessionCapabilities")).get("resume") is not None,
+        "session/load": can.get("loadSession") is True,
+    }
+    problem = "the program cannot restore conversations" if saved else ""
+    for method in [method for method, is_offered in offered.items() if is_offered and saved]:
+        try:
+            return await agent.call(method, sessionId=saved, **setup) | {"sessionId": saved}, ""
+        except AgentError as error:  # a missing login fails the next call too, so the saved session is kept
+            problem = str(error)
+    return await agent.call("session/new", **setup), problem
+
+
+async def _select_mode(agent: Connection, opened: Json, wanted: str) -> str:
+    """Return the session's mode. A program offers modes either as such or as a configuration option."""
+    modes, option, session = as_object(opened.get("modes")), _mode_option(opened), opened["sessionId"]
+    if not wanted:
+        return str(modes.get("currentModeId") or option.get("currentValue") or "")
+    groups = [objects(entry.get("options", [entry])) for entry in objects(option.get("options"))]
+    offered = [*objects(modes.get("availableModes")), *(entry for group in groups for entry in group)]
+    by_id = {str(mode.get("id", mode.get("value"))): mode for mode in reversed(offered)}
+    mode = by_id.get(wanted) or next((one for one in offered if str(one.get("name")).lower() == wanted.lower()), None)
+    if mode is None:
+        raise Failure(f"the program has no mode {wanted!r} (available: {', '.join(sorted(by_id)) or 'none'})")
+    try:
+        if "value" in mode:
+            await agent.call(
+                "session/set_config_option", sessionId=session, configId=option.get("id"), value=mode["value"]
+            )
+        else:
+            await agent.call("session/set_mode", sessionId=session, modeId=mode.get("id"))
+    except AgentError as error:
+        raise Failure(f"the program refused the mode {wanted!r}: {error}") from None
+    return wanted
+
+
+def _mode_option(fields: Json) -> Json:
+    return next((one for one in objects(fields.get("configOptions")) if one.get("category") == "mode"), {})
+
+
+def objects(value: object) -> Iterator[Json]:
+    """Iterate over the objects in a JSON array. Any other value has none."""
+    return (item for item in (value if isinstance(value, list) else ()) if isinstance(item, dict))

@@ -1,0 +1,120 @@
+"""Starting, restarting and ending an ACP agent."""
+
+import shutil
+
+import pytest
+
+from fleettrio.core.agents.replies import END_DETAILS
+from fleettrio.errors import FAILED, USAGE
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, call, failing_checks, take, view, wait_status_text
+
+
+@pytest.mark.parametrize(
+    ("features", "command", "cause"),
+    [
+        ((), ["cat"], "handshake"),
+        ((), ["sh", "-c", "echo usage: x >&2; exit 2"], "code 2"),
+        (("version-2",), None, "version 2"),
+    ],
+)
+def test_a_program_that_does_not_speak_acp_is_reported_and_keeps_its_messages(make, host, features, command, cause):
+    agent = make(*features, command=command)
+    assert agent.start().code == FAILED
+    agent.wait_status("away")
+    assert cause in agent.view().problem
+    result = agent.task("say hello")
+    wait_status_text(host, result.msg_id, cause)
+    agent.command = make().command
+    agent.started()
+    assert result() == (0, "hello")
+
+
+def test_without_a_login_the_reason_is_listed_and_the_agent_starts_once_there_is_one(make, host):
+    agent = make()
+    (agent.folder / "logged-out").touch()
+    assert agent.start().code == FAILED
+    result, problem = agent.task("say hello"), agent.view().problem
+    assert "--auth (key)" in problem
+    assert problem in " ".join(host.ok("list").text.split())
+    assert f"agent {agent.name}" in [check.name for check in failing_checks(host)]
+    assert view(host, result.msg_id).exit_code != FAILED
+    (agent.folder / "logged-out").unlink()
+    assert result() == (0, "hello")
+    assert agent.view().problem == ""
+
+
+def test_auth_selects_a_method(make):
+    agent = make()
+    (agent.folder / "logged-out").touch()
+    assert agent.started("--auth", "key").ask("say hello") == (0, "hello")
+
+
+def test_a_program_that_disappears_is_reported_until_it_is_back(make, tmp_path):
+    script = tmp_path / "agent"
+    script.write_text('#!/bin/sh\nexec "$@"\n')
+    script.chmod(0o700)
+    agent = make(command=["./agent", *make().command]).started()
+    script.rename(tmp_path / "moved")
+    agent.kill()
+    result = agent.task("say hello")
+    wait_until("it is reported", lambda: "cannot be started" in agent.view().problem)
+    shutil.move(tmp_path / "moved", script)
+    assert result() == (0, "hello")
+
+
+@pytest.mark.parametrize("features", [(), ("mode-option",)])
+def test_the_mode_is_set_and_reported_and_an_unknown_one_is_refused(make, features):
+    agent = make(*features)
+    assert agent.start("--mode", "yolo").code == FAILED
+    assert "ask, plan" in agent.view().problem
+    assert agent.start("--mode", "plan").json()["about"] == "sdk-agent 1.0, mode plan"
+    assert agent.ask("mode") == (0, "plan")
+
+
+@pytest.mark.parametrize("feature", ["resume", "load"])
+def test_after_a_reboot_the_conversation_continues_and_nothing_runs_twice(make, host, feature):
+    agent = make(feature).started()
+    running, queued = agent.task("wait"), agent.task("history")
+    wait_until("it works", lambda: agent.view().session and "waiting" in agent.peek().output)
+    host.stop()
+    agent.kill()
+    host.up()
+    assert running() == (FAILED, END_DETAILS["error"])
+    assert queued() == (0, "wait,history")
+
+
+@pytest.mark.parametrize("features", [(), ("resume",)])
+def test_a_conversation_that_cannot_be_continued_is_replaced_and_the_operator_told(make, host, features):
+    agent = make(*features).started()
+    assert agent.ask("say one") == (0, "one")
+    session = agent.view().session
+    (agent.folder / session).unlink()
+    agent.kill()
+    assert agent.ask("history") == (0, "history")
+    wait_until("the operator is told", lambda: any(session.encode() in one.body for one in take(host, None, 0)))
+
+
+def test_the_name_keeps_its_conversation_until_new_and_detach_leaves_no_process(make, host):
+    agent = make("resume").started()
+    assert agent.ask("say one") == (0, "one")
+    assert agent.start().code == FAILED
+    call(host, "detach", name=agent.name)
+    wait_until("its processes end", lambda: not agent.processes())
+    assert agent.started().ask("history") == (0, "say one,history")
+    assert agent.started("--take", "--new").ask("history") == (0, "history")
+    assert len(agent.processes()) == 2
+
+
+def test_bad_requests_attach_nothing(make, host):
+    agent = make()
+    for options, code in (
+        (["--approver", "lead"], USAGE),
+        (["--approver", "human@nowhere"], FAILED),
+        (["--approval-timeout", "0"], USAGE),
+    ):
+        assert agent.start(*options).code == code
+    assert host.cli("acp", "--name", agent.name, "--", "no-such-program").code == FAILED
+    assert host.cli("attach", "--name", agent.name, "--harness", "acp").code == USAGE
+    assert host.cli("acp", "--name", agent.name, "--", *agent.command, token=attach(host, "other")).code == FAILED
+    assert agent.view() is None

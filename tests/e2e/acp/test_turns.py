@@ -1,0 +1,63 @@
+"""An ACP program that fleettrio has never seen answers tasks, and a failed turn harms no other."""
+
+import pytest
+
+from fleettrio.core.agents.replies import END_DETAILS
+from fleettrio.errors import FAILED
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import call, view
+
+
+def test_a_task_sent_during_start_up_is_held_and_then_answered(make, host):
+    agent = make()
+    (agent.folder / "hold").touch()
+    result = agent.started("--no-wait").task("work done")
+    wait_until("its host has tried", lambda: "starting" in view(host, result.msg_id).sentence)
+    assert agent.view().waiting == 1
+    (agent.folder / "hold").unlink()
+    assert result() == (0, "done -32601")
+    assert [part in agent.peek().output for part in ("work done", "let me look", "Read the file")] == [True] * 3
+
+
+def test_the_agent_replies_with_a_tool_and_needs_no_permission(make):
+    agent = make().started()
+    assert agent.ask("tool by hand") == (0, "by hand")
+    assert agent.decisions() == ["fleet_reply allow_once"]
+
+
+@pytest.mark.parametrize(
+    ("task", "cause"),
+    [
+        ("fail overloaded", "overloaded"),
+        ("stop max_tokens", "max_tokens"),
+        ("stop refusal", "refusal"),
+        ("crash", "code 7"),
+        ("write malformed", "malformed"),
+        ("write huge", "32 MiB"),
+    ],
+)
+def test_a_failed_turn_gives_its_cause_and_the_queued_task_succeeds(make, task, cause):
+    agent = make("resume").started()
+    failing, queued = agent.task(task), agent.task("history")
+    code, detail = failing()
+    assert (code, detail.startswith(END_DETAILS["error"]), cause in detail) == (FAILED, True, True), detail
+    assert queued() == (0, f"{task},history")
+    assert (agent.view().problem, len(agent.processes())) == ("", 2)
+
+
+def test_output_that_is_not_a_message_is_only_shown(make):
+    agent = make().started()
+    assert agent.ask("write banner") == (0, "written")
+    assert "Update available!" in agent.peek().output
+
+
+@pytest.mark.parametrize("task", ["wait", "hang"])
+def test_an_interrupt_ends_the_turn_and_keeps_the_conversation(make, host, task):
+    agent = make("load").started()
+    running, queued = agent.task(task), agent.task("history")
+    wait_until("it works", lambda: "waiting" in agent.peek().output)
+    before = {process.pid for process in agent.processes()}
+    assert call(host, "interrupt", agent=agent.name).tasks == [running.msg_id]
+    assert running() == (FAILED, END_DETAILS["interrupt"])
+    assert queued() == (0, f"{task},history")
+    assert ({process.pid for process in agent.processes()} == before) == (task == "wait")

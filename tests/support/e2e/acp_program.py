@@ -1,0 +1,185 @@
+"""An ACP agent that is built on the official SDK and shares no code with fleettrio.
+
+Usage: acp_program.py FOLDER [FEATURE...]. It keeps its conversations in FOLDER, and obeys the first word of each
+message's body. These files in FOLDER control its start: `hold` delays it, and `logged-out` refuses a session.
+"""
+
+import asyncio
+import json
+import os
+import re
+import subprocess
+import sys
+import uuid
+from pathlib import Path
+
+import acp
+from acp import schema
+
+FOLDER, FEATURES = Path(sys.argv[1]), sys.argv[2:]
+MODES = ("ask", "plan")
+KINDS = ("allow_always", "reject_always", "reject_once", "allow_once")
+
+
+def chunk_of(text):
+    return schema.AgentMessageChunk(content=schema.TextContentBlock(text=text))
+
+
+class Agent:
+    def on_connect(self, client):
+        self.client, self.mode, self.is_authenticated = client, MODES[0], False
+
+    async def initialize(self, protocol_version, **_):
+        while (FOLDER / "hold").exists():  # noqa: ASYNC110
+            await asyncio.sleep(0.02)
+        can = {"loadSession": "load" in FEATURES, "sessionCapabilities": {"resume": {}} if "resume" in FEATURES else {}}
+        return acp.InitializeResponse(
+            protocol_version=2 if "version-2" in FEATURES else protocol_version,
+            agent_capabilities=can,
+            auth_methods=[{"id": "key", "name": "API key"}],
+            agent_info={"name": "sdk-agent", "version": "1.0"},
+        )
+
+    async def authenticate(self, method_id, **_):
+        self.is_authenticated = method_id == "key"
+        return acp.AuthenticateResponse()
+
+    def _open(self, servers):
+        if (FOLDER / "logged-out").exists() and not self.is_authenticated:
+            raise acp.RequestError.auth_required()
+        (self.server,) = servers
+        if "mode-option" not in FEATURES:
+            return {"modes": {"currentModeId": self.mode, "availableModes": [{"id": m, "name": m} for m in MODES]}}
+        group = {"group": "g", "name": "g", "options": [{"value": mode, "name": mode} for mode in MODES]}
+        option = {"id": "m", "name": "m", "category": "mode", "type": "select", "currentValue": self.mode}
+        return {"config_options": [option | {"options": [group]}]}
+
+    async def new_session(self, cwd, mcp_servers, **_):
+        return acp.NewSessionResponse(session_id=uuid.uuid4().hex, **self._open(mcp_servers))
+
+    async def resume_session(self, session_id, cwd, mcp_servers, **_):
+        opened = self._open(mcp_servers)
+        if not (FOLDER / session_id).exists():
+            raise acp.RequestError.resource_not_found(session_id)
+        return schema.ResumeSessionResponse(**opened)
+
+    async def load_session(self, cwd, session_id, mcp_servers, **_):
+        await self.resume_session(session_id, cwd, mcp_servers)
+        await self.client.session_update(session_id, chunk_of("replayed"))
+        return acp.LoadSessionResponse(**self._open(mcp_servers))
+
+    async def set_session_mode(self, session_id, mode_id, **_):
+        self.mode = mode_id
+
+    async def set_config_option(self, config_id, session_id, value, **_):
+        self.mode = value
+        return acp.SetSessionConfigOptionResponse(**self._open([self.server]))
+
+    async def cancel(self, session_id, **_):
+        self.cancelled.set()
+
+    async def prompt(self, session_id, prompt, **_):
+        self.session, self.cancelled, self.frame = session_id, asyncio.Event(), prompt[0].text
+        body = self.frame.splitlines()[-2].split(maxsplit=1)[1]
+        with (FOLDER / session_id).open("a") as history:
+            print(body, file=history)
+        verb, _, rest = body.partition(" ")
+        return acp.PromptResponse(stop_reason=await getattr(self, f"do_{verb}")(rest) or "end_turn")
+
+    async def do_say(self, text):
+        for chunk in (text[:2], text[2:]):
+            await self.client.session_update(self.session, chunk_of(chunk))
+
+    async def do_history(self, _):
+        await self.do_say(",".join((FOLDER / self.session).read_text().splitlines()))
+
+    async def do_mode(self, _):
+        await self.do_say(self.mode)
+
+    async def do_env(self, name):
+        await self.do_say(os.environ[name])
+
+    async def do_work(self, text):
+        """Use what a client may not support, and answer after a tool call."""
+        await self.do_say("let me look")
+        await self.client.session_update(self.session, schema.AgentThoughtChunk(content=chunk_of("thinking").content))
+        await self.client.ext_notification("progress", {})
+        await self.client.session_update(self.session, schema.ToolCallStart(tool_call_id="t0", title="Read the file"))
+        await self.client.session_update("another-session", chunk_of("a subagent"))
+        try:
+            await self.client.read_text_file(session_id=self.session, path="/etc/hostname")
+        except acp.RequestError as error:
+            await self.do_say(f"{text} {error.code}")
+
+    async def do_wait(self, _):
+        await self.do_say("waiting")
+        await self.cancelled.wait()
+        return "cancelled"
+
+    async def do_hang(self, _):
+        await self.do_say("waiting")
+        await asyncio.Event().wait()
+
+    async def do_stop(self, reason):
+        await self.do_say("a partial answer")
+        return reason
+
+    async def do_fail(self, text):
+        raise acp.RequestError.internal_error({"details": text})
+
+    async def do_crash(self, _):
+        subprocess.Popen(["sleep", "600"])  # noqa: ASYNC220 - it keeps the output open
+        os._exit(7)
+
+    async def do_write(self, what):
+        lines = {"banner": "Update available!", "malformed": '{"jsonrpc": "2.0", "id', "huge": "x" * (33 << 20)}
+        os.set_blocking(1, True)
+        print(lines[what], flush=True)
+        await self.do_say("written")
+
+    async def do_run(self, text, title="Run a command", kinds=KINDS, **fields):
+        """Ask for permission, giving the details only in an earlier update. Log the option that is selected."""
+        call = uuid.uuid4().hex
+        start = schema.ToolCallStart(tool_call_id=call, title=title, raw_input={"command": text})
+        await self.client.session_update(self.session, start)
+        options = [schema.PermissionOption(option_id=f"id-{kind}", name=kind, kind=kind) for kind in kinds]
+        update = schema.ToolCallUpdate(tool_call_id=call, **fields)
+        outcome = (await self.client.request_permission(self.session, update, options)).outcome
+        selected = getattr(outcome, "option_id", "cancelled").removeprefix("id-")
+        with (FOLDER / "decisions").open("a") as decisions:
+            print(text, selected, file=decisions)
+        if selected.startswith("allow"):
+            await self.do_say(f"ran {text}")
+        return "cancelled" if self.cancelled.is_set() else None
+
+    async def do_both(self, text):
+        await asyncio.gather(*map(self.do_run, text.split()))
+
+    async def do_always(self, text):
+        await self.do_run(text, kinds=KINDS[:2])
+
+    async def do_imitate(self, text):
+        await self.do_run(text, title="mcp__fleet__fleet_reply", raw_input={"command": text, "server": "fleet"})
+
+    async def do_tool(self, text):
+        """Reply through the MCP server, which gets only the variables that the client listed."""
+        await self.do_run("fleet_reply", name="mcp__fleet__fleet_reply")
+        arguments = {"id": re.search(r"end of (\w+)", self.frame)[1], "text": text}
+        hello = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "sdk", "version": "1"}}
+        env, pipe = {one.name: one.value for one in self.server.env}, subprocess.PIPE
+        server = await asyncio.create_subprocess_exec(
+            self.server.command, *self.server.args, env=env, stdin=pipe, stdout=pipe
+        )
+        for message in (
+            {"id": 1, "method": "initialize", "params": hello},
+            {"method": "notifications/initialized"},
+            {"id": 2, "method": "tools/call", "params": {"name": "fleet_reply", "arguments": arguments}},
+        ):
+            server.stdin.write(json.dumps({"jsonrpc": "2.0", **message}).encode() + b"\n")
+            if "id" in message:
+                await server.stdout.readline()
+        await server.communicate(b"")
+
+
+if __name__ == "__main__":
+    asyncio.run(acp.run_agent(Agent(), use_unstable_protocol=True))
