@@ -122,9 +122,9 @@ def test_every_recorded_dialog_is_blocked_regardless_of_the_title() -> None:
             assert read_screen(load_harness(file.parent.name), screen(*shown, title=title)).state is BLOCKED, file.name
 
 
-def test_built_in_harnesses_load_and_only_line_lacks_bracketed_paste() -> None:
+def test_built_in_harnesses_load_and_those_with_an_input_box_accept_a_paste() -> None:
     assert harness_names() == tuple(sorted((*HARNESSES, "acp", "line", "script")))
-    assert {name for name in harness_names() if not load_harness(name).bracketed_paste} == {"line"}
+    assert {name for name in harness_names() if not load_harness(name).bracketed_paste} == {"acp", "line"}
     assert load_harness("") is load_harness("line") or load_harness("") == load_harness("line")
 
 
