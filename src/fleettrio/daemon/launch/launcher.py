@@ -31,6 +31,7 @@ from fleettrio.daemon.launch.herdr import HerdrRuntime
 from fleettrio.daemon.launch.ready import is_listening, until_ready
 from fleettrio.daemon.launch.sandbox import agent_command
 from fleettrio.daemon.launch.worktree import Worktree, find_worktree, make_worktree, remove_worktree
+from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.integrations.harnesses import find_integration
@@ -165,14 +166,25 @@ class Launcher:
         A command in which the harness's name is not a word of its own stays as it is. Blocks briefly.
         """
         profile, integration = spec.profile, find_integration(spec.profile.harness)
-        programs = [os.path.basename(word) for word in profile.command]
-        if integration is None or profile.harness not in programs:
+        if integration is None or not (after := _first_argument(profile)):
             return spec, False
-        after = programs.index(profile.harness) + 1
         continuing = integration.resume.continuing(session, self._environment(spec))
         kept, _ = integration.resume.select(profile.command[after:], keeps_unlisted=True)
         profile = msgspec.structs.replace(profile, command=(*profile.command[:after], *continuing, *kept))
         return msgspec.structs.replace(spec, profile=profile), bool(continuing)
+
+    def _with_hooks(self, spec: LaunchSpec) -> LaunchSpec:
+        """Add what `fleettrio HARNESS` adds, if the harness has no setup that could provide it. Blocks briefly."""
+        profile, integration = spec.profile, find_integration(spec.profile.harness)
+        after = _first_argument(profile)
+        if integration is None or integration.plan or not after or profile.runtime not in ("tmux", "herdr"):
+            return spec
+        try:
+            launch = integration.launch(profile.command[after - 1], profile.command[after:], self._environment(spec))
+        except ConfigError as error:
+            raise LaunchError("command", str(error)) from error
+        command, env = (*profile.command[:after], *launch.arguments), {**profile.env, **launch.env}
+        return msgspec.structs.replace(spec, profile=msgspec.structs.replace(profile, command=command, env=env))
 
     async def _check(self, spec: LaunchSpec, folder: Path) -> None:
         profile = spec.profile
@@ -182,6 +194,7 @@ class Launcher:
             raise LaunchError("command", f"port {profile.port} is already in use by another program")
 
     async def _start(self, spec: LaunchSpec, folder: Path, created: Worktree | None) -> Launched:
+        spec = await trio.to_thread.run_sync(self._with_hooks, spec)
         profile, env, name = spec.profile, self._environment(spec), session_name(spec.spawn_id, spec.name)
         cwd, worktree = (str(created.cwd), str(created.path)) if created else (str(folder), "")
         try:
@@ -308,6 +321,12 @@ class Launcher:
     def _worktree_of(self, spawn_id: Gid) -> Path | None:
         """Find the worktree of a spawn whose record does not contain the path yet."""
         return next(iter(self._worktrees.glob(f"*-{spawn_id[:8]}")), None)
+
+
+def _first_argument(profile: Profile) -> int:
+    """Return the index that follows the harness in the command, which may have a wrapper. Return 0 if it is absent."""
+    programs = [os.path.basename(word) for word in profile.command]
+    return programs.index(profile.harness) + 1 if profile.harness in programs else 0
 
 
 def _check_program(profile: Profile, folder: Path, env: Mapping[str, str]) -> None:
