@@ -63,6 +63,15 @@ def test_frame_names_the_tool_and_the_command_only_while_disconnected(host, send
     wait_until("the connection is forgotten", lambda: "fleettrio reply" in footer(host, token, short))
 
 
+@pytest.mark.parametrize(("program", "tool"), [("pi", "mcp__fleet__fleet_reply"), ("pipeline", "fleet_reply")])
+def test_client_is_taken_for_a_harness_only_by_a_whole_word(host, send, program, tool):
+    token, short = attach(host, program), send(program)
+    with raw_mcp_client(host, token) as client:
+        client.initialize(program)
+        client.request("tools/list")
+        assert f" {tool}(" in footer(host, token, short)
+
+
 def test_digest_names_tools_and_no_command(host, send):
     token = attach(host, "hooked", harness="claude")
     send("hooked")
@@ -75,7 +84,9 @@ def test_digest_names_tools_and_no_command(host, send):
     assert not re.search("fleettrio (send|reply|show|inbox|list)", digest)
 
 
-@pytest.mark.parametrize(("harness", "limit"), [("claude", 25_000), ("codex", 10_000), ("opencode", 50_000)])
+@pytest.mark.parametrize(
+    ("harness", "limit"), [("claude", 25_000), ("codex", 10_000), ("opencode", 50_000), ("pi", 20_000)]
+)
 def test_pages_fit_the_client_and_add_up_to_the_message(host, send, harness, limit):
     body = "\n" * 3_000 + '\t"記録" \\ fleet_reply\n' * 1_000 + "😀" * 15_000 + "\nend"
     token, short = attach(host, f"reader-{harness}", harness=harness), send(f"reader-{harness}", body)

@@ -11,7 +11,7 @@ __all__ = ("INTEGRATION",)
 
 INTEGRATION = Integration(
     install="npm install -g @earendil-works/pi-coding-agent",
-    example="--tools read,grep,find,ls",
+    example="--tools 'read,grep,find,ls,mcp__fleet__*'",
     utilities=launch.UTILITIES,
     launch=launch.launch,
     resume=launch.RESUME,

@@ -13,6 +13,7 @@ _EVENT_TYPES = {
     "held": EventType.OTHER,  # confirms a typed message, which belongs to no turn yet
     "context_added": EventType.TOOL_USE,
     "tool_results": EventType.TOOL_USE,
+    "compaction_started": EventType.TOOL_USE,
     "dialog_opened": EventType.NEEDS_INPUT,
     "session_shutdown": EventType.SESSION_ENDED,
 }
@@ -53,6 +54,6 @@ class Pi(Dialect):
 def _kind_of(name: str, fields: Fields) -> EventType:
     if name in ("settled", "replaced"):
         return _ENDS.get(fields.text("stop_reason"), EventType.FAILED)
-    if name == "dialog_closed":
+    if name in ("compaction_ended", "dialog_closed"):
         return EventType.TOOL_USE if fields.text("turn") else EventType.IDLE
     return _EVENT_TYPES.get(name, EventType.OTHER)

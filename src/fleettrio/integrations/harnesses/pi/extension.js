@@ -123,6 +123,10 @@ export default function (pi) {
     awaitMessage(ctx)
   })
 
+  pi.on("session_before_compact", () => void report("compaction_started"))
+  pi.on("session_compact", () => void report("compaction_ended"))
+  pi.on("session_compact_failed", () => void report("compaction_ended"))
+
   // The dialogs of other extensions, such as one that asks before a command.
   pi.on("ui_prompt_start", () => void report("dialog_opened"))
   pi.on("ui_prompt_end", () => void report("dialog_closed"))
