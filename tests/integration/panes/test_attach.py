@@ -138,7 +138,15 @@ async def test_unknown_program_is_attached_with_a_harness_hint(attach_api: ApiFa
     await until("the program is running", lambda: room.fact(pane, "pane_current_command") == "cat")
     async with attach_api() as api:
         attached = await api.attach(OPERATOR, name="x", pane=f"{room.socket}:{pane}")
-        assert "--harness" in attached.found
+        assert all(part in attached.found for part in ("nothing", "fleettrio acp", "--harness"))
+
+
+async def test_unknown_program_is_promised_a_notice_only_at_a_prompt(attach_api: ApiFactory, room: TmuxRoom) -> None:
+    pane = room.run(["sh", "-c", "printf '> '; cat"])
+    await until("its prompt", lambda: ">" in room.screen(pane))
+    async with attach_api() as api:
+        attached = await api.attach(OPERATOR, name="x", pane=f"{room.socket}:{pane}")
+        assert ("notice" in attached.found, "nothing" in attached.found) == (True, False)
 
 
 @pytest.mark.parametrize(("harness", "what"), [("claude", "claude"), ("", "agent")])
@@ -251,7 +259,7 @@ async def test_an_agent_attaches_its_own_herdr_pane(attach_api: ApiFactory, room
 
 async def test_attach_fails_when_the_herdr_agent_is_found_gone(attach_api: ApiFactory) -> None:
     with HerdrServer() as server:
-        target = server.target(server.add("pi"))
+        target = server.target(server.add("murmur"))
         async with attach_api() as api:
             refused = await api.refused(OPERATOR, name="x", transport="herdr", target=target, harness="claude")
             assert refused.reason == "no-agent"

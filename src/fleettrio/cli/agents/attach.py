@@ -91,6 +91,10 @@ def attach(
     Prints a shell command that exports the agent's token. Give the name of an existing agent to reattach it; without
     --group, it keeps its groups.
 
+    In a pane, a program without a harness file gets only a one-line notice, and only at a plain prompt on its last
+    line. A full-screen client receives nothing; start it with `fleettrio acp --name NAME -- COMMAND` if it supports the
+    Agent Client Protocol.
+
     Push agents receive fleet-wide broadcasts automatically. Pull agents receive only broadcasts to their groups; add
     `--group all` to include fleet-wide ones.
     """
@@ -126,7 +130,7 @@ def attach(
         attached = attach_with_env(client, request, os.environ if command or transport not in ("", "herdr") else {})
     again = "" if attached.is_new else " again, with its previous id and inbox"
     if attached.found and not as_json:
-        note(one_line(f"found: {attached.found}", 300))
+        note(one_line(f"found: {attached.found}", 600))
     advice = "its command gets this token automatically" if command else "run the line above in its shell"
     return _print_token(attached, f"is attached{again}; {advice}", as_json=as_json)
 

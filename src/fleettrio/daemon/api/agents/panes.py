@@ -1,7 +1,7 @@
 """Inspect the tmux pane or herdr terminal of a running agent before attaching it.
 
 1. A dead or missing pane is an error, as is one that runs a different harness than requested. An unrecognised program
-   is never guessed at: it receives one line per message.
+   is never guessed at: it receives a one-line notice per message, and only at a plain prompt on its last line.
 2. Processes started later in the pane are identified as the agent, by the terminal and by the harness process if that
    is not the pane's first process.
 3. Inspection never types into the pane.
@@ -39,6 +39,9 @@ from fleettrio.transports.tmux import TmuxTransport
 __all__ = ("PaneAgent", "check_free", "inspect_herdr_terminal", "inspect_tmux_pane")
 
 _SESSION = re.compile(r"[A-Za-z0-9_.:-]{1,128}")
+_NOTICE_ONLY = "It gets only a one-line notice for each message, and only at a plain prompt on its last line"
+_NOTHING_DELIVERED = "It receives nothing unless its last line becomes a plain prompt: messages stay queued"
+_ALTERNATIVES = "For a coding agent, use `fleettrio acp --name NAME -- COMMAND`, or a harness file and --harness NAME"
 
 
 class PaneAgent(msgspec.Struct, frozen=True):
@@ -162,10 +165,13 @@ async def _describe(transport: Transport, harness: str, program: str, where: str
     await transport.close()
     if transport.name == "herdr" and isinstance(found, NotReady) and found.gone:
         raise CallError(FAILED, "no-agent", f"cannot attach {where}: {found.why}", "check `herdr agent list`")
-    unknown = "not recognised: it gets one line per message; for a known client, attach with --harness NAME"
-    what = harness or f"{program or 'a program'} ({unknown})"
+    what = harness or f"{program or 'a program'} (not recognised)"
     state = f"{found.state}: {found.why}" if isinstance(found, NotReady) else f"{found.state}, ready for a message"
-    return f"{what} in {where}, {state}" + (f"; session {session}" if session else "")
+    description = f"{what} in {where}, {state}" + (f"; session {session}" if session else "")
+    if harness:
+        return description
+    is_hidden = isinstance(found, NotReady) and found.no_composer
+    return f"{description}. {_NOTHING_DELIVERED if is_hidden else _NOTICE_ONLY}. {_ALTERNATIVES}"
 
 
 def _session_of(harness: str, pid: int) -> str:
