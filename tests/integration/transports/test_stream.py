@@ -196,6 +196,14 @@ async def test_output_file_is_truncated_between_turns(agent: StreamAgent, monkey
     assert (agent.folder / "stream" / "out").stat().st_size < 1_000
 
 
+async def test_restarted_daemon_reads_a_truncated_output_file_from_its_start(agent, monkeypatch):
+    monkeypatch.setattr(child_process, "TRUNCATE_ABOVE_BYTES", 100)
+    for _ in range(2):
+        transport = agent.open("--answer", "w" * 300)
+        await transport.deliver(await reserve(transport), framed())
+        assert await wait_for_turns(transport) == [Turn(b"w" * 300, "done")]
+
+
 async def test_excessive_output_within_a_turn_terminates_the_program(
     agent: StreamAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -118,6 +118,11 @@ def test_all_profile_errors_are_reported_together_by_key(home: Path) -> None:
     [
         ({"runtime": '"herdr"', "sandbox": '["bwrap"]'}, "sandbox", "herdr"),
         ({"runtime": '"process"', "ready": '"quiet"'}, "ready", "'quiet'"),
+        ({"runtime": '"acp"', "ready": '"quiet"'}, "ready", "ACP"),
+        ({"runtime": '"acp"', "approver": '"lead@desk"'}, "approver", "human@HOST"),
+        ({"runtime": '"acp"', "harness": '"line"'}, "harness", '"acp"'),
+        ({"mode": '"plan"'}, "mode", '"acp"'),
+        ({"harness": '"acp"'}, "harness", '"acp"'),
         ({"ready": '"port"'}, "port", 'ready = "port"'),
         ({"pattern": '"x"'}, "pattern", 'ready = "pattern"'),
         ({"ready": '"pattern"', "pattern": '"("'}, "pattern", "position 0"),

@@ -1,5 +1,6 @@
 """The sender of a queued message sees the reason that the recipient's host has."""
 
+import msgspec
 import pytest
 
 from fleettrio.core.model import events as ev
@@ -36,6 +37,28 @@ def test_sender_follows_the_reason_for_every_queued_message():
     assert seen(world, second) == ("waiting", "not-ready", "copy mode")
     not_ready(beta, first, "the agent is working", "working")
     assert seen(world, first) == seen(world, second) == ("waiting", "", "")
+
+
+def test_sender_learns_why_the_program_of_an_away_agent_failed_until_it_works():
+    world, alpha, beta = pair()
+    gid = beta.gid("worker")
+    beta.run(ev.AgentSeen(gid, "away"))
+    msg_id = alpha.send("worker@beta")
+    world.settle()
+    assert seen(world, msg_id) == ("waiting", "", "")
+    beta.run(ev.AgentSeen(gid, "away", problem="no login"), ev.AgentNotReady(gid, msg_id, "exited", "away", True))
+    assert seen(world, msg_id) == ("waiting", "not-ready", "worker is away: no login")
+    beta.run(ev.AgentSeen(gid, "working"))
+    assert seen(world, msg_id) == ("waiting", "", "")
+
+
+@pytest.mark.parametrize("transport", ["process", "stream"])
+def test_late_status_does_not_revive_a_detached_command(transport):
+    _, _, beta = pair()
+    entity = msgspec.structs.replace(agent("aide", "beta"), takes="push", transport=transport, pid=0, wakes=True)
+    beta.run(ask.AttachRequested(beta.call(), entity), ask.DetachRequested(beta.call(), entity.gid, False))
+    beta.run(ev.AgentSeen(entity.gid, "idle", observed=True))
+    assert beta.gateway.roster.entities[entity.gid].status == "away"
 
 
 def test_unchanged_reason_is_reported_once():
