@@ -288,7 +288,7 @@ class PushDelivery:
         if problem == self.problem(gid):
             return []
         self._agent(gid).problem = problem
-        return self.pump(gid, now) if problem else []
+        return self.pump(gid, now)
 
     def problem(self, gid: Gid) -> str:
         return self._agents[gid].problem if gid in self._agents else ""
