@@ -82,7 +82,8 @@ class HoldReports:
         if isinstance(decision := self._inbox.gate.check(row, now), Hold):
             return NOT_READY, decision.reason
         why, since = self._inbox.push_delivery.wait_reason(row.gid)
-        is_steady = why and since and now.wall - since >= STEADY_MS
+        if not (why and since and now.wall - since >= STEADY_MS):
+            return "", row.detail
         # Otherwise the status that the roster announces explains the delay.
         is_news = self._roster.entities[row.gid].status == "idle" or self._inbox.push_delivery.problem(row.gid)
-        return (NOT_READY, why) if is_steady and is_news else ("", row.detail)
+        return (NOT_READY, why) if is_news else ("", row.detail)

@@ -106,6 +106,14 @@ def test_local_spawn_needs_no_broker() -> None:
     assert [row.row.gid for row in beta.deliveries] == [spawned(beta)]
 
 
+def test_pending_local_spawn_is_not_reported_as_held() -> None:
+    """Its row names no agent in the roster, and a waiting `spawn` asks for the reason."""
+    world, _, beta = hosts(standalone=True)
+    spawn(beta)
+    (row,) = beta.gateway.ledger.rows.values()
+    assert beta.gateway.components.hold_reports.reason(row, world.clock.now) == ("", "")
+
+
 def test_send_to_starting_agent_fails() -> None:
     world, alpha, beta = hosts()
     beta.send("w9")
