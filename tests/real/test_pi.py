@@ -1,4 +1,4 @@
-"""What is particular to pi: its own prompt queue, other extensions' dialogs, and starts without `fleettrio pi`."""
+"""Scenarios particular to pi: its prompt queue, other extensions' dialogs, and starts without `fleettrio pi`."""
 
 import json
 

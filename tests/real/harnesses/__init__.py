@@ -1,4 +1,4 @@
-"""What the tests need to know about each real client. Each module here, named after the program, defines `FACTS`."""
+"""The settings and behaviour of each real client. Each module here, named after the program, defines `FACTS`."""
 
 import importlib
 import pkgutil
