@@ -135,7 +135,7 @@ class _Adapter:
             case {"sessionUpdate": "agent_message_chunk", "content": {"text": str(text)}} if is_own:
                 is_next = self._answer and (update.get("messageId") or self._message_id) != self._message_id
                 self._message_id = update.get("messageId") or self._message_id
-                text = f"\n\n{text}" if is_next else text
+                text = f"\n\n{text}" if is_next and not self._answer.endswith("\n\n") else text
                 self._answer = (self._answer + text)[-MAX_ANSWER:]
                 record(text, is_fragment=True)
             case {"sessionUpdate": "tool_call" | "tool_call_update"}:

@@ -13,9 +13,10 @@ import trio
 
 from fleettrio.acp.lines import MAX_LINE_BYTES, LineReader, LineTooLong, record
 
-__all__ = ("AgentError", "Connection", "Failure", "Json", "as_object")
+__all__ = ("AUTH_REQUIRED", "AgentError", "Connection", "Failure", "Json", "as_object")
 
 Json = dict[str, Any]
+AUTH_REQUIRED = -32000
 _MAX_QUOTED = 200
 
 
@@ -31,7 +32,7 @@ class AgentError(Exception):
         data = fields.get("data")
         detail = data if isinstance(data, str) else json.dumps(data, ensure_ascii=False) if data else ""
         super().__init__(" ".join(filter(None, (str(fields.get("message", error)), detail))))
-        self.needs_login = fields.get("code") == -32000
+        self.needs_login = fields.get("code") == AUTH_REQUIRED
 
 
 @dataclasses.dataclass

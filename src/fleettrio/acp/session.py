@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import trio
 
 from fleettrio import __version__
-from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object
+from fleettrio.acp.connection import AUTH_REQUIRED, AgentError, Connection, Failure, Json, as_object
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
 
@@ -48,6 +48,7 @@ async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Se
         try:
             try:
                 opened, not_restored = await _open(agent, hello, saved)
+                await _check_login(agent, hello)
             except AgentError as error:
                 if not (error.needs_login and command.auth):
                     raise
@@ -95,6 +96,18 @@ async def _open(agent: Connection, hello: Json, saved: str) -> tuple[Json, str]:
         except AgentError as error:  # a missing login fails the next call too, so the saved session is kept
             problem = str(error)
     return await agent.call("session/new", **setup), problem
+
+
+async def _check_login(agent: Connection, hello: Json) -> None:
+    """Raise `AgentError` if the program reports that it has no login. Some open a session and fail each prompt."""
+    if as_object(as_object(hello.get("agentCapabilities")).get("auth")).get("status") is None:
+        return
+    try:
+        status = await agent.call("auth/status")
+    except AgentError:
+        return
+    if status.get("state") == "unauthenticated":
+        raise AgentError({"code": AUTH_REQUIRED, "message": "Authentication required"})
 
 
 async def _select_mode(agent: Connection, opened: Json, wanted: str) -> str:

@@ -30,8 +30,9 @@ def test_a_program_that_does_not_speak_acp_is_reported_and_keeps_its_messages(ma
     assert result() == (0, "hello")
 
 
-def test_without_a_login_the_reason_is_listed_and_the_agent_starts_once_there_is_one(make, host):
-    agent = make()
+@pytest.mark.parametrize("features", [(), ("auth-status",)])
+def test_without_a_login_the_reason_is_listed_and_the_agent_starts_once_there_is_one(make, host, features):
+    agent = make(*features)
     (agent.folder / "logged-out").touch()
     assert agent.start().code == FAILED
     result, problem = agent.task("say hello"), agent.view().problem
@@ -44,8 +45,9 @@ def test_without_a_login_the_reason_is_listed_and_the_agent_starts_once_there_is
     assert agent.view().problem == ""
 
 
-def test_auth_selects_a_method(make):
-    agent = make()
+@pytest.mark.parametrize("features", [(), ("auth-status",)])
+def test_auth_selects_a_method(make, features):
+    agent = make(*features)
     (agent.folder / "logged-out").touch()
     assert agent.started("--auth", "key").ask("say hello") == (0, "hello")
 

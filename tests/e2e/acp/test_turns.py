@@ -19,8 +19,9 @@ def test_a_task_sent_during_start_up_is_held_and_then_answered(make, host):
     assert [part in agent.peek().output for part in ("work done", "let me look", "Read the file")] == [True] * 3
 
 
-def test_the_agent_replies_with_a_tool_and_needs_no_permission(make):
-    agent = make().started()
+@pytest.mark.parametrize("features", [(), ("built-on-claude",)])
+def test_the_agent_replies_with_a_tool_and_needs_no_permission(make, features):
+    agent = make(*features).started()
     assert agent.ask("tool by hand") == (0, "by hand")
     assert agent.decisions() == ["fleet_reply allow_once"]
 

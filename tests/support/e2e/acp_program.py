@@ -33,6 +33,7 @@ class Agent:
         while (FOLDER / "hold").exists():  # noqa: ASYNC110
             await asyncio.sleep(0.02)
         can = {"loadSession": "load" in FEATURES, "sessionCapabilities": {"resume": {}} if "resume" in FEATURES else {}}
+        can["auth"] = {"status": {}} if "auth-status" in FEATURES else {}
         return acp.InitializeResponse(
             protocol_version=2 if "version-2" in FEATURES else protocol_version,
             agent_capabilities=can,
@@ -44,8 +45,14 @@ class Agent:
         self.is_authenticated = method_id == "key"
         return acp.AuthenticateResponse()
 
+    def _is_logged_out(self):
+        return (FOLDER / "logged-out").exists() and not self.is_authenticated
+
+    async def auth_status(self, **_):
+        return schema.AuthStatusResponse(state="unauthenticated" if self._is_logged_out() else "authenticated")
+
     def _open(self, servers):
-        if (FOLDER / "logged-out").exists() and not self.is_authenticated:
+        if self._is_logged_out() and "auth-status" not in FEATURES:
             raise acp.RequestError.auth_required()
         (self.server,) = servers
         if "mode-option" not in FEATURES:
@@ -165,7 +172,8 @@ class Agent:
         """Reply through the MCP server, which gets only the variables that the client listed."""
         await self.do_run("fleet_reply", name="mcp__fleet__fleet_reply")
         arguments = {"id": re.search(r"end of (\w+)", self.frame)[1], "text": text}
-        hello = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "sdk", "version": "1"}}
+        client = {"name": "claude-code" if "built-on-claude" in FEATURES else "sdk", "version": "1"}
+        hello = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": client}
         env, pipe = {one.name: one.value for one in self.server.env}, subprocess.PIPE
         server = await asyncio.create_subprocess_exec(
             self.server.command, *self.server.args, env=env, stdin=pipe, stdout=pipe

@@ -146,8 +146,9 @@ class _Client:
         caller = self._lines.caller()
         thread = (ctx.meta or {}).get("threadId")
         session = thread if isinstance(thread, str) else ""
-        harness = _harness_of(ctx)
-        entity = self._context.sessions.entity_of(caller, self._lines.connection, harness=harness, session=session)
+        entity = self._context.sessions.entity_of(
+            caller, self._lines.connection, harness=_harness_of(ctx), session=session, is_tool_call=True
+        )
         if entity is not None:
             return caller if entity.gid == caller.gid else Caller(entity.gid, entity.name, rule="session")
         if caller.is_operator or caller.problem:

@@ -11,7 +11,8 @@ The first matching rule applies:
 5. Otherwise the session is *dormant*: it receives no messages and no output.
 
 A harness that an agent starts inside its own session is also dormant. It shares the agent's ancestors, but must not
-receive the agent's messages.
+receive the agent's messages. An ACP agent may be built on any harness, so its tool calls are accepted from all of them.
+Its hooks stay dormant, because the adapter delivers its messages and reports its turns.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from fleettrio.daemon.api.server.leases import Leases
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import Gid
+from fleettrio.integrations.acp.command import ACP
 
 __all__ = ("Sessions",)
 
@@ -44,7 +46,14 @@ class Sessions:
             await leases.confirm(gid)
 
     def entity_of(
-        self, caller: Caller, connection: Connection, *, harness: str = "", session: str = "", program: int = 0
+        self,
+        caller: Caller,
+        connection: Connection,
+        *,
+        harness: str = "",
+        session: str = "",
+        program: int = 0,
+        is_tool_call: bool = False,
     ) -> Entity | None:
         """Return the agent that a call belongs to, or None if the session is dormant.
 
@@ -55,8 +64,10 @@ class Sessions:
             return None
         if entity is None or caller.rule == "token":
             entity = self._roster.of_session(session) or entity
-        is_other = entity is not None and bool(harness and entity.harness) and entity.harness != harness
-        return None if is_other or entity is None or entity.is_detached else entity
+        if entity is None or entity.is_detached:
+            return None
+        is_own = not harness or entity.harness in ("", harness) or (is_tool_call and entity.harness == ACP)
+        return entity if is_own else None
 
     def recipient_of(self, prompt: str, harness: str) -> Entity | None:
         """Identify a session by the frame in its prompt, which was typed into exactly one agent's pane."""
