@@ -12,12 +12,14 @@ from fleettrio.integrations.harnesses.programs import MCP_NAME
 
 __all__ = ("extra_arguments", "is_fleet_tool")
 
-_QUALIFIED = re.compile(rf"mcp__{MCP_NAME}__fleet_[a-z]+")
+_QUALIFIED = re.compile(rf"mcp__{MCP_NAME}__(?:fleet_[a-z]+|claim)")
+_COPILOT = re.compile(r"copilot(?:@[^/]+)?")
+"""The program, or the last part of its npm package, which `npx` takes with a version."""
 
 
 def extra_arguments(argv: Sequence[str], server: Sequence[str]) -> list[str]:
     """Return the arguments that give the program the MCP server `server`, if it ignores `mcpServers`."""
-    if not {"copilot", "@github/copilot"} & {*argv, *map(os.path.basename, argv)} or "--acp" not in argv:
+    if "--acp" not in argv or not any(_COPILOT.fullmatch(os.path.basename(word)) for word in argv):
         return []
     entry = {"type": "local", "command": server[0], "args": server[1:], "tools": ["*"]}
     return ["--additional-mcp-config", json.dumps({"mcpServers": {MCP_NAME: entry}}), f"--allow-tool={MCP_NAME}"]
@@ -26,10 +28,10 @@ def extra_arguments(argv: Sequence[str], server: Sequence[str]) -> list[str]:
 def is_fleet_tool(call: Mapping[str, Any]) -> bool:
     """Return whether a tool call is for fleettrio's MCP server, judging only by fields that the model cannot set."""
     match call:
-        case {"name": str(name)} | {"_meta": {"toolName": str(name)}} if _QUALIFIED.fullmatch(name):
+        case {"name": str(name)} | {"_meta": {"toolName": str(name)}} if _QUALIFIED.fullmatch(name):  # Claude, Qwen
             return True
         case {"_meta": {"gemini-cli": {"mcp": {"server_name": server}}}}:
             return bool(server == MCP_NAME)
-        case {"_meta": {"is_mcp_tool_call": True}, "rawInput": {"server": server}}:
+        case {"_meta": {"is_mcp_tool_call": True}, "rawInput": {"server": server}}:  # Codex
             return bool(server == MCP_NAME)
     return False
