@@ -126,7 +126,9 @@ def _paths(results: Results) -> str:
         if remote := None if "." in path else rows.get(f"G14.{path}"):
             worse = remote if local.met else local
             lines.append((path, _value(local.measured, "ms"), _value(remote.measured, "ms"), _goal(worse)))
-    return _table(("Path", "Local", "Remote", "Goal"), lines)
+    adapter = [row for row_id, row in rows.items() if row_id.startswith("latency.acp.")]
+    costs = " and ".join(f"{_value(row.measured, row.unit)} ({_goal(row)})" for row in adapter)
+    return _table(("Path", "Local", "Remote", "Goal"), lines) + (f"\nThe ACP adapter adds {costs}.\n" if costs else "")
 
 
 def _profile(results: Results) -> str:

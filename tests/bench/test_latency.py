@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from fleettrio.bench.benchmarks.latency import measure_agent_requests, time_delivery
+from fleettrio.bench.benchmarks.latency import measure_adapter, measure_agent_requests, time_delivery
 from fleettrio.bench.context import Context
 from fleettrio.bench.delivery_paths import PATHS, run_agent
 from fleettrio.bench.host_pair import HostPair
@@ -36,6 +36,13 @@ def test_agent_reads_consecutive_messages(path: str, host: Host, room: TmuxRoom,
     with run_agent(host, PATHS[path], tmp_path, room=room) as agent, host.client() as client:
         seconds = [time_delivery(client, agent) for _ in range(READS.get(path, 2))]
     assert all(0 < one < 30 for one in seconds)
+
+
+@pytest.mark.slow
+def test_acp_adapter_is_measured_against_its_goals(host, tmp_path):
+    delay, memory = measure_adapter(host, tmp_path, reads=2)
+    assert delay.status in ("met", "missed")
+    assert memory.status == "met"
 
 
 @pytest.mark.slow

@@ -86,6 +86,13 @@ def test_delivery_path_misses_its_goal_if_either_origin_does(tmp_path: Path) -> 
     ]
 
 
+def test_costs_of_the_acp_adapter_follow_the_delivery_paths(tmp_path):
+    delay = row("latency.acp.delay", "title", "ms", Samples((2.0,)), goal=at_most(20))
+    memory = row("latency.acp.memory", "title", "MiB", Samples((45.0,)), goal=at_most(40))
+    record(tmp_path, "latency", delay, memory)
+    assert "2.00 ms (≤20 ms: met) and 45.0 MiB (≤40 MiB: missed)" in TABLES["paths"](recorded(tmp_path))
+
+
 def test_results_from_another_commit_or_a_busy_machine_are_named(tmp_path: Path) -> None:
     one = Row(id="a", title="a", unit="ms", measured=1.0)
     for name in ("hop", "local"):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import json
 import pathlib
 import secrets
@@ -14,6 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from fleettrio.bench.processes import MeasurementFailed, run_process, wait_ready
+from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses.claude import configuration as claude
 from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.testing.agents.room import TmuxRoom
@@ -85,6 +87,10 @@ class Agent:
         found = [json.loads(line) for line in lines if line.endswith(b"}")]
         return [event["at"] for event in found if event["event"] == "turn"]
 
+    def parent_pid(self) -> int:
+        """Return the process that started the agent, which must have read a message."""
+        return int(json.loads(self.log.read_bytes().splitlines()[0])["parent"])
+
     def wait_turn(self, number: int) -> float:
         """Wait for read `number` (from 0) and return its time. Raises `MeasurementFailed` after 30 s."""
         deadline = time.monotonic() + _TIMEOUT_S
@@ -136,9 +142,9 @@ def _mcp(spec: AgentSpec) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _stream(spec: AgentSpec) -> Iterator[None]:
+def _stream(spec: AgentSpec, mode: str = "stream", **params: str) -> Iterator[None]:
     """Attach a long-running process. On exit, wait for the daemon to stop it, or it would outlive the daemon."""
-    gid = spec.attach(command=spec.reader("stream"), stream=True).gid
+    gid = spec.attach(command=spec.reader(mode), stream=True, **params).gid
     yield
     programs = spec.host.paths.state_dir / "streams"
     wait_until(f"the program of {spec.name} has ended", lambda: not any(programs.glob(f"{gid}-*")))
@@ -189,6 +195,7 @@ PATHS = {
         DeliveryPath("pull", _pull),
         DeliveryPath("mcp", _mcp),
         DeliveryPath("stream", _stream),
+        DeliveryPath("acp", functools.partial(_stream, mode="acp", harness=ACP)),
         DeliveryPath("process", _process),
         DeliveryPath("tmux", _tmux, goal_ms=80.0),
         DeliveryPath("hook", _hook, reports_idle=True),

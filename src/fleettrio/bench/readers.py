@@ -2,9 +2,10 @@
 
     pull     a client that waits for messages; with `--answer` it replies to each
     stream   a long-running process that reads one line per message; with `--answer` it replies over the socket
+    acp      an Agent Client Protocol agent that ends each turn at once
     mcp      a client that polls through `fleettrio mcp`
 
-Each message appends `{"event": "turn", "at": SECONDS}` to LOG, with the wall-clock time.
+Each message appends `{"event": "turn", "at": SECONDS, "parent": PID}` to LOG, with the wall-clock time.
 """
 
 from __future__ import annotations
@@ -57,6 +58,21 @@ def stream(log_turn: Callable[[], None], *, answers: bool) -> None:
         print(json.dumps({"type": "result", "text": ""}), flush=True)
 
 
+def acp(log_turn: Callable[[], None], *, answers: bool) -> None:
+    del answers
+    results = {
+        "initialize": {"protocolVersion": 1},
+        "session/new": {"sessionId": "bench"},
+        "session/prompt": {"stopReason": "end_turn"},
+    }
+    for line in sys.stdin.buffer:
+        request = json.loads(line)
+        if request["method"] == "session/prompt":
+            log_turn()
+        if "id" in request:
+            print(json.dumps({"jsonrpc": "2.0", "id": request["id"], "result": results[request["method"]]}), flush=True)
+
+
 def mcp(log_turn: Callable[[], None], *, answers: bool) -> None:
     del answers
     shim = subprocess.Popen([*COMMAND, "mcp"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -92,10 +108,10 @@ def main() -> None:
     with open(file, "ab") as log:
 
         def log_turn() -> None:
-            log.write(json.dumps({"event": "turn", "at": time.time()}).encode() + b"\n")
+            log.write(json.dumps({"event": "turn", "at": time.time(), "parent": os.getppid()}).encode() + b"\n")
             log.flush()
 
-        {"pull": pull, "stream": stream, "mcp": mcp}[mode](log_turn, answers="--answer" in options)
+        {"pull": pull, "stream": stream, "acp": acp, "mcp": mcp}[mode](log_turn, answers="--answer" in options)
 
 
 if __name__ == "__main__":

@@ -12,20 +12,22 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from fleettrio.bench.benchmarks.hop import implementations
+from fleettrio.bench.benchmarks.many_agents import rss_mib
 from fleettrio.bench.context import Context
 from fleettrio.bench.delivery_paths import PATHS, Agent, DeliveryPath, run_agent
 from fleettrio.bench.host_pair import BODY, HostPair
 from fleettrio.bench.peers import BASELINE, PEERS, Peer, PeerMissing, Peers
 from fleettrio.bench.processes import MeasurementFailed
-from fleettrio.bench.results import Goal, Row, at_most, failed_row, ratio_at_least, row
+from fleettrio.bench.results import Goal, Row, at_most, failed_row, ratio_at_least, row, single_round
 from fleettrio.bench.samples import Samples, alternate, interleaved, quantile
 from fleettrio.client import blocking
 from fleettrio.client.connection import Client
 from fleettrio.errors import FleetTrioError
 from fleettrio.schema import Attach, Confirm, Send, Show, Wait
 from fleettrio.testing.agents.room import TmuxRoom
+from fleettrio.testing.hosts import Host
 
-__all__ = ("measure", "measure_agent_requests", "measure_round_trips", "time_delivery")
+__all__ = ("measure", "measure_adapter", "measure_agent_requests", "measure_round_trips", "time_delivery")
 
 CALLS = 100
 _WARMUP = 10
@@ -56,6 +58,8 @@ def measure(context: Context) -> Iterator[Row]:
         yield from measure_round_trips(context, pairs, [PEERS[name] for name in _ROWS])
         yield measure_agent_requests(context, pairs[implementations()[0]])
         yield from _measure_paths(context, pairs[implementations()[0]], room)
+        context.progress.step("the ACP adapter")
+        yield from measure_adapter(pairs[implementations()[0]].beta, context.folder)
 
 
 # --- round trips
@@ -220,6 +224,26 @@ def _path_rows(
     row_id, median, p99 = f"G14.{prefix}{path.name}", Samples((quantile(ms, 0.5),)), Samples((quantile(ms, 0.99),))
     yield row(row_id, f"{title}: median", "ms", median, goal=goal, **labels)
     yield row(f"{row_id}.p99", f"{title}: p99", "ms", p99, **labels)
+
+
+def measure_adapter(host: Host, folder: pathlib.Path, reads: int = _READS) -> Iterator[Row]:
+    """Measure the ACP adapter's peak memory, and its delay against a stream agent that is sent to in alternation."""
+
+    def compare() -> tuple[float, float]:
+        with contextlib.ExitStack() as stack:
+            client = stack.enter_context(host.client())
+            agents = {name: stack.enter_context(run_agent(host, PATHS[name], folder)) for name in ("stream", "acp")}
+            cases = {name: functools.partial(time_delivery, client, agent) for name, agent in agents.items()}
+            interleaved(cases, 1)  # includes their start-up
+            seconds = interleaved(cases, reads)
+            added_s = seconds["acp"].median - seconds["stream"].median
+            return 1e3 * added_s, rss_mib(agents["acp"].parent_pid(), peak=True)
+
+    rows = (
+        ("latency.acp.delay", "ACP adapter: time added to a delivery", "ms", at_most(20)),
+        ("latency.acp.memory", "ACP adapter: peak memory", "MiB", at_most(40)),
+    )
+    return single_round(rows, compare)
 
 
 def time_delivery(client: Client, agent: Agent) -> float:
