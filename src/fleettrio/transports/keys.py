@@ -124,8 +124,8 @@ class KeyInterrupter:
             await self._keyboard.send_command(harness.stop_command)
 
     async def _clear(self, view: View) -> View:
-        """Empty the composer. One press may remove only one line."""
-        for _ in range(MAX_CLEAR_PRESSES):
+        """Empty the composer. One press may remove only one line, but a second `C-c` would end the program."""
+        for _ in range(1 if self._harness.clear_key == "C-c" else MAX_CLEAR_PRESSES):
             if not view.draft or view.obstacle or not await self._keyboard.send_key(self._harness.clear_key):
                 break
             view = await self._await_edit(view)

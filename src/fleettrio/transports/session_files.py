@@ -1,6 +1,6 @@
 """Read a session's state from the harness's own files, which record the ends of turns that run no hook.
 
-Claude Code runs no hook at an interrupt, and Codex none after an API error. All functions here block.
+Claude Code and Copilot CLI run no hook at an interrupt, and Codex none after an API error. All functions here block.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import glob
 import json
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from pathlib import Path
 
@@ -18,12 +18,15 @@ import msgspec
 from fleettrio.ids import WallMs
 from fleettrio.transports.base import AgentState
 
-__all__ = ("InterruptWatch", "Report", "find_status_file", "read_report", "read_tail")
+__all__ = ("InterruptWatch", "Report", "find_status_file", "read_report", "read_tail", "report_at_hook")
 
 _LIMIT = 512 * 1024
 _MARK = b'"[Request interrupted by user'
 _MAX_MARK_BYTES = 100
 """Longer content only quotes the mark."""
+_HISTORY_LIMIT = 8 * _LIMIT
+"""A saved hook event may be followed by further turns."""
+_COPILOT_ENDS = ("abort", "session.error", "session.start", "session.resume", "session.shutdown")
 _STATES = {"idle": AgentState.IDLE, "busy": AgentState.WORKING, "waiting": AgentState.BLOCKED}
 
 
@@ -53,6 +56,24 @@ class _UserLine(msgspec.Struct):
     type: str
     message: dict[str, msgspec.Raw]
     is_subagent: bool = msgspec.field(name="isSidechain", default=False)
+
+
+class _HookInput(msgspec.Struct, frozen=True):
+    timestamp: WallMs = WallMs(0)
+
+
+class _CopilotData(msgspec.Struct, rename="camel"):
+    hook_type: str = ""
+    input: _HookInput = _HookInput()
+    content: object = None
+    summary: object = None
+
+
+class _CopilotEvent(msgspec.Struct):
+    type: str
+    timestamp: datetime
+    data: _CopilotData
+    subagent: str | None = msgspec.field(name="agentId", default=None)
 
 
 class InterruptWatch:
@@ -105,11 +126,13 @@ def read_tail(path: Path | str, size: int) -> bytes:
 
 
 def read_report(path: Path, session: str) -> Report | None:
-    """Read a Codex rollout (`.jsonl`) or a Claude Code status file. Return None if it holds no usable state."""
-    data = read_tail(path, _LIMIT)
+    """Read Copilot's events, a Codex rollout or Claude Code's status. Return None if the file has no usable state."""
     try:
+        if path.name == "events.jsonl":
+            return _copilot(path)
+        data = read_tail(path, _LIMIT)
         return _rollout(data) if path.suffix == ".jsonl" else _status(data, session)
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except (OSError, ValueError, RecursionError, msgspec.DecodeError):
         return None
 
 
@@ -132,5 +155,54 @@ def _rollout(data: bytes) -> Report | None:
         return None
     is_complete = turn.last_agent_message is not None and not turn.error
     how = "interrupt" if turn.type == "turn_aborted" else "done" if is_complete else "error"
-    ended_at = WallMs(round(line.timestamp.timestamp() * 1000))
-    return Report(AgentState.IDLE, ended_at, turn.turn_id, how, turn.last_agent_message)
+    return Report(AgentState.IDLE, _wall(line.timestamp), turn.turn_id, how, turn.last_agent_message)
+
+
+def _copilot(path: Path) -> Report | None:
+    """Report that no turn is running, or that a dialog of the running turn was answered.
+
+    An interrupt before the first output deletes the turn's events and leaves no trace but the file's time. So the
+    session counts as idle up to that time, or up to the hook of a prompt that has yet to start its turn.
+    """
+    modified_at = WallMs(path.stat().st_mtime_ns // 1_000_000)  # before reading, so that it is not newer than the data
+    answered_at = prompted_at = WallMs(0)
+    for event in _copilot_events(read_tail(path, _LIMIT)):
+        step = (event.type, event.data.hook_type)
+        if event.type == "permission.completed":
+            answered_at = answered_at or _wall(event.timestamp)
+        elif event.type == "permission.requested" and not answered_at:
+            return None
+        elif event.subagent:  # it may outlive the turn, and so may its dialogs
+            continue
+        elif step == ("hook.start", "userPromptSubmitted"):
+            prompted_at = prompted_at or event.data.input.timestamp
+        elif event.type in _COPILOT_ENDS or step == ("hook.end", "agentStop"):
+            how = "error" if event.type == "session.error" else "interrupt"
+            return Report(AgentState.IDLE, prompted_at or modified_at, how=how)
+        elif event.type in ("user.message", "assistant.turn_start"):
+            return Report(AgentState.WORKING, answered_at) if answered_at else None
+    return None
+
+
+def report_at_hook(path: str, stamp: int) -> Report | None:
+    """Return the output of Copilot's turn up to the hook call at `stamp`, or None until that call is recorded."""
+    before, found, _ = read_tail(path, _HISTORY_LIMIT).rpartition(b'"timestamp":%d' % stamp)
+    if not found:
+        return None
+    kinds = ("assistant.message", "session.task_complete", "user.message")
+    last = next((event for event in _copilot_events(before) if event.type in kinds and not event.subagent), None)
+    output = None if last is None or last.type == "user.message" else last.data.content or last.data.summary
+    return Report(AgentState.IDLE, WallMs(stamp), how="done", output=output if isinstance(output, str) else None)
+
+
+def _copilot_events(data: bytes) -> Iterator[_CopilotEvent]:
+    """Yield each complete event, newest first."""
+    for line in reversed(data.split(b"\n")):
+        try:
+            yield msgspec.json.decode(line, type=_CopilotEvent)
+        except (ValueError, RecursionError, msgspec.DecodeError):
+            continue
+
+
+def _wall(timestamp: datetime) -> WallMs:
+    return WallMs(round(timestamp.timestamp() * 1000))

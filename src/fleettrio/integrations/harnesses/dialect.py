@@ -58,6 +58,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     final_output: str | None = None
     """The agent's final output in this turn."""
     transcript: str = ""
+    stamp: int = 0
+    """The event's Unix time in milliseconds, if the input must be completed from the transcript."""
     api: str = ""
     """URL of the harness's own server."""
     is_clear: bool = False
@@ -103,6 +105,11 @@ class Fields:
         value = self._values.get(name)
         return value.encode("utf-8", "replace").decode() if isinstance(value, str) else None
 
+    def number(self, name: str) -> int:
+        """Return an integer field, or 0."""
+        value = self._values.get(name)
+        return value if type(value) is int else 0
+
     def mapping(self, name: str) -> dict[str, Any] | None:
         """Return an object field, or None."""
         value = self._values.get(name)
@@ -131,6 +138,10 @@ class Dialect(abc.ABC):
     @abc.abstractmethod
     def event_of(self, fields: Fields) -> HookEvent:
         """Translate the fields of a hook's input."""
+
+    def find_transcript(self, session: str, env: Mapping[str, str]) -> str:
+        """Return the transcript's path from the harness's environment, for an event that has a `stamp`."""
+        return ""
 
     @abc.abstractmethod
     def accepts_context(self, event: HookEvent) -> bool:

@@ -84,6 +84,8 @@ _CONTROL_TAG = r"""(?x)
     | model-switch | context-window-(?:guidance|reminder) | current-time-reminder | content-filter-guidance
     | realtime-(?:conversation|delegation) | side-conversation | agent-message-board-notification
     | guardian-(?:context-omission|sync-review|tool-descriptions)
+    # Copilot CLI
+    | current-datetime
     # opencode
     | available-(?:skills|references) | skill-content | shell-metadata
     | conversation-checkpoint | prior-summary | recent-context

@@ -29,6 +29,7 @@ import trio
 
 from fleettrio import schema
 from fleettrio._util.observe import COUNTERS, get_logger
+from fleettrio._util.processes import environment_of
 from fleettrio.core.inbound.hook_delivery import REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
 from fleettrio.core.model.events import AgentSeen, TurnSeen
@@ -36,7 +37,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.spool import Spool
-from fleettrio.daemon.api.hooks.transcript import TAIL_BYTES, TranscriptWatcher
+from fleettrio.daemon.api.hooks.transcript import TAIL_BYTES, TranscriptWatcher, output_before_hook
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
@@ -308,7 +309,7 @@ class HookMethods:
             # The event counts as applied from here on, even if the hook hangs up.
             with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
                 try:
-                    text = await self._apply(call, agent)
+                    text = await self._apply(await self._complete(call), agent)
                 except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", harness)
@@ -330,6 +331,24 @@ class HookMethods:
         return twin is not None, request.wait_s
 
     # --- events
+
+    async def _complete(self, call: _Call) -> _Call:
+        """Add the transcript's path and the final output to an event with a `stamp`.
+
+        A prompt also waits for the transcript while a turn seems to be running, since an interrupt may have ended that.
+        """
+        gid, event, states = call.entity.gid, call.event, self._executor.agent_states
+        if not event.stamp or event.is_subagent:
+            return call
+        path, output = event.transcript, None
+        if not path:
+            env = await trio.to_thread.run_sync(environment_of, call.connection.pid or call.entity.process)
+            path = call.dialect.find_transcript(event.session, env)
+        is_in_turn = event.kind is EventType.PROMPT and states.reported_state(gid) is AgentState.WORKING
+        if is_in_turn or event.kind is EventType.TURN_ENDED:
+            output = await output_before_hook(path, event.stamp, waits=call.connection is not _SAVED)
+            await states.refresh_file(gid)
+        return dataclasses.replace(call, event=msgspec.structs.replace(event, transcript=path, final_output=output))
 
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
@@ -491,7 +510,9 @@ class HookMethods:
         """Record the agent's state, for the core and for the transports."""
         gid, state = call.entity.gid, _STATES[kind]
         age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
-        self._executor.agent_states.record_hook(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
+        at = self._executor.clock.now().wall - age_ms
+        # With the harness's own time, a slow hook cannot override what the transcript has recorded since.
+        self._executor.agent_states.record_hook(gid, state, WallMs(min(at, call.event.stamp or at)))
         if self._executor.agent_states.awaits_decision(gid):
             state = AgentState.BLOCKED
         status = "away" if state is AgentState.GONE else str(state)

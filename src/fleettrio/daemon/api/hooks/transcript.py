@@ -15,9 +15,9 @@ from fleettrio._util.observe import get_logger
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
-from fleettrio.transports.session_files import read_tail
+from fleettrio.transports.session_files import read_tail, report_at_hook
 
-__all__ = ("TranscriptWatcher", "run_transcript_watcher")
+__all__ = ("TranscriptWatcher", "output_before_hook", "run_transcript_watcher")
 
 MAX_SEARCHES = 256
 SEARCH_TIMEOUT_S = 30.0
@@ -25,6 +25,9 @@ SEARCH_TIMEOUT_S = 30.0
 POLL_S = 0.25
 TAIL_BYTES = 1024 * 1024
 """The number of bytes to search at the end of a transcript."""
+RECORD_S, RECORD_POLL_S = 3.0, 0.03
+"""Copilot CLI writes its transcript about 0.1 s late. The hook waits 5 s for its answer."""
+_INPUTS = (b"hook_additional_context", b'"type":"response_item"', b'"type":"user.message"', b'"type":"tool.execution_')
 
 log = get_logger("hooks")
 
@@ -83,8 +86,19 @@ async def run_transcript_watcher(
         await trio.sleep(POLL_S)
 
 
+async def output_before_hook(path: str, stamp: int, *, waits: bool) -> str | None:
+    """Wait until the transcript records the hook call at `stamp`, and return the turn's last output before it."""
+    deadline = trio.current_time() + (RECORD_S if waits else 0.0)
+    while (report := await trio.to_thread.run_sync(report_at_hook, path, stamp)) is None:
+        if trio.current_time() >= deadline:
+            log.warning("the transcript does not record a hook call", transcript=path)
+            return None
+        await trio.sleep(RECORD_POLL_S)
+    return report.output
+
+
 def _find(path: str, nonces: frozenset[str]) -> set[str]:
-    """Return the nonces that the end of a Claude Code or Codex transcript records as model input."""
+    """Return the nonces that the end of a transcript records as model input."""
     lines = read_tail(path, TAIL_BYTES).split(b"\n")
-    inputs = [line for line in lines if b"hook_additional_context" in line or b'"type":"response_item"' in line]
+    inputs = [line for line in lines if any(mark in line for mark in _INPUTS)]
     return {nonce for nonce in nonces if any(nonce.encode() in line for line in inputs)}

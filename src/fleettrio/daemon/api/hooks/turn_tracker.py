@@ -167,4 +167,4 @@ def is_typed(prompt: str) -> bool:
 
 def is_notification(prompt: str) -> bool:
     """Return whether the prompt is the output of a background hook or task."""
-    return prompt.lstrip().startswith("<task-notification>")
+    return prompt.lstrip().startswith(("<task-notification>", "<system_notification>"))
