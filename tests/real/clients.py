@@ -97,6 +97,25 @@ class Client:
             self.tmux("kill-server")
             self.end_processes()
 
+    @contextlib.contextmanager
+    def spawned(self, reply="auto"):
+        """Start the client with `spawn`, from a profile whose command is only the program."""
+        host, work = self.host, self.work
+        env = ", ".join(f'{name} = "{value}"' for name, value in self.env.items() if name != "FLEETTRIO_HOME")
+        host.stop()
+        with host.paths.config_file.open("a") as config:
+            config.write(
+                f'[[profile]]\nname = "{self.name}"\ncommand = ["{self.harness}"]\nharness = "{self.harness}"\n'
+                f'reply = "{reply}"\ncwd = "{work}"\nroots = ["{work}"]\nenv = {{ {env} }}\n'
+            )
+        host.up()
+        try:
+            host.ok("spawn", self.name)
+            yield self
+            host.ok("stop", self.name)
+        finally:
+            self.end_processes()
+
     def end_processes(self):
         """End what outlives the terminal, such as Codex's server. Only this client's processes have its home."""
         for path in Path("/proc").glob("[0-9]*/environ"):

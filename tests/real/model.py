@@ -135,8 +135,8 @@ def name(kind: str) -> str:
 
 APIS = {"/messages": anthropic, "/responses": responses, "/chat/completions": chat, ":streamGenerateContent": gemini}
 SCRIPT = re.compile(r"(?:HOLD (\w+) )?(?:(SAY|REPLY|CALL|STALL) ([a-z]\w+)|(FAIL) now)")
-REPLY = re.compile(r"(\w*fleet_reply)\(id\W+([0-9a-f]{8})")
-READ = re.compile(r"(\w*fleet_read)\(id\W+([0-9a-f]{8})(?:\W+offset=(\d+))?")
+REPLY = re.compile(r"([\w-]*fleet_reply)\(id\W+([0-9a-f]{8})")
+READ = re.compile(r"([\w-]*fleet_read)\(id\W+([0-9a-f]{8})(?:\W+offset=(\d+))?")
 
 
 class Model(ThreadingHTTPServer):

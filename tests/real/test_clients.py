@@ -1,6 +1,7 @@
 """Delegation to each real client, started by `fleettrio CLIENT` and by itself after `setup`."""
 
 import json
+import re
 import subprocess
 from importlib import resources
 
@@ -145,7 +146,8 @@ def test_daemon_restart_keeps_the_answer_and_the_tools(client):
     client.host.stop()
     client.model.gates[gate].set()
     spool = client.host.paths.socket.with_name("hooks")
-    wait_until("the turn ends", lambda: any(f'"{gate}"' in file.read_text() for file in spool.glob("0*")))
+    end = re.compile(f'"{gate}"|"Stop"')
+    wait_until("the turn ends", lambda: any(end.search(file.read_text()) for file in spool.glob("0*")))
     client.host.up()
     assert request.result() == (0, [(gate, True)])
     assert client.send("REPLY restarted").result() == (0, [("restarted", False)])
@@ -192,5 +194,11 @@ def test_unrecognised_screen_is_reported_and_bypassed(client):
     host.up()
     problem = wait_until("the screen is reported", lambda: host.agent("real@desk").problem)
     version = subprocess.check_output([client.harness, "--version"], env=client.env, text=True)
-    assert next(part for part in version.split() if part[0].isdigit()) in problem
-    assert client.send("SAY bypassed").result() == (0, [("bypassed", True)])
+    assert re.search(r"\d+(\.\d+)+", version)[0] in problem
+    if client.facts.bypasses_screen:
+        assert client.send("SAY bypassed").result() == (0, [("bypassed", True)])
+        return
+    request = client.send("REPLY bypassed")
+    wait_queued(client, request, "not recognised")
+    client.prompt("continue")
+    assert request.result() == (0, [("bypassed", False)])

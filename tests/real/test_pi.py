@@ -161,21 +161,11 @@ def unstarted():
 
 
 def test_spawned_agent_has_tools_and_is_reminded_to_reply(unstarted):
-    client, host = unstarted, unstarted.host
-    env = ", ".join(f'{name} = "{value}"' for name, value in client.env.items() if name != "FLEETTRIO_HOME")
-    host.stop()
-    with host.paths.config_file.open("a") as config:
-        config.write(
-            f'[[profile]]\nname = "real"\ncommand = ["pi"]\nharness = "pi"\nreply = "nag"\n'
-            f'cwd = "{client.work}"\nroots = ["{client.work}"]\nenv = {{ {env} }}\n'
-        )
-    host.up()
-    host.ok("spawn", "real")
-    assert client.send("REPLY spawned").result() == (0, [("spawned", False)])
-    request = client.send("SAY forgotten")
-    assert request.result() == (3, [])
-    assert len(client.model.saw(request.id)) == 2, "the message and one reminder"
-    host.ok("stop", "real")
+    with unstarted.spawned(reply="nag") as client:
+        assert client.send("REPLY spawned").result() == (0, [("spawned", False)])
+        request = client.send("SAY forgotten")
+        assert request.result() == (3, [])
+        assert len(client.model.saw(request.id)) == 2, "the message and one reminder"
 
 
 def test_plain_pi_in_an_attached_pane_is_typed_into(unstarted):

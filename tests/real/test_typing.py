@@ -57,11 +57,13 @@ def time_of_next_key(client):
 
 def test_every_message_is_submitted_whole_by_one_enter(client, capsys):
     (client, pool), times = client, {shape: [] for shape in SHAPES}
+    harness = load_harness(client.harness)
     with client.host.client() as daemon:
         for number in range(MESSAGES):
             shape, answer = list(SHAPES)[number % len(SHAPES)], word()
-            body = f"{SHAPES[shape]()}SAY {answer}"
-            if client.harness == "claude":  # a body with a tab would be announced by a notice
+            # A body that is too long, or has a tab that the client alters, would be announced by a notice.
+            body = f"{SHAPES[shape]()[: harness.max_bytes * 4 // 5]}SAY {answer}"
+            if harness.alters("\t"):
                 body = body.replace("\t", "    ")
             entered = pool.submit(time_of_next_key, client)
             client.wait_status("idle")
@@ -79,7 +81,7 @@ def test_every_message_is_submitted_whole_by_one_enter(client, capsys):
             times[shape].append((entered.result() - began, client.model.arrivals[received] - began))
 
     with capsys.disabled():
-        print(f"\n{client.harness}, settle_s = {load_harness(client.harness).settle_s}: median ms from the send")
+        print(f"\n{client.harness}, settle_s = {harness.settle_s}: median ms from the send")
         for shape, pairs in {"all": [pair for each in times.values() for pair in each], **times}.items():
             to_enter, to_model = (1e3 * statistics.median(column) for column in zip(*pairs, strict=True))
             print(f"  {shape:14} to Enter {to_enter:5.0f}, to the model request {to_model:5.0f}")

@@ -31,11 +31,15 @@ class Facts:
     """The arguments that precede the prompt of a run without a terminal interface."""
     wakes_with_draft: bool = False
     """Whether a message is delivered while the composer holds a draft."""
+    bypasses_screen: bool = True
+    """Whether a message wakes it while its screen is not recognised. Otherwise it arrives with the next prompt."""
     typed: bool = True
     """Whether messages for the idle client can be typed into its pane, rather than always go through a hook."""
     queued: str = ""
     """A pattern for the screen while a `--when now` message is queued in the client."""
     runs_queued_after_interrupt: bool = True
+    discards_paste: bool = True
+    """Whether an interrupted prompt that the user pasted leaves no draft, rather than one that looks typed."""
 
     dialog: str = ""
     """A pattern for its permission prompt. Empty if it never asks."""

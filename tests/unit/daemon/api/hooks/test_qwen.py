@@ -6,21 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.hooks.delivery import HookDeliverer
-from fleettrio.daemon.api.hooks.handler import MAX_CONTINUATIONS, HookMethods
-from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher
-from fleettrio.daemon.api.server.listener import Connection
-from fleettrio.daemon.api.server.sessions import Sessions
-from fleettrio.daemon.api.views.digest import Digests
+from fleettrio.daemon.api.hooks.handler import MAX_CONTINUATIONS
 from fleettrio.integrations.harnesses.dialect import EventType
 from fleettrio.integrations.harnesses.qwen.dialect import Qwen
 from fleettrio.integrations.harnesses.qwen.sessions import steering_prompts
-from fleettrio.schema import Hook
-from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.text.frame import unframe
-from tests.support.core.builders import agent
-from tests.support.runtime_host import running
+from tests.support.recorded_hooks import recorded_session
 
 RECORDED = json.loads(Path(__file__).with_name("qwen-0.24.4.json").read_text())
 TRANSCRIPT = "\n".join(map(json.dumps, RECORDED["transcript"])).encode()
@@ -71,32 +62,9 @@ def test_only_the_steering_prompts_of_the_ending_turn_are_found(until, prompts):
     assert steering_prompts(TRANSCRIPT[9:] + b'\n{"type": "user"}\n\xff\n[', at) == prompts
 
 
-class Session:
-    """An agent whose hooks send the recorded inputs."""
-
-    def __init__(self, host):
-        self.host, self.gid, executor = host, host.gid("worker"), host.executor
-        transcripts = TranscriptWatcher(HookDeliverer(executor))
-        self.hooks = HookMethods(executor, Sessions(executor), transcripts, Digests(executor))
-
-    async def fire(self, name, **fields):
-        hook = Hook("qwen", json.dumps(RECORDED[name] | fields).encode(), b"")
-        answer = await self.hooks.hook(hook, Caller(self.gid, "worker"), Connection(pid=1, uid=1))
-        return json.loads(answer.stdout or b"null")
-
-    async def send(self, body, when):
-        return (await self.host.send("worker", body.encode(), when=when))[0]
-
-    async def answer(self, msg_id):
-        (row,) = await self.host.store.lookup_inbox([(msg_id, self.gid)])
-        return row.answer
-
-
 @pytest.fixture
 async def session(tmp_path):
-    worker = agent("worker", "beta", harness="qwen", pid=7)
-    async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as host:
-        session = Session(host)
+    async with recorded_session("qwen", RECORDED, tmp_path) as session:
         await session.fire("prompt", prompt="[fleettrio 0123abcd] an earlier message")
         yield session
 
