@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from fleettrio.daemon.api.mcp.registry import TOOLS
+from fleettrio.daemon.api.mcp.registry import tools_for
 from fleettrio.integrations.acp.clients import extra_arguments, is_fleet_tool
 
 ARGUMENTS = {"id": "12345678", "text": "hi"}
@@ -45,7 +45,7 @@ SHELL_COMMANDS = {
 
 @pytest.mark.parametrize("call", [gemini, qwen, claude, codex])
 def test_every_fleet_tool_is_recognised(call):
-    assert [tool.name for tool in TOOLS if not is_fleet_tool(call("fleet", tool.name))] == []
+    assert [tool.name for tool in tools_for("lead", "") if not is_fleet_tool(call("fleet", tool.name))] == []
 
 
 @pytest.mark.parametrize("call", [gemini, qwen, claude, codex])
