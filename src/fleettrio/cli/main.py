@@ -54,6 +54,7 @@ COMMANDS = {
     "cli.agents.mcp": ("mcp",),
     "cli.admin.setup": ("setup",),
     "cli.admin.uninstall": ("uninstall",),
+    "cli.agents.relaunch": ("relaunch",),
     "cli.agents.spawn": ("spawn", "stop", "prune"),
     "cli.messages.inbox": ("inbox", "show", "cancel"),
     "cli.messages.files": ("files",),

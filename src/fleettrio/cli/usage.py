@@ -33,6 +33,7 @@ HELP_SECTIONS = {
         **{harness: f"Start {title} as an agent" for harness, title in HARNESSES.items()},
         "acp": "Start any agent that speaks the Agent Client Protocol (ACP)",
         "spawn": "Start an agent from a profile, on any host",
+        "relaunch": "Start agents again after a reboot, with their conversations",
         "peek": "Show an agent's current task, queue, output and open dialog",
         "interrupt": "End an agent's current turn, keeping the agent and its inbox",
         "approve": "Allow an agent's permission request, once",

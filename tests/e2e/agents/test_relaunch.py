@@ -1,0 +1,324 @@
+"""`fleettrio relaunch` with fake harnesses. A reboot is simulated by ending the daemon and every agent."""
+
+import json
+import os
+import shutil
+import signal
+import stat
+
+import pytest
+
+from fleettrio._util.processes import arguments_of, environment_of, is_running
+from fleettrio.client.errors import CallFailed
+from fleettrio.core.agents.replies import END_DETAILS
+from fleettrio.errors import FAILED, NO_DAEMON
+from fleettrio.testing.waiting import wait_until
+from tests.integration.launch.conftest import git
+from tests.support.e2e.calls import attach, call, send, wait_injected, wait_state
+from tests.support.e2e.user_terminal import Workstation
+from tests.support.service_manager import FakeManager
+
+PROFILES = """
+[[profile]]
+name = "coder"
+command = ["claude", "--model", "big", "first prompt"]
+harness = "claude"
+cwd = "{work}"
+max = 1
+sandbox = ["env", "WRAPPED_IN={{cwd}}"]
+[[profile]]
+name = "batch"
+command = ["cat"]
+runtime = "process"
+cwd = "{work}"
+"""
+
+
+@pytest.fixture
+def station(room):
+    with Workstation(room) as station:
+        configure(station)
+        station.host.up()
+        yield station
+
+
+def configure(station, more=""):
+    station.host.configure(more=PROFILES.format(work=station.work) + more)
+
+
+def start(station, name, *arguments, harness="claude", cwd=None, env=None):
+    command = (harness, "--detach", "--name", name, "--", *arguments)
+    started = station.host.cli(*command, cwd=cwd or station.work, env=env)
+    assert started.code == 0, started.err
+    return converse(station, name)
+
+
+def spawn(station, *options):
+    station.host.ok("setup", "claude", "--yes")
+    station.host.ok("spawn", "coder", *options)
+    return converse(station, "coder")
+
+
+def converse(station, name):
+    """Give the agent a turn, by which its session is known."""
+    send(station.host, name, "hello")
+    station.wait_saw(station.wait_agent(name), "hello")
+    return station.wait_agent(name, "idle", where=lambda agent: agent.session)
+
+
+def kill(*agents):
+    for agent in agents:
+        os.kill(agent.pid, signal.SIGKILL)
+        wait_until(f"{agent.name} has exited", lambda pid=agent.pid: not is_running(pid))
+
+
+def lose_power(station, *agents):
+    station.host.kill()
+    kill(*agents)
+    station.host.end_panes()
+
+
+def reboot(station, *agents):
+    lose_power(station, *agents)
+    station.host.up()
+
+
+def relaunch(station, *arguments, env=None):
+    """Return the exit code, and each agent's outcome or, if it failed, the reason."""
+    done = station.host.cli("relaunch", "--json", *arguments, env=env)
+    return done.code, {one["name"]: one["reason"] or one["outcome"] for one in done.json()["agents"]}
+
+
+def files(station):
+    return sorted((station.host.paths.state_dir / "launches").iterdir())
+
+
+def test_agents_return_with_their_sessions_and_queued_messages(station):
+    before = [start(station, name, harness=name) for name in ("claude", "codex")]
+    reboot(station, *before)
+    for agent in before:
+        send(station.host, agent.name, "queued")
+    resumed = (0, {"claude": "resumed", "codex": "resumed"})
+    assert relaunch(station, "--dry-run") == resumed
+    assert {agent.status for agent in station.agents().values()} == {"away"}
+    reboot(station)
+    assert relaunch(station) == resumed
+    assert relaunch(station) == (0, {})
+    assert relaunch(station, "claude@alpha") == (0, {"claude": "running"})
+    for agent in before:
+        after = converse(station, agent.name)
+        assert (after.gid, station.events(after, "begun")[0]["session"]) == (agent.gid, agent.session)
+        assert len(station.saw(after, "queued")) == 1
+
+
+def test_listed_settings_return_but_prompt_and_secrets_are_never_saved(station):
+    config = str(station.folder / "config")
+    env = {"CLAUDE_CONFIG_DIR": config, "ANTHROPIC_API_KEY": "secret-key"}
+    before = start(station, "a", "--model", "b\udcffg", "secret prompt", "--agents", "secret-value", env=env)
+    assert all(b"secret" not in file.read_bytes() for file in files(station))
+    assert {stat.S_IMODE(file.stat().st_mode) for file in files(station)} == {0o600}
+    reboot(station, before)
+    env = {"ANTHROPIC_API_KEY": "current", "ANTHROPIC_MODEL": "other", "PATH": os.environ["PATH"]}
+    (result,) = station.host.cli("relaunch", "--json", env=env).json()["agents"]
+    assert (result["outcome"], result["dropped"]) == ("resumed", ["--agents"])
+    pid = station.wait_agent("a").pid
+    assert arguments_of(pid)[-4:] == ["--resume", before.session, "--model", "b\udcffg"]
+    env = environment_of(pid)
+    assert (env["CLAUDE_CONFIG_DIR"], env["ANTHROPIC_API_KEY"]) == (config, "current")
+    assert "ANTHROPIC_MODEL" not in env
+    assert station.host.operator_token not in env.values()
+
+
+@pytest.mark.parametrize("order", ["agent first", "daemon first"])
+def test_agent_returns_after_a_clean_shutdown(station, order):
+    configure(station, "[relaunch]\nwindow_s = 3600")
+    station.host.stop()
+    station.host.up()
+    agent = start(station, "a")
+    if order == "daemon first":
+        station.host.stop()
+    kill(agent)
+    if order == "agent first":
+        station.wait_agent("a", "away")
+        assert relaunch(station) == (0, {})
+        station.host.stop()
+    assert relaunch(station) == (0, {"a": "resumed"})  # also starts the daemon
+
+
+def test_exited_detached_and_removed_agents_stay_away(station):
+    configure(station, "[relaunch]\nwindow_s = 0")
+    reboot(station)
+    exited, *others = (start(station, name) for name in ("exited", "detached", "forgotten", "stopped"))
+    kill(exited)
+    station.host.ok("detach", "detached")
+    station.host.ok("detach", "forgotten", "--forget")
+    station.host.ok("stop", "stopped")
+    records = sorted(f"{agent.gid}.json" for agent in (exited, others[0]))
+    wait_until("only two records remain", lambda: [file.name for file in files(station)] == records)
+    reboot(station)  # the detached program is still running
+    reboot(station, *(agent for agent in others if is_running(agent.pid)))
+    assert relaunch(station) == (0, {})
+    assert relaunch(station, "exited") == (0, {"exited": "resumed"})
+
+
+def test_exit_that_the_harness_reports_counts_at_once(station):
+    pane = station.terminal()
+    station.start(pane, "claude --name a")
+    converse(station, station.wait_agent("a").name)
+    station.type(pane, "/quit")
+    station.wait_agent("a", "away")
+    reboot(station)
+    assert relaunch(station) == (0, {})
+
+
+def test_restarting_the_daemon_is_not_a_shutdown(station):
+    kill(start(station, "a"))
+    station.wait_agent("a", "away")
+    station.host.ok("restart")
+    assert relaunch(station) == (0, {})
+
+
+def test_latest_session_is_resumed_and_an_unsaved_one_is_replaced(station):
+    pane = station.terminal()
+    station.start(pane, "claude --name cleared")
+    first = converse(station, station.wait_agent("cleared").name)
+    station.type(pane, "/clear")
+    cleared = station.wait_agent("cleared", where=lambda agent: agent.session != first.session)
+    unsaved = start(station, "unsaved")
+    reboot(station, cleared, unsaved)
+    next(station.home.rglob(f"{unsaved.session}.jsonl")).unlink()
+    assert relaunch(station) == (0, {"cleared": "resumed", "unsaved": "fresh"})
+    assert station.wait_agent("cleared").session == cleared.session
+    assert station.wait_agent("unsaved").session != unsaved.session
+
+
+def test_two_commands_start_each_agent_once(station):
+    reboot(station, start(station, "a"), spawn(station))
+    commands = [station.host.popen("relaunch", "--json") for _ in range(2)]
+    results = [one for command in commands for one in json.loads(command.communicate(timeout=300)[0])["agents"]]
+    assert sorted(one["name"] for one in results if one["outcome"] != "running") == ["a", "coder"]
+    assert [command.returncode for command in commands] == [0, 0]
+    assert len(list(station.logs.iterdir())) == 4
+
+
+def test_each_failure_is_reported_and_the_other_agents_start(station):
+    (folder := station.folder / "deleted").mkdir()
+    agents = [start(station, "a", cwd=folder), start(station, "b", harness="codex"), start(station, "c")]
+    reboot(station, *agents, start(station, "d"))
+    folder.rmdir()
+    (station.bin / "codex").rename(station.bin / "removed")
+    record = next(file for file in files(station) if file.name == f"{agents[2].gid}.json")
+    record.write_text('{"program": 1')
+    without_clients = {"PATH": os.pathsep.join({os.path.dirname(shutil.which("tmux")), "/bin"})}
+    expected = {"a": "cwd", "b": "command", "c": "record", "d": "resumed"}
+    assert relaunch(station, env=without_clients) == (FAILED, expected)
+    folder.mkdir()
+    station.host.ok("detach", "c")
+    station.program("codex", "#!/bin/sh\necho not logged in; exit 1\n")
+    done = station.host.cli("relaunch", "--json")
+    a, b = done.json()["agents"]
+    assert (done.code, a["outcome"], b["reason"]) == (FAILED, "resumed", "died")
+    assert "not logged in" in b["detail"]
+    (station.bin / "removed").rename(station.bin / "codex")
+    assert relaunch(station, "b", "--fresh") == (0, {"b": "fresh"})
+
+
+@pytest.mark.parametrize("name", ["a", "coder"])
+def test_interrupted_task_is_reported_and_not_delivered_again(station, name):
+    hold = {"STANDIN_OPTIONS": "--hold"}
+    station.host.stop()
+    station.host.up(hold)
+    station.host.ok("setup", "claude", "--yes")
+    command = ("spawn", "coder") if name == "coder" else ("claude", "--detach", "--name", name)
+    assert station.host.cli(*command, env=hold).code == 0
+    agent = station.wait_agent(name)
+    task = send(station.host, name, "endless", wants_reply=True).msg_id
+    station.wait_saw(agent, "endless")
+    wait_injected(station.host, task)
+    reboot(station, agent)
+    assert relaunch(station) == (0, {name: "resumed"})
+    assert wait_state(station.host, task, "ended").detail == END_DETAILS["session"]
+    assert not station.saw(converse(station, name), "endless")
+
+
+def test_spawned_agent_keeps_its_gid_worktree_and_sandbox(station):
+    for command in (["init", "-q"], ["commit", "-q", "--allow-empty", "-m", "first"]):
+        git(station.work, *command)
+    before = spawn(station, "--worktree")
+    station.host.ok("spawn", "batch")
+    (tree,) = (station.host.paths.state_dir / "worktrees").iterdir()
+    reboot(station, before)
+    program = (station.bin / "claude").read_text()
+    station.program("claude", "#!/bin/sh\nexit 1\n")
+    assert relaunch(station) == (FAILED, {"coder": "died"})
+    station.program("claude", program)
+    send(station.host, "coder", "queued")
+    assert relaunch(station) == (0, {"coder": "resumed"})
+    after = converse(station, "coder")
+    assert (after.gid, after.session, len(station.saw(after, "queued"))) == (before.gid, before.session, 1)
+    assert arguments_of(after.pid)[-4:] == ["--resume", before.session, "--model", "big"]
+    assert environment_of(after.pid)["WRAPPED_IN"] == os.readlink(f"/proc/{after.pid}/cwd") == str(tree)
+    wait_injected(station.host, send(station.host, "batch").msg_id)
+    station.host.kill()
+    station.host.up()
+    assert converse(station, "coder").pid == after.pid
+    station.host.ok("stop", "coder")
+    assert not is_running(after.pid)
+
+
+def test_spawned_agent_is_subject_to_its_current_profile(station):
+    kill(spawn(station))
+    station.wait_agent("coder", "away")
+    station.host.ok("spawn", "coder")
+    assert relaunch(station, "coder") == (FAILED, {"coder": "max"})
+    station.host.ok("stop", "coder-2")
+    assert relaunch(station, "coder") == (0, {"coder": "resumed"})  # replaces its dead pane
+    station.host.configure(more=PROFILES.format(work=station.home))
+    reboot(station, station.wait_agent("coder"))
+    assert relaunch(station) == (FAILED, {"coder": "cwd"})
+    station.host.configure()
+    reboot(station)
+    assert relaunch(station) == (FAILED, {"coder": "no-such-profile"})
+
+
+def test_only_the_operator_can_relaunch_and_only_known_agents(station):
+    token = attach(station.host, "script")
+    reboot(station, start(station, "a"), spawn(station))
+    for caller in (token, ""):
+        assert station.host.cli("relaunch", token=caller).code == FAILED
+        with pytest.raises(CallFailed) as refused:
+            call(station.host, "relaunch.respawn", caller, name="coder")
+        assert refused.value.reason == "not-a-person"
+    assert station.host.cli("relaunch", "a", "nobody").code == FAILED
+    for name in ("a", "coder"):
+        station.wait_agent(name, "away")
+    station.host.ok("detach", "script")
+    assert relaunch(station, "script") == (FAILED, {"script": "record"})
+
+
+def test_service_relaunches_agents_at_boot_in_a_scope_of_their_own(station):
+    before = [start(station, "a"), spawn(station)]
+    lose_power(station, *before)
+    configure(station, "[relaunch]\nat_start = true")
+    assert station.host.cli("relaunch", "--dry-run").code == NO_DAEMON
+    configure(station)
+
+    fake = FakeManager(station.home)
+    assert station.host.cli("service", "install", env=fake.create()).code == 0
+    try:
+        fake.kill_all()
+        configure(station, "[relaunch]\nat_start = true")
+        (fake.folder / "systemd").mkdir()
+        (fake.folder / "systemd" / "private").touch()
+        station.program("systemd-run", f'#!/bin/sh\ntouch {station.folder}/scope; shift 5; exec "$@"\n')
+        exported = {name: station.host.env[name] for name in ("PATH", "STANDIN_LOGS")}
+        exported |= {"XDG_RUNTIME_DIR": fake.folder, "ANTHROPIC_API_KEY": "login"}
+        (station.home / ".profile").write_text("".join(f"export {key}='{value}'\n" for key, value in exported.items()))
+        fake.boot()
+        for agent in before:
+            after = station.wait_agent(agent.name, where=lambda found, old=agent: found.pid != old.pid)
+            assert converse(station, agent.name).session == agent.session
+            assert environment_of(after.pid)["ANTHROPIC_API_KEY"] == "login"
+        assert (station.folder / "scope").exists()
+    finally:
+        fake.kill_all()
