@@ -33,6 +33,8 @@ RETRY_S = 2.5
 ATTEMPTS = 3
 REDRAW_S = 1.0
 """How long a program may take to draw the effect of a key."""
+RESTORE_S = 3.0
+"""How long a program may take to put the prompt back, after it has recorded the end of the turn."""
 SETTLE_S = 0.3
 """How long a screen must look idle. It can do so briefly between two steps of a turn."""
 POLL_S = 0.05
@@ -114,8 +116,9 @@ class KeyInterrupter:
     async def _tidy_up(self, before: View) -> None:
         """Remove the interrupted prompt from the composer, and end a command that the program has left running."""
         harness = self._harness
-        view = await self._watch(REDRAW_S, lambda view: view.state not in _BUSY)
-        if harness.clear_key and self._was_empty:
+        may_restore = bool(harness.clear_key) and self._was_empty
+        view = await self._watch(RESTORE_S if may_restore else REDRAW_S, lambda view: view.state not in _BUSY)
+        if may_restore:
             view = await self._watch(SETTLE_S, lambda view: bool(view.draft))
             if self._is_restored(view):
                 view = await self._clear(view)

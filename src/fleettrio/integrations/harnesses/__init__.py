@@ -22,6 +22,7 @@ HARNESSES = {
     "claude": "Claude Code",
     "codex": "Codex",
     "opencode": "opencode",
+    "copilot": "GitHub Copilot CLI",
     "pi": "pi",
     "qwen": "Qwen Code",
 }

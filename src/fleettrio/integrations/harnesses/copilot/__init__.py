@@ -1,0 +1,36 @@
+"""The integration with GitHub Copilot CLI."""
+
+from __future__ import annotations
+
+from fleettrio.integrations.harnesses.copilot import launch
+from fleettrio.integrations.harnesses.copilot.dialect import Copilot
+from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.record import Integration
+
+__all__ = ("INTEGRATION",)
+
+INTEGRATION = Integration(
+    install="npm install -g @github/copilot",
+    example="--continue",
+    utilities=launch.UTILITIES,
+    launch=launch.launch,
+    resume=launch.RESUME,
+    plan=None,
+    conflicts=None,
+    dialect=Copilot(),
+    transcript_has_state=True,
+    prefers_typing=False,
+    limits_wakes=False,
+    has_http_api=False,
+    fallback_transport=None,
+    transport_variables=(),
+    tool_prefix=f"{MCP_NAME}-",
+    result_budget=9_000,  # the limit is 20 KiB for the text and the structured content together
+    line_size=0,
+    marks=("COPILOT_CLI",),
+    hook_variables=(),
+    pid_variable=None,
+    session_variable=None,
+    session_of_process=None,
+    is_shared_server=None,
+)

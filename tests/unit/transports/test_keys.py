@@ -1,0 +1,32 @@
+"""Interrupting with keys, against screens that were recorded from the real programs."""
+
+from pathlib import Path
+
+from fleettrio.transports.base import AgentState
+from fleettrio.transports.harness import load_harness
+from fleettrio.transports.keys import KeyInterrupter, View
+
+SCREENS = Path(__file__).parent / "screens"
+
+
+class SlowCopilot:
+    """Puts the interrupted message back into its composer, and is too slow to show that it was cleared."""
+
+    def __init__(self):
+        self.keys = []
+
+    async def view(self):
+        if len(self.keys) > 1:
+            return View(AgentState.IDLE, "[fleettrio 0123abcd] end of 4567cdef", "")
+        screen = SCREENS / "copilot" / f"1.0.102-{'confirm' if self.keys else 'working'}.txt"
+        return View(AgentState.WORKING, "", screen.read_text())
+
+    async def send_key(self, key):
+        self.keys.append(key)
+        return True
+
+
+async def test_ctrl_c_is_pressed_only_once_because_a_second_press_exits(autojump_clock):
+    keyboard = SlowCopilot()
+    await KeyInterrupter(keyboard, load_harness("copilot"), lambda: True).run()
+    assert keyboard.keys == ["Escape", "Escape", "C-c"]
