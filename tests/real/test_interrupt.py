@@ -145,7 +145,7 @@ def test_interrupt_ends_a_shell_command(remote):
         request = remote.send(client.call("exec_command", cmd=" ".join(command), yield_time_ms=30_000))
     else:
         request = remote.send(client.shell(f"touch began; {' '.join(command)}"))
-        if client.facts.decides and remote.kind != "claude-stream":
+        if client.facts.decides and not client.facts.hook_delays_dialog and remote.kind != "claude-stream":
             wait_until("peek shows the request", lambda: (remote.peek().get("dialog") or {}).get("request"))
             remote.host.ok("approve", AGENT)
         elif client.facts.dialog and remote.kind != "claude-stream":
@@ -157,6 +157,7 @@ def test_interrupt_ends_a_shell_command(remote):
     remote.assert_answers()
 
 
+@pytest.mark.needs("interrupts_with_draft")
 def test_interrupt_mid_stream_keeps_the_draft(remote, terminal):
     text, draft = word(), word()
     request = remote.send(f"STALL {text}")
@@ -180,6 +181,7 @@ def test_interrupt_at_a_permission_prompt_runs_nothing(remote, terminal):
     assert not path.exists()
 
 
+@pytest.mark.needs("reports_queued")
 def test_prompt_queued_in_the_client(remote, terminal):
     """It either runs as the next turn or ends with the interrupted one."""
     gate, running = remote.held()
@@ -193,6 +195,7 @@ def test_prompt_queued_in_the_client(remote, terminal):
     remote.assert_answers()
 
 
+@pytest.mark.needs("discards_paste")
 def test_pasted_prompt_is_not_left_in_the_input_box(remote, terminal):
     gate = word()
     terminal.tmux("set-buffer", f"HOLD {gate} SAY private\nb\nc\nd\ne")

@@ -8,7 +8,7 @@ import pytest
 
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, Request, fleet, word
-from tests.real.harnesses import SESSIONS, TERMINALS
+from tests.real.harnesses import CLIENTS, SESSIONS, TERMINALS
 from tests.real.model import Model
 
 AGENT = "real@laptop"
@@ -54,7 +54,7 @@ def two_hosts(broker, approval_wait_s):
 def session(request, broker):
     harness, mode = request.param.split("-")
     with (
-        two_hosts(broker, 600 if harness == "codex" else 0) as (operator, laptop, model),
+        two_hosts(broker, 600 if CLIENTS[harness].hook_delays_dialog else 0) as (operator, laptop, model),
         Client(harness, laptop, model).running(mode) as client,
     ):
         yield operator, client
@@ -90,7 +90,7 @@ class TestEachClient:
 
     def test_late_decision_does_not_apply_to_the_next_request(self, asked):
         operator, client, path, task, first = asked
-        if client.harness != "codex":
+        if not client.facts.hook_delays_dialog:
             client.wait_screen(client.facts.dialog)
         client.keys("Escape")
         assert task.result() == (3, [])
@@ -116,7 +116,7 @@ def test_user_can_answer_at_once_and_a_later_denial_is_refused(broker, harness):
         started, may_end = client.work / word(), client.work / word()
         task = operator.send(client.shell(f"touch {started}; until test -e {may_end}; do sleep 0.1; done"))
         request = operator.wait_dialog(started)
-        assert bool(request) == (harness != "codex")
+        assert bool(request) == (not client.facts.hook_delays_dialog)
         client.wait_screen(client.facts.dialog)
         client.keys("Enter")
         wait_until("the tool runs", started.exists)
@@ -141,7 +141,9 @@ def test_request_of_a_subagent_is_approved(broker, harness, tool):
         client.assert_answers()
 
 
-@pytest.mark.parametrize(("harness", "tool"), [("claude", "AskUserQuestion"), ("opencode", "question")])
+@pytest.mark.parametrize(
+    ("harness", "tool"), [("claude", "AskUserQuestion"), ("opencode", "question"), ("qwen", "ask_user_question")]
+)
 def test_question_is_shown_but_left_to_the_terminal(broker, harness, tool):
     with (
         two_hosts(broker, 600) as (operator, laptop, model),

@@ -1,5 +1,6 @@
 """Delivery through tmux to each idle client, with the pause before Enter that its harness file ships."""
 
+import functools
 import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -7,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from fleettrio.schema import Confirm, Send, Wait
+from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.text.frame import unframe
 from tests.real.clients import Client, fleet, word
@@ -55,6 +57,12 @@ def time_of_next_key(client):
     return time.monotonic()
 
 
+def finished_wait(daemon, msg_id):
+    """Return the result once the wait is over. A call returns early if the client's screen is still busy."""
+    result = daemon.call("wait", Wait(ids=[msg_id]))
+    return result if result.done else None
+
+
 def test_every_message_is_submitted_whole_by_one_enter(client, capsys):
     (client, pool), times = client, {shape: [] for shape in SHAPES}
     harness = load_harness(client.harness)
@@ -70,7 +78,7 @@ def test_every_message_is_submitted_whole_by_one_enter(client, capsys):
             time.sleep(0.5)  # an idle client has finished drawing its last turn
             began = time.monotonic()
             (sent,) = daemon.call("send", Send(to=[client.name], body=body.encode(), wants_reply=True)).messages
-            result = daemon.call("wait", Wait(ids=[sent.msg_id]))
+            result = wait_until("it is answered", functools.partial(finished_wait, daemon, sent.msg_id))
             daemon.call("confirm", Confirm(result.cursor))
 
             assert [one.body for one in result.answers] == [answer.encode()]

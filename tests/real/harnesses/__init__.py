@@ -37,7 +37,10 @@ class Facts:
     """Whether messages for the idle client can be typed into its pane, rather than always go through a hook."""
     queued: str = ""
     """A pattern for the screen while a `--when now` message is queued in the client."""
+    reports_queued: bool = True
+    """Whether the sender learns what became of that message after an interrupt. Otherwise it stays `unconfirmed`."""
     runs_queued_after_interrupt: bool = True
+    interrupts_with_draft: bool = True
     discards_paste: bool = True
     """Whether an interrupted prompt that the user pasted leaves no draft, rather than one that looks typed."""
 
@@ -45,6 +48,8 @@ class Facts:
     """A pattern for its permission prompt. Empty if it never asks."""
     decides: bool = False
     """Whether `approve` and `deny` can answer that prompt."""
+    hook_delays_dialog: bool = False
+    """Whether the prompt opens only after the hook that waits for `approve` or `deny` has exited."""
     denial_ends_turn: bool = False
 
 

@@ -45,4 +45,5 @@ FACTS = Facts(
     queued="Messages to be submitted",
     dialog="Would you like to run",
     decides=True,
+    hook_delays_dialog=True,
 )

@@ -12,16 +12,28 @@ SETTINGS = {
     "ui": {"enableFollowupSuggestions": False},
 }
 
+
+def interrupt(client):
+    """Interrupt, and delete the prompt that returns to the composer. Ctrl-C could end the next turn."""
+    client.keys("Escape")
+    client.wait_screen(r"\n> \S")
+    client.keys(*["C-u", "BSpace"] * 8)
+
+
 FACTS = Facts(
     env=lambda url: {"OPENAI_API_KEY": "dummy", "OPENAI_BASE_URL": f"{url}/v1", "OPENAI_MODEL": "scripted"},
     files=lambda _url, _work: {".qwen/settings.json": SETTINGS},
     shell_call=lambda command: ("run_shell_command", {"command": command, "description": "test"}),
     options="--approval-mode default",
     prompt="Type your message",
+    interrupt=interrupt,
     headless="-p",
     wakes_with_draft=True,
     queued="1 queued",
-    runs_queued_after_interrupt=False,
+    reports_queued=False,
+    interrupts_with_draft=False,
+    discards_paste=False,
     dialog="Waiting for user confirmation",
     decides=True,
+    hook_delays_dialog=True,
 )

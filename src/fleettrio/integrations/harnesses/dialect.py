@@ -125,8 +125,11 @@ class Dialect(abc.ABC):
     """Whether a session starts before its first prompt, rather than with it."""
     confirms_decisions: ClassVar[bool] = False
     """Whether an event reports each answer to a permission request."""
-    unreported_prompts: Callable[[bytes, float], list[str]] | None = None
-    """Find the prompts that joined the last turn without a hook, in the end of a transcript and before a Unix time."""
+    unreported_prompts: Callable[[bytes, float, str], list[str] | None] | None = None
+    """Find the prompts that joined a turn without a hook, from a transcript's tail and the turn's end time and output.
+
+    Returns None if the transcript does not record that output yet.
+    """
 
     def read(self, data: bytes) -> HookEvent:
         """Parse hook input. Raises `Unreadable` unless it is a JSON object."""

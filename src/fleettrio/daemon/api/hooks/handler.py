@@ -37,7 +37,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.spool import Spool
-from fleettrio.daemon.api.hooks.transcript import TAIL_BYTES, TranscriptWatcher, output_before_hook
+from fleettrio.daemon.api.hooks.transcript import TAIL_BYTES, TranscriptWatcher, output_before_hook, when_recorded
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
@@ -388,10 +388,12 @@ class HookMethods:
         """Add the prompts for which no hook ran to the turn that is ending. Its final output answers them too."""
         if (find := call.dialect.unreported_prompts) is None:
             return
+        path, output = call.event.transcript, call.event.final_output or ""
         ended_at = time.time() - (time.monotonic() - call.at)
-        for prompt in await trio.to_thread.run_sync(
-            lambda: find(read_tail(call.event.transcript, TAIL_BYTES), ended_at)
-        ):
+        prompts = await when_recorded(
+            path, lambda: find(read_tail(path, TAIL_BYTES), ended_at, output), waits=call.connection is not _SAVED
+        )
+        for prompt in prompts or ():
             event = msgspec.structs.replace(call.event, kind=EventType.PROMPT, prompt=prompt)
             step = agent.turns.observe(event, call.at, self._messages_in(prompt, call.entity.gid), mid_turn=True)
             await self._executor.handle(*step.events)

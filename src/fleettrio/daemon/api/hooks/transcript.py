@@ -7,7 +7,8 @@ transcript records only the text that reached the model.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from typing import TypeVar
 
 import trio
 
@@ -17,7 +18,7 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.transports.session_files import read_tail, report_at_hook
 
-__all__ = ("TranscriptWatcher", "output_before_hook", "run_transcript_watcher")
+__all__ = ("TranscriptWatcher", "output_before_hook", "run_transcript_watcher", "when_recorded")
 
 MAX_SEARCHES = 256
 SEARCH_TIMEOUT_S = 30.0
@@ -28,6 +29,7 @@ TAIL_BYTES = 1024 * 1024
 RECORD_S, RECORD_POLL_S = 3.0, 0.03
 """Copilot CLI writes its transcript about 0.1 s late. The hook waits 5 s for its answer."""
 _INPUTS = (b"hook_additional_context", b'"type":"response_item"', b'"type":"user.message"', b'"type":"tool.execution_')
+_T = TypeVar("_T")
 
 log = get_logger("hooks")
 
@@ -88,13 +90,19 @@ async def run_transcript_watcher(
 
 async def output_before_hook(path: str, stamp: int, *, waits: bool) -> str | None:
     """Wait until the transcript records the hook call at `stamp`, and return the turn's last output before it."""
+    report = await when_recorded(path, lambda: report_at_hook(path, stamp), waits=waits)
+    return report.output if report else None
+
+
+async def when_recorded(path: str, find: Callable[[], _T | None], *, waits: bool) -> _T | None:
+    """Run `find` in a thread until it has a result. It reads the transcript at `path`, which may be written late."""
     deadline = trio.current_time() + (RECORD_S if waits else 0.0)
-    while (report := await trio.to_thread.run_sync(report_at_hook, path, stamp)) is None:
+    while (found := await trio.to_thread.run_sync(find)) is None:
         if trio.current_time() >= deadline:
             log.warning("the transcript does not record a hook call", transcript=path)
             return None
         await trio.sleep(RECORD_POLL_S)
-    return report.output
+    return found
 
 
 def _find(path: str, nonces: frozenset[str]) -> set[str]:

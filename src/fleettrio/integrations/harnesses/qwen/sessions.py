@@ -1,9 +1,8 @@
-"""Read the transcript that Qwen Code keeps for each session. All functions here block."""
+"""Read the transcript that Qwen Code keeps for each session."""
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import datetime
 from pathlib import Path
 
@@ -35,15 +34,29 @@ def is_saved(session: str, env: Mapping[str, str]) -> bool:
     return any((chats / f"{session}.jsonl").is_file() for chats in folder.glob("projects/*/chats"))
 
 
-def steering_prompts(transcript: bytes, until: float) -> list[str]:
-    """Return the prompts that joined the last turn before the Unix time `until`, from the end of a transcript."""
+def steering_prompts(transcript: bytes, until: float, output: str) -> list[str] | None:
+    """Return the prompts that joined the turn which ended with `output` at the Unix time `until`.
+
+    Return None if the transcript lags behind that output. With chat recording turned off, the transcript is empty.
+    """
     prompts: list[str] = []
-    for line in reversed(transcript.split(b"\n")):
-        with contextlib.suppress(ValueError, RecursionError, msgspec.DecodeError):
-            record = msgspec.json.decode(line, type=_Record)
-            if record.type != "user" or record.timestamp.timestamp() > until:
-                continue
+    for index, record in enumerate(_messages_before(transcript, until)):
+        texts = [part.text for part in record.message.parts]
+        if index == 0 and not (record.type == "assistant" and output.rstrip().endswith("".join(texts[-1:]).strip())):
+            return None
+        if record.type == "user":
             if record.subtype != "mid_turn_user_message":
                 break
-            prompts.insert(0, "".join(part.text for part in record.message.parts))
+            prompts.insert(0, "".join(texts))
     return prompts
+
+
+def _messages_before(transcript: bytes, until: float) -> Iterator[_Record]:
+    """Yield the records of messages, newest first."""
+    for line in reversed(transcript.split(b"\n")):
+        try:
+            record = msgspec.json.decode(line, type=_Record)
+        except (ValueError, RecursionError, msgspec.DecodeError):
+            continue
+        if record.timestamp.timestamp() <= until:
+            yield record

@@ -55,11 +55,19 @@ def test_requests_are_decidable_and_questions_are_not():
 
 
 @pytest.mark.parametrize(
-    ("until", "prompts"), [("51:32", []), ("51:41", ["SAY steered"]), ("51:49", ["SAY two"]), ("51:52", [])]
+    ("until", "output", "prompts"),
+    [
+        ("51:41", "steered", ["SAY steered"]),
+        ("51:49", "two", ["SAY two"]),
+        ("51:52", "cont", []),
+        ("51:48.300", "two", None),
+        ("51:48.420", "two", None),
+        ("00:00", "not recorded at all", []),
+    ],
 )
-def test_only_the_steering_prompts_of_the_ending_turn_are_found(until, prompts):
+def test_only_the_steering_prompts_of_the_ending_turn_are_found(until, output, prompts):
     at = datetime.fromisoformat(f"2026-12-28T07:{until}Z").timestamp()
-    assert steering_prompts(TRANSCRIPT[9:] + b'\n{"type": "user"}\n\xff\n[', at) == prompts
+    assert steering_prompts(TRANSCRIPT[9:] + b'\n{"type": "user"}\n\xff\n[', at, output) == prompts
 
 
 @pytest.fixture
@@ -91,10 +99,10 @@ async def test_continuations_are_limited_although_each_runs_the_prompt_hook(sess
 async def test_final_output_is_withheld_if_the_user_steered_the_turn(session, tmp_path, is_steered):
     task = await session.send("do it", "now")
     await session.fire("result")
-    records = RECORDED["transcript"][: 5 if is_steered else 3]
+    records = RECORDED["transcript"][5 : 9 if is_steered else 7]
     transcript = tmp_path / "session.jsonl"
     transcript.write_text("\n".join(json.dumps(one | {"timestamp": "2020-01-01T00:00:00Z"}) for one in records))
-    await session.fire("stop", transcript_path=str(transcript))
+    await session.fire("stop", transcript_path=str(transcript), last_assistant_message="two" if is_steered else "one")
     assert (await session.answer(task) == "auto") != is_steered
 
 

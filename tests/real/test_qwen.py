@@ -1,0 +1,153 @@
+"""What is particular to Qwen Code. It runs in its default approval mode here, with settings of the user's own."""
+
+import dataclasses
+import json
+
+import pytest
+
+from fleettrio.testing.waiting import wait_until
+from tests.real.clients import Client, fleet, word
+from tests.real.harnesses.qwen import SETTINGS
+from tests.real.model import UNFINISHED, Model
+
+
+def stop_hook(path):
+    return {"hooks": {"Stop": [{"hooks": [{"type": "command", "command": f"touch {path}"}]}]}}
+
+
+@pytest.fixture(scope="module")
+def session():
+    with fleet(None, "desk") as hosts, Model() as model:
+        client = Client("qwen", hosts["desk"], model)
+        user, defaults = client.home / ".qwen/settings.json", client.home / "system-defaults.json"
+        ui = SETTINGS["ui"] | {"autoModeAcknowledged": True}  # or the client adds it
+        files = {
+            user: json.dumps(SETTINGS | {"ui": ui} | stop_hook(client.home / "user-hook")),
+            defaults: "// a comment\n" + json.dumps(stop_hook(client.home / "system-hook")),
+        }
+        for file, text in files.items():
+            file.write_text(text)
+        client.env["QWEN_CODE_SYSTEM_SETTINGS_PATH"] = str(client.home / "system.json")
+        client.facts = dataclasses.replace(client.facts, options="")
+        with client.running("launch"):
+            yield client
+        assert {file: file.read_text() for file in files} == files
+
+
+@pytest.fixture
+def client(session):
+    session.wait_status("idle")
+    yield session
+    print(session.screen(), session.host.last_words())
+    assert "Traceback" not in session.host.log
+
+
+def held(client):
+    gate = word()
+    request = client.send(f"HOLD {gate} SAY {gate}")
+    client.wait_model(gate)
+    return client.model.gates[gate], request
+
+
+def test_tools_need_no_permission_and_existing_hooks_still_run(client):
+    assert client.send("REPLY tool").result() == (0, [("tool", False)])
+    wait_until("both hooks run", lambda: all((client.home / name).exists() for name in ("user-hook", "system-hook")))
+
+
+def test_probe(client):
+    assert client.host.ok("doctor", "--probe", "qwen", "--json").json()["outcome"] == "seen"
+
+
+@pytest.mark.parametrize("when", ["idle", "turn", "now"])
+def test_file_named_in_a_body_is_not_read(client, when):
+    secret, text = word(), word()
+    (client.work / "private.txt").write_text(secret)
+    gate, running = held(client)
+    request = client.send(f"@private.txt and @private.txt SAY {text}", "--when", when)
+    if when == "now":
+        client.wait_screen(client.facts.queued)
+    gate.set()
+    (code, ((answer, _),)), _ = request.result(), running.result()
+    assert (code, answer.endswith(text)) == (0, True)
+    assert client.model.saw("@private.txt and @private.txt")
+    assert not client.model.saw(secret)
+
+
+def test_final_message_is_withheld_if_the_user_steers_the_turn(client):
+    """No hook reports a prompt that is submitted during the turn's last response."""
+    gate, running = held(client)
+    client.prompt("SAY private")
+    client.wait_screen(client.facts.queued)
+    gate.set()
+    assert running.result() == (3, [])
+
+
+def test_more_messages_than_the_client_lets_a_hook_add_to_one_turn(client):
+    gate, running = held(client)
+    queued = {text: client.send(f"SAY {text}", "--when", "turn") for text in (word() for _ in range(10))}
+    gate.set()
+    assert running.result()[0] == 0
+    for text, request in queued.items():
+        assert request.result() == (0, [(text, True)])
+
+
+def test_message_waits_during_shell_mode(client):
+    client.keys("!")
+    client.wait_screen("shell mode enabled")
+    request = client.send("SAY afterwards")
+    client.wait_status("blocked")
+    client.keys("Escape")
+    assert request.result() == (0, [("afterwards", True)])
+
+
+def test_long_message_is_removed_from_the_input_box_after_an_interrupt(client):
+    gate = word()
+    request = client.send("".join(f"line {number}\n" for number in range(100)) + f"HOLD {gate} SAY {gate}")
+    client.wait_model(gate)
+    client.host.ok("interrupt", client.name)
+    assert request.result() == (3, [])
+    client.wait_screen(client.facts.prompt)
+    client.assert_answers()
+
+
+def test_interrupt_discards_a_message_that_is_queued_in_the_client(client):
+    (_, running), text = held(client), word()
+    client.host.ok("send", client.name, f"SAY {text}", "--when", "now")
+    client.wait_screen(client.facts.queued)
+    client.host.ok("interrupt", client.name)
+    assert running.result() == (3, [])
+    client.wait_screen(client.facts.prompt)
+    client.assert_answers()
+    assert not client.model.saw(text)
+
+
+def test_qwen_that_the_agent_starts_is_not_taken_for_the_agent(client):
+    """It inherits the hooks."""
+    client.prompt("/approval-mode yolo")
+    client.wait_screen("YOLO mode")
+    before = client.host.agent("real@desk").session
+    (client.work / "prompt.txt").write_text("SAY nested")
+    client.model.replies["nested"] = "the inner answer"
+    assert client.send(client.shell("qwen < prompt.txt > answer.txt")).result() == (0, [("done", True)])
+    assert "the inner answer" in (client.work / "answer.txt").read_text()
+    assert client.host.agent("real@desk").session == before
+
+
+def test_draft_prevents_an_interrupt_and_is_kept(client):
+    """Escape has no effect then, and Ctrl-C would discard the draft."""
+    text, draft = word(), word()
+    request = client.send(f"STALL {text}")
+    client.wait_screen(f"{UNFINISHED}-{text}")
+    client.draft(draft)
+    assert (client.host.cli("interrupt", client.name).code, draft in client.screen()) == (3, True)
+    client.keys("C-u")
+    client.wait_screen(client.facts.prompt)
+    client.host.ok("interrupt", client.name)
+    assert request.result() == (3, [])
+    client.assert_answers()
+
+
+def test_spawned_agent_has_hooks_and_tools():
+    with fleet(None, "desk") as hosts, Model() as model, Client("qwen", hosts["desk"], model).spawned() as client:
+        assert client.send("REPLY spawned").result() == (0, [("spawned", False)])
+        client.assert_answers()
