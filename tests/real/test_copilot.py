@@ -1,4 +1,4 @@
-"""What is particular to Copilot CLI. It runs with a configuration folder, hooks and rules of the user's own."""
+"""What is particular to Copilot CLI. It runs in a true-colour terminal here, with settings of the user's own."""
 
 import json
 
@@ -14,12 +14,14 @@ def session():
     with fleet(None, "desk") as hosts, Model() as model:
         client = Client("copilot", hosts["desk"], model)
         folder = (client.home / ".copilot").rename(client.home / "elsewhere")
-        client.env["COPILOT_HOME"] = str(folder)
+        client.env |= {"COPILOT_HOME": str(folder), "COLORTERM": "truecolor"}
+        client.tmux(*"start-server ; set -g exit-empty off ; set -g window-style fg=#eeeeee,bg=#101010".split())
         hooks = {"agentStop": [{"type": "command", "bash": f"touch {client.home / 'user-hook'}"}]}
         files = {folder / "settings.json": {"hooks": hooks}, folder / "mcp-config.json": {"mcpServers": {}}}
         for file, content in files.items():
             file.write_text(json.dumps(content))
         with client.running("launch", "'--allow-tool=shell(mkdir)'"):
+            client.wait_screen("╻▄▄")
             yield client
         assert {file: json.loads(file.read_text()) for file in files} == files
 
