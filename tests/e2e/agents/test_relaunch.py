@@ -11,7 +11,7 @@ import pytest
 from fleettrio._util.processes import arguments_of, environment_of, is_running
 from fleettrio.client.errors import CallFailed
 from fleettrio.core.agents.replies import END_DETAILS
-from fleettrio.errors import FAILED, NO_DAEMON
+from fleettrio.errors import FAILED, NO_DAEMON, USAGE
 from fleettrio.testing.waiting import wait_until
 from tests.integration.launch.conftest import git
 from tests.support.e2e.calls import attach, call, send, wait_injected, wait_state
@@ -220,6 +220,7 @@ def test_each_failure_is_reported_and_the_other_agents_start(station):
     assert (done.code, a["outcome"], b["reason"]) == (FAILED, "resumed", "died")
     assert "not logged in" in b["detail"]
     (station.bin / "removed").rename(station.bin / "codex")
+    assert station.host.cli("relaunch", "--fresh").code == USAGE
     assert relaunch(station, "b", "--fresh") == (0, {"b": "fresh"})
 
 

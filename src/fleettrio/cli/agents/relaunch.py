@@ -45,7 +45,7 @@ _OUTCOMES = {
 @click.command(epilog="\b\nExamples:\n  fleettrio relaunch\n  fleettrio relaunch --dry-run\n  fleettrio relaunch lead")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @click.option("--dry-run", is_flag=True, help="Show what would be started.")
-@click.option("--fresh", is_flag=True, help="Start new conversations instead of resuming the earlier ones.")
+@click.option("--fresh", is_flag=True, help="Start the named agents with new conversations.")
 @json_option
 def relaunch(names: tuple[str, ...], dry_run: bool, fresh: bool, as_json: bool) -> int:
     """Start agents again after a reboot, with their conversations.
@@ -54,6 +54,8 @@ def relaunch(names: tuple[str, ...], dry_run: bool, fresh: bool, as_json: bool) 
     exited. They start in the background, one at a time, and keep their ids and inboxes. Initial prompts and interrupted
     tasks are not repeated. Exits with 3 if an agent cannot be started.
     """
+    if fresh and not names:
+        raise click.UsageError("--fresh requires the names of the agents")
     records, results = LaunchRecords(resolve_paths(os.environ)), []
     with _connect(dry_run=dry_run) as client:
         chosen = _choose(_candidates(client), names, client.welcome.host)
@@ -68,7 +70,7 @@ def relaunch(names: tuple[str, ...], dry_run: bool, fresh: bool, as_json: bool) 
         if as_json:
             print_json(RelaunchReport(results))
         else:
-            _print_advice(client, results)
+            _print_advice(client, results, dry_run=dry_run)
     return FAILED if any(result.outcome == "failed" for result in results) else 0
 
 
@@ -167,7 +169,7 @@ def _print_result(result: Relaunched, *, dry_run: bool) -> None:
     return echo(f"{result.name} {_OUTCOMES[result.outcome][dry_run]}{dropped}")
 
 
-def _print_advice(client: Client, results: list[Relaunched]) -> None:
+def _print_advice(client: Client, results: list[Relaunched], *, dry_run: bool) -> None:
     if not results:
         echo("there are no agents to relaunch")
         away = [
@@ -180,3 +182,5 @@ def _print_advice(client: Client, results: list[Relaunched]) -> None:
             f"hint: try again with `fleettrio relaunch {' '.join(failed)}`, adding --fresh if a conversation cannot be "
             "resumed; `fleettrio detach NAME` leaves an agent away"
         )
+    elif not dry_run:
+        note("`fleettrio list` shows how to view each agent")

@@ -69,10 +69,12 @@ class LaunchRunner:
             with isolated("stop", action.row.spawn_id):
                 await self._end(action.row)
             return
-        with self._stoppable(action.row.spawn_id), isolated("spawn", action.entity.name):
+        is_adoption = action.row.state is SpawnState.READY  # starts nothing, and must not hide a lost agent
+        start = contextlib.nullcontext() if is_adoption else self._stoppable(action.row.spawn_id)
+        with start, isolated("spawn", action.entity.name):
             with isolated("spawn", action.entity.name) as outcome:
                 await self._launch(action)
-            if outcome.error and action.row.state is not SpawnState.READY:
+            if outcome.error and not is_adoption:
                 await self._give_up(action.row, LaunchError("runtime", outcome.error))
 
     def is_starting(self, gid: Gid) -> bool:
