@@ -297,6 +297,21 @@ def test_only_the_operator_can_relaunch_and_only_known_agents(station):
     assert relaunch(station, "script") == (FAILED, {"script": "record"})
 
 
+def test_record_does_not_apply_to_a_program_attached_later_and_is_purged(station):
+    kill(start(station, "a"))
+    station.wait_agent("a", "away")
+    pane = station.terminal()
+    station.type(pane, "claude")
+    station.wait_screen(pane, "for shortcuts")
+    station.start(station.terminal(), f"attach --name a --pane {pane} --harness claude")
+    station.wait_agent("a")
+    station.type(pane, "/quit")
+    station.wait_agent("a", "away")
+    assert relaunch(station, "a") == (FAILED, {"a": "record"})
+    station.host.ok("uninstall", "--purge", "--yes")
+    assert not (station.host.paths.state_dir / "launches").exists()
+
+
 def test_service_relaunches_agents_at_boot_in_a_scope_of_their_own(station):
     before = [start(station, "a"), spawn(station)]
     lose_power(station, *before)
