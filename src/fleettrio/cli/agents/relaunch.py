@@ -25,6 +25,7 @@ from fleettrio.config.settings import load_config
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.records import LaunchRecord, LaunchRecords
 from fleettrio.errors import FAILED, ConfigError, FleetTrioError
+from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.schema import Empty
 from fleettrio.schema.relaunch import Candidate, Candidates, Relaunched, RelaunchReport, Respawn
@@ -116,6 +117,9 @@ def _relaunch(client: Client, agent: Candidate, records: LaunchRecords, *, fresh
 
 
 def _record(agent: Candidate, records: LaunchRecords) -> LaunchRecord:
+    if agent.harness == ACP:
+        command = f"fleettrio acp --name {agent.name} -- COMMAND"
+        raise LaunchError("record", f"it was detached; in {agent.cwd}, `{command}` continues its conversation")
     if agent.harness not in HARNESSES:
         raise LaunchError("record", "it was not started by fleettrio; start its program and attach it again")
     try:
