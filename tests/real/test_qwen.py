@@ -8,7 +8,7 @@ import pytest
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, fleet, word
 from tests.real.harnesses.qwen import SETTINGS
-from tests.real.model import UNFINISHED, Model
+from tests.real.model import RESULT, UNFINISHED, Model, new_input, tool_names
 
 
 def stop_hook(path):
@@ -145,6 +145,40 @@ def test_draft_prevents_an_interrupt_and_is_kept(client):
     client.host.ok("interrupt", client.name)
     assert request.result() == (3, [])
     client.assert_answers()
+
+
+class WithSideRequests(Model):
+    """Also answers the memory agent, with one tool call, and the request for a suggested prompt."""
+
+    def decide(self, request):
+        text, tools = "\n".join(new_input(request)), tool_names(request)
+        if "might naturally type next" in text:
+            return "run the tests", "", {}
+        if tools and "ask_user_question" not in tools:
+            self.inputs.append("memory saved" if RESULT in text else "memory started")
+            return ("done", "", {}) if RESULT in text else ("", "glob", {"pattern": "*.md"})
+        return super().decide(request)
+
+
+def test_default_memory_agent_and_suggested_prompt_delay_no_message():
+    with fleet(None, "desk") as hosts, WithSideRequests() as model:
+        client = Client("qwen", hosts["desk"], model)
+        settings = {name: value for name, value in SETTINGS.items() if name not in ("memory", "ui")}
+        (client.home / ".qwen/settings.json").write_text(json.dumps(settings))
+        with client.running("launch"):
+            client.assert_answers()
+            client.assert_answers()
+            client.wait_model("memory saved")
+            client.wait_screen("> run the tests")
+            assert client.status() == "idle"
+            gate, text = word(), word()
+            request = client.send(f"HOLD {gate} {client.call('glob', pattern='*.py')}")
+            client.wait_model(gate)
+            client.draft(word())  # so that the next message is left to a hook
+            client.host.ok("send", client.name, f"SAY {text}", "--when", "now", "--no-reply")
+            model.gates[gate].set()
+            assert request.result() == (0, [(text, True)])
+            assert request.output["messages"][0]["via"] == "input-file"
 
 
 def test_spawned_agent_has_hooks_and_tools():

@@ -1,6 +1,7 @@
 """Qwen Code's hook input and output formats, as observed in 0.24.4.
 
-No hook reports an interrupt or a refusal in the terminal, except for the notification that the client is idle.
+No hook reports an interrupt or a refusal in the terminal, except for the notification that the client is idle. A tool's
+result only closes its permission request. The empty prompt that follows it shows that the agent itself is working.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class Qwen(CommandDialect):
     queues = False
     begins_idle = True
     event_types = _EVENT_TYPES
-    context_events = ("SessionStart", "UserPromptSubmit", "PostToolUse", "Stop")
+    context_events = ("SessionStart", "UserPromptSubmit", "Stop")
     turn_field = "prompt_id"
     questions = ("ask_user_question", "exit_plan_mode")
     unreported_prompts = staticmethod(steering_prompts)
@@ -40,6 +41,8 @@ class Qwen(CommandDialect):
         match event.name:
             case "UserPromptSubmit" if not event.prompt:  # tool results are on their way to the model
                 return msgspec.structs.replace(event, kind=EventType.TOOL_USE)
+            case "PostToolUse" | "PostToolUseFailure":  # its memory agent sends the same input, also between turns
+                return msgspec.structs.replace(event, is_subagent=True)
             case "Notification":  # its `prompt_id` may be that of an earlier turn
                 is_idle = fields.text("notification_type") == "idle_prompt"
                 return msgspec.structs.replace(event, kind=EventType.IDLE if is_idle else EventType.OTHER, turn="")

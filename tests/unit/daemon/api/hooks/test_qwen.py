@@ -80,7 +80,7 @@ async def session(tmp_path):
 @pytest.mark.parametrize(("body", "is_shown"), [("a & b", True), ("a < b", False)])
 async def test_body_that_would_be_escaped_is_replaced_by_a_notice(session, body, is_shown):
     await session.send(body, "now")
-    context = (await session.fire("result"))["hookSpecificOutput"]["additionalContext"]
+    context = (await session.fire("tool results"))["hookSpecificOutput"]["additionalContext"]
     assert (unframe(context), "mcp__fleet__fleet_read" in context) == (body if is_shown else "", not is_shown)
 
 
@@ -98,7 +98,7 @@ async def test_continuations_are_limited_although_each_runs_the_prompt_hook(sess
 @pytest.mark.parametrize("is_steered", [False, True])
 async def test_final_output_is_withheld_if_the_user_steered_the_turn(session, tmp_path, is_steered):
     task = await session.send("do it", "now")
-    await session.fire("result")
+    await session.fire("tool results")
     records = RECORDED["transcript"][5 : 9 if is_steered else 7]
     transcript = tmp_path / "session.jsonl"
     transcript.write_text("\n".join(json.dumps(one | {"timestamp": "2020-01-01T00:00:00Z"}) for one in records))
@@ -113,3 +113,16 @@ async def test_request_that_the_user_refuses_is_closed_by_the_idle_notification(
     assert "touch began" in permissions.current(session.gid).text
     await session.fire("idle")
     assert permissions.current(session.gid) is None
+
+
+async def test_result_closes_the_request_that_the_user_approved(session):
+    await session.fire("request")
+    await session.fire("result")
+    assert session.host.executor.permissions.current(session.gid) is None
+
+
+async def test_memory_agent_neither_keeps_the_agent_working_nor_receives_messages(session):
+    await session.fire("stop")
+    await session.send("urgent", "now")
+    assert await session.fire("memory result") is None
+    assert session.host.executor.gateway.roster.entities[session.gid].status == "idle"
