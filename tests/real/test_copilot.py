@@ -1,4 +1,4 @@
-"""What is particular to Copilot CLI. It runs in a true-colour terminal here, with settings of the user's own."""
+"""Scenarios for Copilot CLI alone. It runs in a true-colour terminal here, with settings of the user's own."""
 
 import json
 
@@ -15,7 +15,8 @@ def session():
         client = Client("copilot", hosts["desk"], model)
         folder = (client.home / ".copilot").rename(client.home / "elsewhere")
         client.env |= {"COPILOT_HOME": str(folder), "COLORTERM": "truecolor"}
-        client.tmux(*"start-server ; set -g exit-empty off ; set -g window-style fg=#eeeeee,bg=#101010".split())
+        client.tmux("start-server", ";", "set", "-g", "exit-empty", "off")
+        client.tmux("set", "-g", "window-style", "fg=#eeeeee,bg=#101010")  # Copilot asks for these colours
         hooks = {"agentStop": [{"type": "command", "bash": f"touch {client.home / 'user-hook'}"}]}
         files = {folder / "settings.json": {"hooks": hooks}, folder / "mcp-config.json": {"mcpServers": {}}}
         for file, content in files.items():

@@ -31,7 +31,7 @@ FACTS = Facts(
     interrupt=interrupt,
     headless="-p",
     bypasses_screen=False,
-    queued=r"\[pending",
+    queued="pending · ↑ recall",
     discards_paste=False,
     dialog="Do you want to run",
 )
