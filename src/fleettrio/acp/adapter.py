@@ -12,7 +12,7 @@ from fleettrio.acp.approvals import Approvals, Request, title_of
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object
 from fleettrio.acp.lines import LineReader, emit, record
 from fleettrio.acp.session import LOG_IN, Session, open_session
-from fleettrio.integrations.acp.clients import extra_arguments, is_fleet_tool
+from fleettrio.integrations.acp.clients import REFUSAL_NOTICE, extra_arguments, is_fleet_tool
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.programs import mcp_command
 
@@ -108,7 +108,7 @@ class _Adapter:
         answer = self._answer.strip()
         if self._is_cancelled:
             problem = "interrupted"
-        elif self._refused and (problem or not answer):
+        elif self._refused and (problem or answer in ("", REFUSAL_NOTICE)):
             problem = f"permission was refused for: {self._refused}"
         elif self._refused:
             answer += f"\n\n[permission was refused for: {self._refused}]"

@@ -152,5 +152,8 @@ def _label(option: Json) -> str:
 
 
 def title_of(call: Json) -> str:
-    """Return one line that names a tool call."""
-    return " ".join(str(call.get("title") or call.get("name") or call.get("kind") or "tool").split())[:1_000]
+    """Return one line that names a tool call. A command comes first, since the title may be the model's own words."""
+    title = str(call.get("title") or call.get("name") or call.get("kind") or "tool")
+    if isinstance(command := as_object(call.get("rawInput")).get("command"), str) and not title.startswith(command):
+        title = f"{command} ({title})"
+    return " ".join(title.split())[:1_000]

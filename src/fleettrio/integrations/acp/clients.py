@@ -10,8 +10,10 @@ from typing import Any
 
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 
-__all__ = ("extra_arguments", "is_fleet_tool")
+__all__ = ("REFUSAL_NOTICE", "extra_arguments", "is_fleet_tool")
 
+REFUSAL_NOTICE = "Info: Operation cancelled by user"
+"""What Copilot sends in place of an answer, when a refused permission ends its turn."""
 _QUALIFIED = re.compile(rf"mcp__{MCP_NAME}__(?:fleet_[a-z]+|claim)")
 _COPILOT = re.compile(r"copilot(?:@[^/]+)?")
 """The program, or the last part of its npm package, which `npx` takes with a version."""
