@@ -151,7 +151,8 @@ class KeyInterrupter:
         draft, pasted = view.draft, self._harness.pasted
         if not draft or view.state in _BUSY:
             return False
-        return carries_frame(draft) or (pasted is not None and pasted.match(draft) is not None)
+        text = "\n".join(line.lstrip(self._harness.draft_ornament) for line in draft.split("\n"))
+        return carries_frame(text) or (pasted is not None and pasted.match(draft) is not None)
 
     async def _watch(self, limit_s: float, test: Callable[[View], bool]) -> View:
         """Return the first view that passes `test`, or the latest one after `limit_s`."""

@@ -10,14 +10,14 @@ SCREENS = Path(__file__).parent / "screens"
 
 
 class SlowCopilot:
-    """Puts the interrupted message back into its composer, and is too slow to show that it was cleared."""
+    """Shows the end of the interrupted message in its boxed composer, and is too slow to show that it was cleared."""
 
     def __init__(self):
         self.keys = []
 
     async def view(self):
         if len(self.keys) > 1:
-            return View(AgentState.IDLE, "[fleettrio 0123abcd] end of 4567cdef", "")
+            return View(AgentState.IDLE, "line 99\n┃ [fleettrio 0123abcd] end of 4567cdef", "")
         screen = SCREENS / "copilot" / f"1.0.102-{'confirm' if self.keys else 'working'}.txt"
         return View(AgentState.WORKING, "", screen.read_text())
 
