@@ -80,7 +80,9 @@ class ClientTransport:
         gid, self._chosen = self._entity.gid, self._terminal
         found = await self._check_screen(when)
         if problem := self._states.screen_problems.get(gid):
-            found = await self._reserve_fallback() or NotReady(found.state, problem)
+            # A client that is still starting has no composer either, and would skip what its input file holds by then.
+            is_early = self._fallback == InputFile.name and not self._has_reported()
+            found = (None if is_early else await self._reserve_fallback()) or NotReady(found.state, problem)
         elif isinstance(found, NotReady) and found.state is AgentState.IDLE and self._fallback == InputFile.name:
             found = await self._reserve_fallback() or found
         if isinstance(found, NotReady):
@@ -165,5 +167,8 @@ class ClientTransport:
     def _awaits_prompt_hook(self) -> bool:
         gid, executor = self._entity.gid, self._executor
         since = executor.clock.now().wall - GRACE_S * 1000
-        has_hooks = self._states.has_hooks(gid) or executor.tools.has_listed(gid)
-        return has_hooks and any(row.at > since for row in executor.gateway.tasks_without_turn(gid))
+        return self._has_reported() and any(row.at > since for row in executor.gateway.tasks_without_turn(gid))
+
+    def _has_reported(self) -> bool:
+        """Return whether the client has run a hook or listed its tools."""
+        return self._states.has_hooks(self._entity.gid) or self._executor.tools.has_listed(self._entity.gid)
