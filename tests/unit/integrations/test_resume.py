@@ -35,7 +35,9 @@ def test_short_option_may_have_several_letters():
 
 def test_profile_keeps_unlisted_options_but_no_prompt():
     given = ["--port", "4096", "--prompt", "fix it", "--auto", "folder", "--continue"]
-    assert integration_of("opencode").resume.select(given, keeps_unlisted=True) == (["--port", "4096", "--auto"], [])
+    assert integration_of("opencode").resume.select(given, keeps_unlisted=True) == (["--port=4096", "--auto"], [])
+    given = ["--new-flag", "fix it", "-Z", "fix it", "-Y"]
+    assert integration_of("claude").resume.select(given, keeps_unlisted=True) == (["--new-flag=fix it", "-Y"], ["-Z"])
 
 
 @pytest.mark.parametrize("session", ["", "--auto", "../other", "a b", "*"])

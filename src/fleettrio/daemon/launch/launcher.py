@@ -169,7 +169,12 @@ class Launcher:
         if integration is None or not (after := _first_argument(profile)):
             return spec, False
         continuing = integration.resume.continuing(session, self._environment(spec))
-        kept, _ = integration.resume.select(profile.command[after:], keeps_unlisted=True)
+        kept, dropped = integration.resume.select(profile.command[after:], keeps_unlisted=True)
+        if dropped:
+            text = (
+                f"the word after {dropped[0]} in profile {profile.name} might be a prompt; use the option's long form"
+            )
+            raise LaunchError("command", text)
         profile = msgspec.structs.replace(profile, command=(*profile.command[:after], *continuing, *kept))
         return msgspec.structs.replace(spec, profile=profile), bool(continuing)
 

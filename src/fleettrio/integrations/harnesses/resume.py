@@ -45,7 +45,8 @@ class Resume(msgspec.Struct, frozen=True, kw_only=True):
     def select(self, arguments: Sequence[str], *, keeps_unlisted: bool = False) -> tuple[list[str], list[str]]:
         """Return the arguments to keep, and the names of the options that are dropped.
 
-        `keeps_unlisted` is for a command that need not be saved. Unlisted options are then kept with up to one value.
+        `keeps_unlisted` is for a command that need not be saved. Unlisted options are then kept. The word after one
+        might be a prompt, so it is joined to a long option, and a short option with such a word is still dropped.
         """
         given = list(itertools.takewhile(lambda arg: arg != "--", arguments))
         kept: list[str] = []
@@ -65,8 +66,10 @@ class Resume(msgspec.Struct, frozen=True, kw_only=True):
                 kept.append(arg)
             elif name in self.lists:
                 kept += [arg, *values]
-            elif keeps_unlisted or name in self.options or f"{name} {key}" in self.options:
+            elif name in self.options or f"{name} {key}" in self.options:
                 kept += [arg, *values[:1]]
+            elif keeps_unlisted and (name.startswith("--") or not values):
+                kept.append("=".join((arg, *values[:1])))
             elif name not in dropped:
                 dropped.append(name)
         return kept, dropped
