@@ -265,6 +265,7 @@ def test_spawned_agent_keeps_its_gid_worktree_and_sandbox(station):
     assert converse(station, "coder").pid == after.pid
     station.host.ok("stop", "coder")
     assert not is_running(after.pid)
+    assert not tree.exists()
 
 
 def test_spawned_agent_is_subject_to_its_current_profile(station):

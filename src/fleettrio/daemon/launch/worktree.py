@@ -36,8 +36,8 @@ __all__ = ("Worktree", "find_worktree", "make_worktree", "remove_worktree")
 
 LIMIT_S = 60.0
 """Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""
-EXIT_LIMIT_S = 1.0
-"""How long the agent's last processes may take to exit before its worktree is kept for them."""
+EXIT_LIMIT_S = 3.0
+"""How long the agent's last processes may take to exit before its worktree is kept. A waiting hook takes up to 2 s."""
 BRANCH_PREFIX = "fleettrio/"
 SAVED_PREFIX = "refs/fleettrio/"
 _GIT = ("git", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false")
