@@ -29,6 +29,7 @@ __all__ = ("Approvals", "Request", "title_of")
 _ALLOW, _REJECT = "allow_once", "reject_once"
 _KINDS = {_ALLOW: "allow once", _REJECT: "refuse", "allow_always": "always allow", "reject_always": "always refuse"}
 _YES = frozenset({"y", "yes", "allow", "approve"})
+_NO = frozenset({"n", "no", "refuse", "deny"})
 MAX_LATE = 8
 """How many closed requests still catch a late reply, which would otherwise reach the agent as a prompt."""
 
@@ -42,6 +43,8 @@ class Request:
     id: str = dataclasses.field(default_factory=lambda: secrets.token_hex(6))
     chosen: Json | None = None
     is_withdrawn: bool = False
+    is_answered: bool = False
+    """Whether the approver has replied to its message."""
     closed: trio.Event = dataclasses.field(default_factory=trio.Event)
 
     @property
@@ -94,6 +97,7 @@ class Approvals:
     def open(self, request: Request) -> None:
         """Report `request` to the daemon and to the approver."""
         emit("blocked", request=request.id, text=request.text, approvable=request.option(allow=True) is not None)
+        record(f"[asking {self._approver} for permission]")
         self._nursery.start_soon(self._correspond, request)
 
     async def wait(self, request: Request) -> None:
@@ -125,6 +129,8 @@ class Approvals:
 
     async def _withdraw(self, request: Request, client: AsyncClient, msg_id: str, waiting: trio.CancelScope) -> None:
         await request.closed.wait()
+        if request.is_answered:
+            return
         with contextlib.suppress(ClientError):  # a recall ends the wait with an error
             await client.cancel(msg_id)
         self._late.append(waiting)
@@ -140,11 +146,14 @@ class Approvals:
 async def _apply(reply: AsyncMessage, request: Request) -> None:
     word = reply.text.strip().rstrip(".").lower()
     numbered = {str(number): option for number, option in enumerate(request.options, 1)}
+    request.is_answered = True
     if request.closed.is_set():
         outcome = "granted" if request.is_allowed else "refused"
         await reply.reply(f"Your reply had no effect: that request was already {outcome}.")
-    else:
-        request.close(numbered.get(word) or request.option(allow=word in _YES))
+        return
+    request.close(numbered.get(word) or request.option(allow=word in _YES))
+    if word not in (*numbered, *_YES, *_NO):
+        await reply.reply("That refused the request. The agent cannot see your reply; to instruct it, send a message.")
 
 
 def _label(option: Json) -> str:

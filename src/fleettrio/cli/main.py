@@ -185,7 +185,8 @@ def _usage_hint(problem: click.UsageError, program: str) -> str:
         if takes_body(command):
             return f"{hint}; to send text that starts with a dash, put -- before it"
         if any(param.type is click.UNPROCESSED for param in command.params):
-            return f"{hint}; put -- before the arguments for {command.name} itself"
+            is_own = any(param.name == "arguments" for param in command.params)
+            return f"{hint}; put -- before " + (f"the arguments for {command.name} itself" if is_own else "the command")
     return hint
 
 

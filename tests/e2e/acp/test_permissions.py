@@ -42,9 +42,10 @@ def test_a_reply_selects_an_option_by_its_kind(make, host):
         result = agent.task("run it")
         message = announcement(host, agent)
         take(host, None)
-        call(host, "reply", re=message, body=reply.encode())
+        sent = call(host, "reply", re=message, body=reply.encode()).messages[0].msg_id
         assert result()[0] == (0 if kind.startswith("allow") else FAILED)
     assert agent.decisions() == [f"it {kind}" for kind in replies.values()]
+    wait_until("the unclear reply is explained", lambda: any(one.re == sent for one in inbox(host)))
 
 
 def test_a_reply_counts_after_a_daemon_restart(make, host):

@@ -169,7 +169,8 @@ def print_peek_hints(agents: list[AgentView]) -> None:
         print()
     for agent in blocked or sorted(found, key=lambda agent: agent.since)[:1]:
         what = "why it is blocked" if blocked else "what it is doing"
-        echo(f"{agent.name}: to see {what}: fleettrio peek {agent.address}", indent="  ")
+        inbox = ", or as its approver: fleettrio inbox" if blocked and agent.harness == "acp" else ""
+        echo(f"{agent.name}: to see {what}: fleettrio peek {agent.address}{inbox}", indent="  ")
 
 
 def print_problems(status: Status) -> None:

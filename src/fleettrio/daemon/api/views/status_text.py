@@ -16,7 +16,18 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.intake import REPLY_FAILED
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
-from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
+from fleettrio.core.model.rows import (
+    ANSWERED,
+    AUTO,
+    CALL,
+    BridgeStage,
+    Entity,
+    InboxRow,
+    InboxState,
+    PeerEntity,
+    SentRow,
+    SentState,
+)
 from fleettrio.core.model.rows import ENDED as ENDED_TURN
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
@@ -37,6 +48,7 @@ from fleettrio.daemon.api.views.reasons import (
 )
 from fleettrio.daemon.api.views.times import ago, clock, dated, via_label
 from fleettrio.ids import Gid, HostId, WallMs, short_id
+from fleettrio.integrations.acp.command import ACP
 from fleettrio.states import is_worth_a_peek, state_word
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import is_trace_id
@@ -128,7 +140,7 @@ def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools
     if row.wants_reply and agent and agent.status in ("working", "blocked"):
         doing = "working on it" if agent.status == "working" else "blocked at a dialog"
         since = max(agent.since, row.at)
-        return f"{recipient} is {doing} ({ago(since, now)}){_peek_hint(recipient, agent.status, since, now, tools)}"
+        return f"{recipient} is {doing} ({ago(since, now)}){_peek_hint(recipient, agent, since, now, tools)}"
     return _delivered(row, recipient)
 
 
@@ -257,7 +269,7 @@ def _busy(gid: Gid, name: str, gateway: Gateway, now: WallMs, tools: bool) -> st
     other = gateway.roster.remote_entities.get(gid)
     if other is None or other.status not in _BUSY:
         return ""
-    return f"{name} is {other.status}, {ago(other.since, now)}{_peek_hint(name, other.status, other.since, now, tools)}"
+    return f"{name} is {other.status}, {ago(other.since, now)}{_peek_hint(name, other, other.since, now, tools)}"
 
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
@@ -360,7 +372,7 @@ def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, too
     why, since = gateway.why_queued(row.gid)
     entity = gateway.roster.entities.get(row.gid)
     if why and since:
-        hint = _peek_hint(name, entity.status, entity.since, now, tools) if entity else ""
+        hint = _peek_hint(name, entity, entity.since, now, tools) if entity else ""
         return f"queued for {name}{again}: {why}, {ago(since, now)}{hint}"
     if entity and entity.takes == "pull" and not again:
         # Name no tool here: the advice is for the recipient, but a sending model would follow it.
@@ -371,9 +383,12 @@ def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, too
 # --- shared helpers
 
 
-def _peek_hint(address: str, status: str, since: int, now: WallMs, tools: bool) -> str:
+def _peek_hint(address: str, agent: Entity | PeerEntity, since: int, now: WallMs, tools: bool) -> str:
     """Point to `peek`, which is not a tool, if the agent is blocked or has been working for long."""
-    return f"; see `fleettrio peek {address}`" if not tools and is_worth_a_peek(status, now - since) else ""
+    if tools or not is_worth_a_peek(agent.status, now - since):
+        return ""
+    is_asking = (agent.harness, agent.status) == (ACP, "blocked")  # its approver may lack the grant to peek
+    return f"; see `fleettrio peek {address}`" + " or, as its approver, `fleettrio inbox`" * is_asking
 
 
 def _delivered(row: SentRow | InboxRow, name: str) -> str:
