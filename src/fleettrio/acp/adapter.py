@@ -28,17 +28,12 @@ _EXIT_S = 1.0
 
 async def run_adapter(command: AcpCommand, saved: str) -> None:
     """Run the program, continuing the conversation `saved`, until that raises `Failure`."""
-    argv = [*command.argv, *extra_arguments(command.argv, mcp_command())]
-    try:
-        process = await trio.lowlevel.open_process(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-    except OSError as error:
-        raise Failure(f"the program {argv[0]} cannot be started: {error.strerror}") from None
-    agent = Connection(process)
+    process, agent = _start([*command.argv, *extra_arguments(command.argv, mcp_command())])
     async with trio.open_nursery() as nursery:
         adapter = _Adapter(agent, command, nursery)
 
         async def watch_exit() -> None:  # one of its children may hold its output open
-            await process.wait()
+            await trio.to_thread.run_sync(process.wait, abandon_on_cancel=True)
             nursery.cancel_scope.deadline = trio.current_time() + _EXIT_S
 
         nursery.start_soon(watch_exit)
@@ -46,10 +41,22 @@ async def run_adapter(command: AcpCommand, saved: str) -> None:
         await agent.read(adapter.handle)
         nursery.cancel_scope.cancel()
     with trio.move_on_after(_EXIT_S):
-        await process.wait()
+        await trio.to_thread.run_sync(process.wait, abandon_on_cancel=True)
     code = process.returncode
     ending = "closed its output" if code is None else f"exited with code {code}" if code >= 0 else f"got signal {-code}"
     raise Failure(f"the program {ending}" + ("" if adapter.session else " before it opened an ACP session"))
+
+
+def _start(argv: list[str]) -> tuple[subprocess.Popen[bytes], Connection]:
+    """Start the program from the main thread, unlike Trio: `bwrap --die-with-parent` dies with the starting thread."""
+    (source, requests), (responses, sink) = os.pipe(), os.pipe()
+    try:
+        process = subprocess.Popen(argv, stdin=source, stdout=sink)
+    except OSError as error:
+        raise Failure(f"the program {argv[0]} cannot be started: {error.strerror}") from None
+    os.close(source)
+    os.close(sink)
+    return process, Connection(trio.lowlevel.FdStream(requests), trio.lowlevel.FdStream(responses))
 
 
 class _Adapter:
@@ -60,6 +67,8 @@ class _Adapter:
         self._in_turn = self._is_cancelled = False
         self._answer = self._refused = ""
         """The text since the last tool call, and the title of the last call that was refused."""
+        self._task = ""
+        """The short id of the latest message."""
         self._message_id: object = None
         self._calls: dict[str, Json] = {}
         self._requests: dict[str, Request] = {}
@@ -76,7 +85,8 @@ class _Adapter:
             self._nursery.start_soon(self._approvals.tell, notice)
         async for line in LineReader(trio.lowlevel.FdStream(os.dup(0))):
             match json.loads(line):
-                case {"type": "message", "text": text}:
+                case {"type": "message", "id": task, "text": text}:
+                    self._task = task
                     await self._nursery.start(self._run_turn, session, text)
                 case {"type": "interrupt"} if self._in_turn or self._requests:
                     self._is_cancelled = True
@@ -171,7 +181,7 @@ class _Adapter:
             request.close(option)
         else:
             self._requests[key] = request
-            self._approvals.open(request)
+            self._approvals.open(request, self._task)
         self._nursery.start_soon(self._respond, number, request)
 
     async def _respond(self, number: object, request: Request) -> None:

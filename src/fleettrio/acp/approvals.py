@@ -16,6 +16,7 @@ import secrets
 
 import trio
 
+from fleettrio._util.durations import format_duration
 from fleettrio.acp.connection import Json, as_object
 from fleettrio.acp.lines import emit, record
 from fleettrio.acp.session import objects
@@ -94,11 +95,11 @@ class Approvals:
         self._approver, self._limit_s = command.approver, command.approval_s
         self._late: collections.deque[trio.CancelScope] = collections.deque()
 
-    def open(self, request: Request) -> None:
-        """Report `request` to the daemon and to the approver."""
+    def open(self, request: Request, task: str) -> None:
+        """Report `request`, which arose from the message `task`, to the daemon and to the approver."""
         emit("blocked", request=request.id, text=request.text, approvable=request.option(allow=True) is not None)
         record(f"[asking {self._approver} for permission]")
-        self._nursery.start_soon(self._correspond, request)
+        self._nursery.start_soon(self._correspond, request, self._message(request, task))
 
     async def wait(self, request: Request) -> None:
         """Wait until `request` is closed, and refuse it at the timeout."""
@@ -113,10 +114,10 @@ class Approvals:
             async with connect_async() as client:
                 await client.send(self._approver, text, wants_reply=False, intent="warning", queue=True)
 
-    async def _correspond(self, request: Request) -> None:
+    async def _correspond(self, request: Request, text: str) -> None:
         try:
             async with connect_async(reconnect_s=self._limit_s) as client:
-                text, expires_s = self._message(request), max(self._limit_s, 60)
+                expires_s = max(self._limit_s, 60)
                 sent = await client.send(self._approver, text, wants_reply=True, expires_s=expires_s, queue=True)
                 with trio.CancelScope() as waiting:
                     async with trio.open_nursery() as nursery:
@@ -137,10 +138,11 @@ class Approvals:
         if len(self._late) > MAX_LATE:
             self._late.popleft().cancel()
 
-    def _message(self, request: Request) -> str:
+    def _message(self, request: Request, task: str) -> str:
         menu = [f"{number}. {_label(option)}" for number, option in enumerate(request.options, 1)]
-        ending = f"Reply with a number. Any other reply, or none within {self._limit_s:g} s, refuses it."
-        return "\n".join((f"Permission needed: {request.text}", "", *menu, ending))
+        ending = f"Reply with a number. Any other reply, or none within {format_duration(self._limit_s)}, refuses it."
+        cause = f" for task {task}" if task else ""
+        return "\n".join((f"Permission needed{cause}: {request.text}", "", *menu, ending))
 
 
 async def _apply(reply: AsyncMessage, request: Request) -> None:

@@ -42,12 +42,10 @@ class _Call:
 
 
 class Connection:
-    """Sends requests to `process` and receives its messages, while `read` runs."""
+    """Sends requests to a program and receives its messages, while `read` runs."""
 
-    def __init__(self, process: trio.Process) -> None:
-        assert process.stdin
-        assert process.stdout
-        self._input, self._lines = process.stdin, LineReader(process.stdout)
+    def __init__(self, stdin: trio.abc.SendStream, stdout: trio.abc.ReceiveStream) -> None:
+        self._input, self._lines = stdin, LineReader(stdout)
         self._ids = itertools.count(1)
         self._calls: dict[int, _Call] = {}
         self._writing = trio.StrictFIFOLock()

@@ -135,6 +135,8 @@ class AgentView(msgspec.Struct, kw_only=True):
     """The commit that the agent's git worktree was last seen at; empty if unknown."""
     about: str = ""
     """The program, version and mode of a local ACP agent. Empty until it is ready."""
+    has_tools: bool = False
+    """Whether a local ACP agent is connected to the MCP tools."""
 
 
 METHODS: Methods = {

@@ -106,7 +106,7 @@ class ToolRegistry:
         if harness in (*HARNESSES, ACP):
             return Interface(
                 commands=client is None,
-                harness=harness,
+                harness=client.interface.harness if client and harness == ACP else harness,  # the one it is built on
                 compat_names=client is not None and client.interface.compat_names,
             )
         return msgspec.structs.replace(client.interface, commands=True) if client else SHELL

@@ -108,6 +108,12 @@ def test_the_name_keeps_its_conversation_until_new_and_detach_leaves_no_process(
     assert len(agent.processes()) == 2
 
 
+def test_a_program_that_does_not_load_the_tools_starts_with_a_warning(make, host):
+    agent = make()
+    done = host.ok("acp", "--name", agent.name, "--", *agent.command, cwd=agent.folder)
+    assert ("warning:" in done.err, agent.view().has_tools) == (True, False)
+
+
 def test_bad_requests_attach_nothing(make, host):
     agent = make()
     for options, code in (

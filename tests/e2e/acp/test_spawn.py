@@ -1,9 +1,13 @@
 """alpha spawns ACP agents on beta."""
 
 import json
+import shutil
+import time
+from pathlib import Path
 
 import pytest
 import tomlkit
+import trio
 
 from fleettrio.errors import FAILED
 from fleettrio.testing.fleet import Fleet
@@ -11,6 +15,8 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.acp import PROGRAM, AcpAgent
 from tests.support.e2e.calls import call, take, wait_status_text
 from tests.support.e2e.fleet_files import revision
+
+EXAMPLE = Path(__file__).parents[3] / "examples" / "profiles" / "sandboxed.toml"
 
 
 @pytest.fixture(scope="module")
@@ -23,6 +29,9 @@ def fleet(broker, folder):
     profile = {"runtime": "acp", "command": [*PROGRAM, str(folder), "resume"], "cwd": str(folder)}
     settings = {"mode": "plan", "approver": "human@alpha", "env": {"SECRET": "s3cr3t"}}
     profiles = [profile | settings | {"name": "coder"}, profile | {"name": "hasty", "limit_s": 0.5}]
+    sandbox = tomlkit.parse(EXAMPLE.read_text()).unwrap()["profile"][0]["sandbox"]
+    visible = [*PROGRAM[:-1], shutil.copy(PROGRAM[-1], folder), str(folder)]
+    profiles.append(profile | {"name": "caged", "sandbox": sandbox, "command": visible})
     with Fleet(broker, "alpha", "beta", more=tomlkit.dumps({"profile": profiles})) as fleet:
         fleet["alpha"].ok("host", "grant", "alpha", "spawn:coder", "spawn:hasty")
         wait_until("beta has the grant", lambda: revision(fleet["beta"]) == revision(fleet["alpha"]))
@@ -55,6 +64,15 @@ def test_its_request_reaches_the_chosen_approver_and_stop_leaves_no_process(flee
     (agent.folder / "logged-out").unlink()
     assert result() == (0, "mode,env SECRET,run it,history")
     alpha.ok("stop", agent.address)
+    assert agent.processes() == []
+
+
+def test_it_has_its_tools_in_the_example_sandbox_and_outlives_idle_threads(fleet, agent):
+    agent.host.ok("spawn", "caged", "--name", agent.name)
+    assert agent.ask("tool inside") == (0, "inside")
+    time.sleep(trio._core._thread_cache.IDLE_TIMEOUT + 1)
+    assert agent.ask("history") == (0, "tool inside,history")
+    agent.host.ok("stop", agent.name)
     assert agent.processes() == []
 
 

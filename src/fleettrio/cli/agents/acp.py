@@ -11,7 +11,7 @@ import click
 from fleettrio.cli.agents.start import ensure_daemon
 from fleettrio.cli.common.connect import attach_with_env
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
-from fleettrio.cli.common.output import note, print_json
+from fleettrio.cli.common.output import note, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import Client
 from fleettrio.errors import FleetTrioError
@@ -23,6 +23,7 @@ from fleettrio.wire.gids import NAME_RULE, OPERATOR_RULE, is_name, is_operator_a
 __all__ = ("acp",)
 
 _POLL_S = 0.1
+_TOOLS_S = 5.0
 _LAST_LINES = 12
 
 
@@ -97,12 +98,26 @@ def acp(
             request.session = "" if new else known.session
         attach_with_env(client, request, os.environ)
         agent = _started(client, name, waits=not no_wait)
-    if as_json:
-        print_json(agent)
-    else:
+        if as_json:
+            print_json(agent)
+            return 0
         about = f" ({agent.about})" if agent.about else ""
         note(f"started {agent.address}{about}; to watch it: fleettrio peek {name} -f")
+        if not no_wait and not _connects_to_tools(client, name):
+            warn(
+                f"{name} has not loaded the fleet tools; it can still answer tasks. Some programs load them at the "
+                "first prompt, or only in a folder that you have trusted"
+            )
     return 0
+
+
+def _connects_to_tools(client: Client, name: str) -> bool:
+    deadline = time.monotonic() + _TOOLS_S
+    while (agent := _local_agent(client.call("list", Empty()), name)) and not agent.has_tools:
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(_POLL_S)
+    return True
 
 
 def _local_agent(fleet: Fleet, name: str) -> AgentView | None:

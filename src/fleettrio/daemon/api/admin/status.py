@@ -162,6 +162,7 @@ class FleetView:
             problem=acp.problem if acp else agent_states.screen_problems.get(entity.gid, ""),
             head=entity.head,
             about=acp.about if acp else "",
+            has_tools=acp is not None and self._executor.tools.has_listed(entity.gid),
         )
 
     def _remote_agent(self, remote: PeerEntity) -> schema.AgentView:

@@ -25,6 +25,7 @@ from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.launcher import LAST_LINES, Launched, Launcher, LaunchSpec
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.daemon.runtime.tasks.peek import last_lines
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.transports.acp import STARTING_POLL_S, AcpTransport
@@ -269,7 +270,7 @@ async def _until_acp_ready(transport: AcpTransport, limit_s: float) -> None:
                 return
             await trio.sleep(STARTING_POLL_S)
         error = LaunchError("died", transport.problem or "the agent exited before it was ready")
-    error.screen = tuple((await transport.output(LAST_LINES)).splitlines()[-LAST_LINES:])
+    error.screen = tuple(last_lines(await transport.output(LAST_LINES), LAST_LINES).splitlines())
     raise error
 
 
