@@ -19,9 +19,8 @@ async def deliver(folder, echoes):
     return (await transport.deliver(await transport.reserve("idle"), TEXT)).outcome
 
 
-@pytest.mark.usefixtures("autojump_clock")
 @pytest.mark.parametrize("outcome", [DeliveryOutcome.SUBMITTED, DeliveryOutcome.UNCONFIRMED])
-async def test_only_the_notice_is_written_and_only_during_the_delivery(tmp_path, nursery, outcome):
+async def test_only_the_notice_is_written_and_only_during_the_delivery(tmp_path, nursery, autojump_clock, outcome):
     echoes, commands = PromptConfirmations(), []
 
     async def client():
