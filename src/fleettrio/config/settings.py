@@ -190,7 +190,7 @@ class FilesSection(msgspec.Struct, frozen=True):
 
 
 class ClientsSection(msgspec.Struct, frozen=True):
-    """`[clients]`: Claude Code, Codex and opencode."""
+    """`[clients]`: the coding agents that run in a terminal, such as Claude Code."""
 
     tools_wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 10.0
     """How long delivery to a newly started client waits for it to list the MCP tools, in seconds."""

@@ -1,1 +1,1 @@
-"""Integration with Claude Code, Codex and opencode: the hook program, the MCP proxy, launch arguments and setup."""
+"""Integration with coding agents: the hook program, the MCP proxy, launch arguments and setup."""

@@ -67,7 +67,7 @@ def _run(arguments: list[str]) -> int:
     waits = arguments[:1] == ["wait"]
     names = arguments[1:] if waits else arguments
     if len(names) != 1 or names[0].startswith("-") or not names[0].replace("-", "").isalnum():
-        os.write(2, b"usage: fleettrio-hook [wait] claude|codex|opencode, with the hook's input on stdin\n")
+        os.write(2, b"usage: fleettrio-hook [wait] HARNESS, with the hook's input on stdin\n")
         return 0
     stamp = f"{monotonic_ns():020}"
     payload = _read_stdin()
