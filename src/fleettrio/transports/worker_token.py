@@ -14,7 +14,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 
 __all__ = ("worker_token",)
 
@@ -25,6 +25,6 @@ def worker_token(secret: str, entity: Entity, *, started: bool = False, gid: str
     Returns "" if there is no secret, or if the agent is neither a command nor `started` by this host. `gid` selects
     one of the agent's former gids.
     """
-    if not secret or (entity.transport not in ("process", "stream") and not started):
+    if not secret or (entity.transport not in COMMAND_TRANSPORTS and not started):
         return ""
     return hmac.new(secret.encode(), b"fleettrio worker " + (gid or entity.gid).encode(), hashlib.sha256).hexdigest()

@@ -21,7 +21,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.core.agents.replies import ReplyTracker
-from fleettrio.core.agents.turns import ONE_AT_A_TIME, Turn, Turns
+from fleettrio.core.agents.turns import Turn, Turns
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -34,7 +34,7 @@ from fleettrio.core.model.events import Steered
 from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
 from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.requests import SteerRequested
-from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.recent import Recent
 from fleettrio.errors import NO_BROKER
@@ -234,7 +234,7 @@ class Steering:
     def _confirm(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
         """Count a message as delivered if the interrupted run was started for it, whether or not it read it."""
         entity = self._roster.entities.get(gid)
-        rows = turn.messages.values() if entity and entity.transport in ONE_AT_A_TIME else ()
+        rows = turn.messages.values() if entity and entity.transport in COMMAND_TRANSPORTS else ()
         return [action for row in rows for action in self._inbox.push_delivery.confirm_by_reply(row, now)]
 
     def _journal(self, request: _Request, row: InboxRow | None) -> AppendJournal:

@@ -16,15 +16,13 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from fleettrio.core.model.rows import Entity, InboxRow, InboxState
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity, InboxRow, InboxState
 from fleettrio.ids import Gid, MsgId, Now, WallMs
 
-__all__ = ("ONE_AT_A_TIME", "Turn", "Turns")
+__all__ = ("Turn", "Turns")
 
 MAX_MESSAGES = 256
 _BUSY = ("working", "blocked")
-ONE_AT_A_TIME = ("process", "stream")
-"""The transports that run a turn of its own for each message."""
 
 
 class Turn(msgspec.Struct):
@@ -55,7 +53,7 @@ class Turns:
         for entity in busy.values():
             self._begin(entity.gid, entity.since)
         for row in tasks:
-            if row.gid in busy and (row.turn_id or busy[row.gid].transport in ONE_AT_A_TIME):
+            if row.gid in busy and (row.turn_id or busy[row.gid].transport in COMMAND_TRANSPORTS):
                 if row.turn_id:
                     self._name(row.gid, row.turn_id, row.at)
                     self._receive(row, row.turn_id)
@@ -70,7 +68,7 @@ class Turns:
     def is_receiving(self, entity: Entity) -> bool:
         """Return whether a message is being written that may yet join the running turn or start another."""
         row, turn = self._being_injected(entity.gid), self._running.get(entity.gid)
-        if row is None or entity.transport in ONE_AT_A_TIME:
+        if row is None or entity.transport in COMMAND_TRANSPORTS:
             return False
         return not (turn and turn.name and row.msg_id in turn.messages)
 

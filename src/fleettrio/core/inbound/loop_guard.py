@@ -37,7 +37,7 @@ from fleettrio.core.inbound.rate_limit import Rate, RateLimiter
 from fleettrio.core.inbound.repeats import WINDOW_MS, Pair, Repeats, pair_of
 from fleettrio.core.model.actions import Action, AppendJournal
 from fleettrio.core.model.depth import MAX_DEPTH, Depths
-from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.settings import Settings
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, HostId, Now, TraceId, WallMs
@@ -48,7 +48,6 @@ __all__ = ("LOOP", "LoopGuard")
 LOOP = "loop"
 MIN_SWEEP = 1_024
 """The size from which the tables of held flows and of arrivals are searched for finished messages."""
-_COMMANDS = ("process", "stream")
 _COUNTED_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.COORD})
 
 Flow = tuple[Gid, Gid, TraceId]
@@ -308,7 +307,7 @@ class LoopGuard:
 
     def _may_wake_model(self, gid: Gid) -> bool:
         entity = self._roster.entities.get(gid)
-        return entity is not None and entity.takes == "push" and entity.transport not in _COMMANDS
+        return entity is not None and entity.takes == "push" and entity.transport not in COMMAND_TRANSPORTS
 
     def _is_first_reply(self, reply: InboxRow, envelope: Envelope) -> bool:
         """Return whether `reply` is the first reply to a message that was not itself a reply.

@@ -16,6 +16,7 @@ __all__ = (
     "ANSWERED",
     "AUTO",
     "CALL",
+    "COMMAND_TRANSPORTS",
     "COPIES",
     "DEFERRED",
     "DELIVERED_STATES",
@@ -369,6 +370,10 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     detail: str
 
 
+COMMAND_TRANSPORTS = ("process", "stream")
+"""The transports that run the agent's program themselves, with one turn for each message."""
+
+
 class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """A local agent, script or operator that can receive messages."""
 
@@ -417,7 +422,7 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_detached(self) -> bool:
         """Whether this agent was detached or has exited, so that only an attach can bring it back."""
-        has_program = self.pid > 0 or self.transport in ("process", "stream")
+        has_program = self.pid > 0 or self.transport in COMMAND_TRANSPORTS
         return self.status == "away" and not self.wakes and self.takes == "push" and has_program
 
     @property

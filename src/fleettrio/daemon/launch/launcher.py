@@ -25,7 +25,7 @@ import trio
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.herdr import HerdrRuntime
 from fleettrio.daemon.launch.ready import is_listening, until_ready
@@ -249,7 +249,7 @@ class Launcher:
 
     async def adopt(self, launched: Launched) -> bool:
         """Return whether an agent started by a previous daemon is still running as the same process."""
-        if launched.transport in ("process", "stream"):  # its transport runs it
+        if launched.transport in COMMAND_TRANSPORTS:  # its transport runs it
             return True
         return launched.started > 0 and Process(launched.pid, launched.started).is_alive
 

@@ -16,7 +16,7 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.api.auth.callers import Caller, TokenUse
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.errors import FAILED, USAGE
@@ -25,7 +25,6 @@ from fleettrio.panes.tmux import Tmux, parse_target
 
 __all__ = ("Location", "NamePolicy")
 
-_COMMANDS = ("process", "stream")
 _MAX_NAMES = 1_000
 _LIVE_S = 600.0
 """An agent without a pane or process counts as live for this long after it last used its token."""
@@ -67,7 +66,10 @@ class NamePolicy:
 
     async def _is_reusable(self, known: Entity, params: schema.Attach) -> bool:
         """Return whether the same harness used this name in the same directory and has released it."""
-        if not (params.harness and params.cwd and _same_harness_and_cwd(known, params)) or known.transport in _COMMANDS:
+        if (
+            not (params.harness and params.cwd and _same_harness_and_cwd(known, params))
+            or known.transport in COMMAND_TRANSPORTS
+        ):
             return False
         is_spawned = known.status in ("starting", "stopping") or self._gateway.spawns.active_row(known.gid) is not None
         return not is_spawned and not await self._is_live(known)
@@ -86,7 +88,7 @@ class NamePolicy:
             raise CallError(FAILED, "name-held", text, "choose another name, or take it over with --take")
         if caller.is_operator:
             return
-        if not is_same and (known.transport in _COMMANDS or await self._is_pane_alive(known)):
+        if not is_same and (known.transport in COMMAND_TRANSPORTS or await self._is_pane_alive(known)):
             text = f"{known.name} is still attached ({_describe_location(known)})"
             raise CallError(FAILED, "name-held", text, "choose another name, or ask the operator to use --take")
         if known.gid == caller.gid or known.name == caller.terminal_of:
@@ -130,5 +132,5 @@ def _describe_location(entity: Entity) -> str:
     if entity.transport == "tmux":
         return f"pane {entity.target}"
     if entity.target:
-        return f"{'command' if entity.transport in _COMMANDS else entity.transport} {entity.target}"
+        return f"{'command' if entity.transport in COMMAND_TRANSPORTS else entity.transport} {entity.target}"
     return f"process {entity.pid}" if entity.pid else "its token is in use"

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import trio
 
 from fleettrio.core.model.actions import WatchEntity
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport, is_client
 from fleettrio.daemon.runtime.tasks.deliver import run_deliver
@@ -39,7 +39,7 @@ class AgentTask:
         old, new = self._entity, watch.entity
         if not watch.present or transport_key(old) != transport_key(new):
             return True
-        if old.transport in ("process", "stream") and old.cwd != new.cwd:
+        if old.transport in COMMAND_TRANSPORTS and old.cwd != new.cwd:
             return True
         try:
             return self._env is not None and self._env != self._environments.load(new)
