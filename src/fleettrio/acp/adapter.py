@@ -15,11 +15,10 @@ from fleettrio.acp.session import LOG_IN, Session, open_session
 from fleettrio.integrations.acp.clients import REFUSAL_NOTICE, extra_arguments, is_fleet_tool
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.programs import mcp_command
+from fleettrio.transports.text.stream_dialects import MAX_RESULT_CHARS
 
 __all__ = ("run_adapter",)
 
-MAX_ANSWER = 48 * 1024
-"""The number of characters that are kept, from the end."""
 MAX_CALLS = 64
 """The limit for remembered tool calls, and for open permission requests."""
 _EXIT_S = 1.0
@@ -123,7 +122,7 @@ class _Adapter:
         elif self._refused:
             answer += f"\n\n[permission was refused for: {self._refused}]"
         record(f"[turn failed: {problem}]" if problem else "[turn ended]")
-        emit("result", text=answer, problem=problem[:MAX_ANSWER])
+        emit("result", text=answer, problem=problem[:MAX_RESULT_CHARS])
 
     def handle(self, message: Json) -> None:
         """Act on a request or notification from the program."""
@@ -146,7 +145,7 @@ class _Adapter:
                 is_next = self._answer and (update.get("messageId") or self._message_id) != self._message_id
                 self._message_id = update.get("messageId") or self._message_id
                 text = f"\n\n{text}" if is_next and not self._answer.endswith("\n\n") else text
-                self._answer = (self._answer + text)[-MAX_ANSWER:]
+                self._answer = (self._answer + text)[-MAX_RESULT_CHARS:]
                 record(text, is_fragment=True)
             case {"sessionUpdate": "tool_call" | "tool_call_update"}:
                 self._track(params, update)
@@ -157,9 +156,9 @@ class _Adapter:
     def _track(self, params: Json, update: Json) -> Json:
         """Merge what is known of a tool call, and return it. A permission request may give only its id."""
         key = f"{params.get('sessionId')}/{update.get('toolCallId')}"
-        known = self._calls.pop(key, None)
-        is_new = known is None or update.get("sessionUpdate") == "tool_call"  # an id may be used again
-        before = {} if is_new or known is None else known
+        known = self._calls.pop(key, {})
+        is_new = not known or update.get("sessionUpdate") == "tool_call"  # an id may be used again
+        before = {} if is_new else known
         call = before | {name: value for name, value in update.items() if value is not None}
         call["_meta"] = as_object(before.get("_meta")) | as_object(update.get("_meta"))
         is_over = call.get("status") in ("completed", "failed")
@@ -190,8 +189,9 @@ class _Adapter:
             del self._requests[key]
         if self._in_turn and not request.is_allowed and not request.is_withdrawn:
             self._refused = title_of(request.call)
-        outcome = {"outcome": "selected", "optionId": request.chosen.get("optionId")} if request.chosen else None
-        await self._agent.send(id=number, result={"outcome": outcome or {"outcome": "cancelled"}})
+        chosen = request.chosen
+        outcome = {"outcome": "selected", "optionId": chosen.get("optionId")} if chosen else {"outcome": "cancelled"}
+        await self._agent.send(id=number, result={"outcome": outcome})
 
     def _cancel_requests(self) -> None:
         for request in self._requests.values():

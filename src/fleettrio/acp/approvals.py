@@ -17,9 +17,8 @@ import secrets
 import trio
 
 from fleettrio._util.durations import format_duration
-from fleettrio.acp.connection import Json, as_object
+from fleettrio.acp.connection import Json, as_object, objects
 from fleettrio.acp.lines import emit, record
-from fleettrio.acp.session import objects
 from fleettrio.client.asynchronous import AsyncClient, AsyncMessage, connect_async
 from fleettrio.client.errors import ClientError
 from fleettrio.integrations.acp.command import AcpCommand

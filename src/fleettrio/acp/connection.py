@@ -6,14 +6,14 @@ import contextlib
 import dataclasses
 import itertools
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import trio
 
 from fleettrio.acp.lines import MAX_LINE_BYTES, LineReader, LineTooLong, record
 
-__all__ = ("AUTH_REQUIRED", "AgentError", "Connection", "Failure", "Json", "as_object")
+__all__ = ("AUTH_REQUIRED", "AgentError", "Connection", "Failure", "Json", "as_object", "objects")
 
 Json = dict[str, Any]
 AUTH_REQUIRED = -32000
@@ -99,3 +99,8 @@ def _parse(line: bytes) -> Json:
 def as_object(value: object) -> Json:
     """Return `value` if it is a JSON object, and otherwise an empty one."""
     return value if isinstance(value, dict) else {}
+
+
+def objects(value: object) -> Iterator[Json]:
+    """Iterate over the objects in a JSON array. Any other value has none."""
+    return (item for item in (value if isinstance(value, list) else ()) if isinstance(item, dict))

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import dataclasses
 import os
-from collections.abc import Iterator
 
 import trio
 
 from fleettrio import __version__
-from fleettrio.acp.connection import AUTH_REQUIRED, AgentError, Connection, Failure, Json, as_object
+from fleettrio.acp.connection import AUTH_REQUIRED, AgentError, Connection, Failure, Json, as_object, objects
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
 
-__all__ = ("LOG_IN", "Session", "objects", "open_session")
+__all__ = ("LOG_IN", "Session", "open_session")
 
 VERSION = 1
 INITIALISE_S, SESSION_S = 120.0, 300.0
@@ -135,8 +134,3 @@ async def _select_mode(agent: Connection, opened: Json, wanted: str) -> str:
 
 def _mode_option(fields: Json) -> Json:
     return next((one for one in objects(fields.get("configOptions")) if one.get("category") == "mode"), {})
-
-
-def objects(value: object) -> Iterator[Json]:
-    """Iterate over the objects in a JSON array. Any other value has none."""
-    return (item for item in (value if isinstance(value, list) else ()) if isinstance(item, dict))

@@ -101,15 +101,14 @@ class AcpTransport(StreamTransport):
             raise SteeringError("no-request", "the request was closed first")
 
     async def _check_ready(self) -> Reserved | NotReady:
-        await self._poll_output()
         if not self._child.is_alive and not self._is_ending:
             await self._child.end()  # the program may have outlived the adapter
         found = await super()._check_ready()
         if found.state is AgentState.UNKNOWN and isinstance(found, NotReady):
             self.problem = found.why
-        if self.about and self._requests:
-            return NotReady(AgentState.BLOCKED, "the agent is waiting for a permission")
-        if self.about or self._is_ending:
+        if self.about:
+            return NotReady(AgentState.BLOCKED, "the agent is waiting for a permission") if self._requests else found
+        if self._is_ending:
             return found
         if self.problem or found.state is AgentState.GONE:
             return NotReady(AgentState.GONE, self.problem or "the agent's program exited", gone=True)

@@ -21,7 +21,16 @@ import msgspec
 
 from fleettrio.transports.base import Text, Turn
 
-__all__ = ("LINES", "STREAM_JSON", "Dialect", "TurnStarted", "dialect_of", "encode_line", "parse_object")
+__all__ = (
+    "LINES",
+    "MAX_RESULT_CHARS",
+    "STREAM_JSON",
+    "Dialect",
+    "TurnStarted",
+    "dialect_of",
+    "encode_line",
+    "parse_object",
+)
 
 MAX_RESULT_CHARS = 48 * 1024
 """Longer final output is cut from the front, because its end usually contains the conclusion."""
