@@ -23,9 +23,8 @@ def main() -> None:
         trio.run(run_adapter, AcpCommand.from_words(sys.argv[1:]), os.environ.pop(SESSION_VARIABLE, ""))
     except* Failure as failures:
         emit("failed", problem=str(first_of(failures)))
-    finally:
-        if os.getpgrp() == os.getpid():  # the daemon starts the adapter in a session of its own
-            os.killpg(0, signal.SIGTERM)
+    if os.getpgrp() == os.getpid():  # the daemon starts the adapter in a session of its own
+        os.killpg(0, signal.SIGTERM)
 
 
 if __name__ == "__main__":

@@ -114,6 +114,16 @@ def test_a_program_that_does_not_load_the_tools_starts_with_a_warning(make, host
     assert ("warning:" in done.err, agent.view().has_tools) == (True, False)
 
 
+def test_an_error_in_the_adapter_leaves_its_traceback_and_no_process(make, host):
+    agent = make().started()
+    (pipe,) = (host.paths.state_dir / "streams").glob(f"{agent.view().gid}-*/in")
+    before = agent.processes()
+    pipe.write_bytes(b"not JSON\n")
+    wait_until("peek shows the error", lambda: "JSONDecodeError" in agent.peek().output)
+    wait_until("its processes are replaced", lambda: not set(before) & set(agent.processes()))
+    assert agent.ask("say hello") == (0, "hello")
+
+
 def test_bad_requests_attach_nothing(make, host):
     agent = make()
     for options, code in (
