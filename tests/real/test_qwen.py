@@ -1,4 +1,4 @@
-"""What is particular to Qwen Code. It runs in its default approval mode here, with settings of the user's own."""
+"""Behaviour specific to Qwen Code. It runs in its default approval mode here, with settings of the user's own."""
 
 import dataclasses
 import json

@@ -22,7 +22,7 @@ __all__ = ("run_adapter",)
 MAX_CALLS = 64
 """The limit for remembered tool calls, and for open permission requests."""
 _EXIT_S = 1.0
-"""How long to wait for the rest of the output after the program's exit, or for its exit after the output ends."""
+"""Timeout for the rest of the output after the program's exit, or for its exit after the output ends."""
 
 
 async def run_adapter(command: AcpCommand, saved: str) -> None:

@@ -31,7 +31,7 @@ _KINDS = {_ALLOW: "allow once", _REJECT: "refuse", "allow_always": "always allow
 _YES = frozenset({"y", "yes", "allow", "approve"})
 _NO = frozenset({"n", "no", "refuse", "deny"})
 MAX_LATE = 8
-"""How many closed requests still catch a late reply, which would otherwise reach the agent as a prompt."""
+"""Maximum number of closed requests that catch a late reply, which would otherwise reach the agent as a prompt."""
 
 
 @dataclasses.dataclass(eq=False)

@@ -26,7 +26,7 @@ from fleettrio.transports.nonces import PromptConfirmations
 __all__ = ("InputFile",)
 
 HOOK_TIMEOUT_S: Final = 20.0
-"""How long to wait for the prompt hook. The client checks the file twice a second."""
+"""Timeout for the prompt hook. The client checks the file twice a second."""
 _OPTION = re.compile(r"--input-file=(.*/input-[0-9a-f]{16}\.jsonl)", re.DOTALL)
 
 

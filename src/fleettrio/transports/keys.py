@@ -34,7 +34,7 @@ ATTEMPTS = 3
 REDRAW_S = 1.0
 """How long a program may take to draw the effect of a key."""
 RESTORE_S = 3.0
-"""How long a program may take to put the prompt back, after it has recorded the end of the turn."""
+"""Timeout for a program to restore the prompt, after it has recorded the end of the turn."""
 SETTLE_S = 0.3
 """How long a screen must look idle. It can do so briefly between two steps of a turn."""
 POLL_S = 0.05

@@ -94,7 +94,7 @@ def test_a_conversation_that_cannot_be_continued_is_replaced_and_the_operator_to
     (agent.folder / session).unlink()
     agent.kill()
     assert agent.ask("history") == (0, "history")
-    wait_until("the operator is told", lambda: any(session.encode() in one.body for one in take(host, None, 0)))
+    wait_until("the operator is notified", lambda: any(session.encode() in one.body for one in take(host, None, 0)))
 
 
 def test_the_name_keeps_its_conversation_until_new_and_detach_leaves_no_process(make, host):

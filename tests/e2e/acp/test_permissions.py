@@ -85,7 +85,7 @@ def test_an_interrupt_cancels_the_request_and_late_decisions_touch_no_other(make
     second, later = agent.task("run two"), agent.request(other_than=request.request)
     assert refusal(host, "approve", agent=agent.name, request=request.request).reason == "request-changed"
     late = call(host, "reply", re=message.msg_id, body=b"1").messages[0].msg_id
-    wait_until("the operator is told", lambda: any(one.re == late for one in inbox(host)))
+    wait_until("the operator is notified", lambda: any(one.re == late for one in inbox(host)))
     call(host, "deny", agent=agent.name, request=later.request)
     assert second()[0] == FAILED
     assert agent.decisions() == ["one cancelled", "two reject_once"]

@@ -38,7 +38,7 @@ class Facts:
     queued: str = ""
     """A pattern for the screen while a `--when now` message is queued in the client."""
     reports_queued: bool = True
-    """Whether the sender learns what became of that message after an interrupt. Otherwise it stays `unconfirmed`."""
+    """Whether the sender learns the outcome of that message after an interrupt. Otherwise it stays `unconfirmed`."""
     runs_queued_after_interrupt: bool = True
     interrupts_with_draft: bool = True
     discards_paste: bool = True

@@ -37,7 +37,7 @@ __all__ = ("Worktree", "find_worktree", "make_worktree", "remove_worktree")
 LIMIT_S = 60.0
 """Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""
 EXIT_LIMIT_S = 3.0
-"""How long the agent's last processes may take to exit before its worktree is kept. A waiting hook takes up to 2 s."""
+"""Timeout for the agent's last processes to exit, after which its worktree is kept. A waiting hook takes up to 2 s."""
 BRANCH_PREFIX = "fleettrio/"
 SAVED_PREFIX = "refs/fleettrio/"
 _GIT = ("git", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false")

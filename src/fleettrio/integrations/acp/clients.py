@@ -1,4 +1,4 @@
-"""What known ACP programs need beyond the specification. An unknown program works without an entry here."""
+"""Workarounds for known ACP programs. An unknown program works without an entry here."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fleettrio.integrations.harnesses.programs import MCP_NAME
 __all__ = ("REFUSAL_NOTICE", "extra_arguments", "is_fleet_tool")
 
 REFUSAL_NOTICE = "Info: Operation cancelled by user"
-"""What Copilot sends in place of an answer, when a refused permission ends its turn."""
+"""The text that Copilot sends in place of an answer when a refused permission ends its turn."""
 _QUALIFIED = re.compile(rf"mcp__{MCP_NAME}__(?:fleet_[a-z]+|claim)")
 _COPILOT = re.compile(r"copilot(?:@[^/]+)?")
 """The program, or the last part of its npm package, which `npx` takes with a version."""
