@@ -6,14 +6,14 @@ import psutil
 import pytest
 
 from fleettrio._util.tcp import connect
-from fleettrio.testing.ports import free_port
+from fleettrio.testing.ports import held_port
 from tests.support.addresses import NAME, dropping_port, resolve_to
 
 
 @pytest.fixture
 def ports():
-    with dropping_port() as drops, socket.create_server(("127.0.0.1", 0)) as server:
-        yield {"drops": drops, "refuses": free_port(), "answers": server.getsockname()[1]}
+    with dropping_port() as drops, held_port() as refuses, socket.create_server(("127.0.0.1", 0)) as server:
+        yield {"drops": drops, "refuses": refuses.getsockname()[1], "answers": server.getsockname()[1]}
 
 
 @pytest.mark.parametrize("order", ["answers drops", "drops answers", "refuses answers", "drops refuses drops answers"])
