@@ -84,7 +84,7 @@ def test_all_configuration_errors_are_reported_together(tmp_path: Path) -> None:
         assert '"beat_s"' in output, "the misspelt key gets a suggestion"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small disk")
+@pytest.mark.needs_root
 def test_sends_fail_on_a_full_disk_and_recover(tmp_path: Path) -> None:
     with Fleet(None, "solo") as standalone:
         solo = standalone["solo"]

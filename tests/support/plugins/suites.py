@@ -13,16 +13,13 @@ from pathlib import Path
 
 import pytest
 
-__all__ = ("Suites", "pytest_configure")
+__all__ = ("Suites", "pytest_configure", "pytest_runtest_setup")
 
 TESTS = Path(__file__).resolve().parents[2]
+IS_LINUX_ROOT = sys.platform == "linux" and os.geteuid() == 0
+"""If so, as in CI, no test may be skipped. Elsewhere, those marked `needs_root` are."""
 MAY_SKIP: frozenset[str] = frozenset()
-"""Ids of tests that may be skipped on this system. Empty in CI, which runs as root on Linux."""
-if sys.platform != "linux" or os.geteuid() != 0:
-    MAY_SKIP |= {  # they mount a small disk
-        "tests/unit/daemon/store/test_file.py::test_store_reports_full_disk_and_recovers",
-        "tests/e2e/admin/test_failures.py::test_sends_fail_on_a_full_disk_and_recover",
-    }
+"""Ids of further tests that may be skipped on this system."""
 if sys.platform != "linux":
     MAY_SKIP |= {"tests/unit/daemon/store/test_file.py::test_filesystem_of"}  # reads Linux's table of mounts
 SLOW_SUITES = ("architecture", "e2e/encryption", "e2e/files", "e2e/steering", "integration/managed")
@@ -53,7 +50,8 @@ class Suites:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         suite = suite_of(Path(report.nodeid.split("::", 1)[0]))
         if report.skipped:
-            if report.nodeid not in MAY_SKIP and not (IS_PURE and report.nodeid.endswith(NO_CASES)):
+            may_skip = report.nodeid in MAY_SKIP or ("needs_root" in report.keywords and not IS_LINUX_ROOT)
+            if not may_skip and not (IS_PURE and report.nodeid.endswith(NO_CASES)):
                 self.skipped.append(report.nodeid)
         elif report.when == "call":
             self.ran[suite] += 1
@@ -80,6 +78,11 @@ class Suites:
             terminalreporter.line(f"FAILED: suite {suite} ran no test", red=True)
         for nodeid in self.skipped:
             terminalreporter.line(f"FAILED: unexpected skip: {nodeid}", red=True)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("needs_root") and not IS_LINUX_ROOT:
+        pytest.skip("needs root on Linux")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -191,8 +191,6 @@ async def test_a_kill_loses_nothing_that_was_acknowledged(path: Path) -> None:
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    if sys.platform != "linux" or os.geteuid() != 0:
-        pytest.skip("mounting a small filesystem needs root; the file size limit test covers the same path")
     folder = tmp_path / "disk"
     folder.mkdir()
     mounted = subprocess.run(
@@ -204,6 +202,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", folder], check=True)
 
 
+@pytest.mark.needs_root
 async def test_store_reports_full_disk_and_recovers(small_disk: Path) -> None:
     path, written = small_disk / "store.db", list[int]()
     ballast = small_disk / "ballast"
