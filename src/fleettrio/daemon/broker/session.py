@@ -34,14 +34,14 @@ from fleettrio.daemon.broker.publisher import QueueProbe, SessionPublisher
 from fleettrio.errors import CallTimedOut, ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds, Tag
 
-__all__ = ("CLOSED", "QUEUE_DELETED", "AmqpSession")
+__all__ = ("BROKER_CANCELLED", "CLOSED", "AmqpSession")
 
 _RESULT_CAPACITY = 65_536
 """Capacity of the result channel, in batches. It exceeds any publishing window, so filling it is a bug."""
 _EVENT_CAPACITY = 4_096
 
 CLOSED = "the session is closed"
-QUEUE_DELETED = "the broker cancelled the consumer: its queue is gone"
+BROKER_CANCELLED = "the broker cancelled the consumer: its queue is gone, or an acknowledgement timed out"
 
 
 class _Consumer:
@@ -54,6 +54,8 @@ class _Consumer:
         """The consumer tag, or empty while the queue is not being consumed."""
         self.ended_early = ""
         """The reason, if the broker ended the consumer before the call that started it returned."""
+        self.was_cancelled = False
+        """Whether the broker has cancelled a consumer on this channel."""
         self.deliveries: trio.MemorySendChannel[list[RawDelivery]] | None = None
         self.paused_tag = ""
         """The tag of a quorum queue's consumer that has been stopped without telling the broker."""
@@ -217,6 +219,9 @@ class AmqpSession:
     ) -> None:
         if deliveries.statistics().max_buffer_size < 2 * prefetch:
             raise ProtocolMisuse(f"queue {queue}: its memory channel must hold twice the prefetch of {prefetch}")
+        if queue in self._consumers and self._consumers[queue].was_cancelled:
+            # After a consumer timeout, RabbitMQ 4.3 keeps the consumer, which could again become the single active one.
+            await self.release(queue)
         consumer = self._consumers.setdefault(queue, _Consumer(queue))
         if consumer.tag:
             raise ProtocolMisuse(f"queue {queue} is already being consumed")
@@ -233,7 +238,7 @@ class AmqpSession:
                     await quorum.require_unused(setup, queue)
             consumer.channel = await self._consuming.open_channel(
                 on_closed=functools.partial(self._channel_closed, consumer),
-                on_cancelled=functools.partial(self._on_consumer_ended, consumer, QUEUE_DELETED),
+                on_cancelled=functools.partial(self._on_cancelled, consumer),
             )
             self._channels[consumer.channel.serial] = consumer.channel
             self._unacked[consumer.channel.serial] = 0
@@ -267,6 +272,10 @@ class AmqpSession:
         self._unacked.pop(channel.serial, None)
         if consumer.channel is channel:
             self._on_consumer_ended(consumer, f"its AMQP channel was closed: {reason}")
+
+    def _on_cancelled(self, consumer: _Consumer) -> None:
+        consumer.was_cancelled = True
+        self._on_consumer_ended(consumer, BROKER_CANCELLED)
 
     def _on_consumer_ended(self, consumer: _Consumer, reason: str) -> None:
         """Report that the broker ended a consumer, unless the whole connection was lost."""

@@ -16,7 +16,7 @@ from fleettrio.daemon.broker.port import (
     RawDelivery,
     SessionEvent,
 )
-from fleettrio.daemon.broker.session import QUEUE_DELETED
+from fleettrio.daemon.broker.session import BROKER_CANCELLED
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import Gid, HostId, Tag
 from tests.integration.broker.amqp.inbox import (
@@ -93,7 +93,7 @@ async def test_deleting_a_queue_cancels_only_its_consumer(session: BrokerSession
     received = await consume(session, OTHER.name)
     async with open_session(settings, 8) as second:
         assert await second.delete_queue(INBOX.name)
-    assert await event(session) == ConsumerCancelled(INBOX.name, QUEUE_DELETED)
+    assert await event(session) == ConsumerCancelled(INBOX.name, BROKER_CANCELLED)
     await session.declare((), (INBOX,), INBOX_BINDINGS)
     await consume(session)
     await send(session, message(to="other"))

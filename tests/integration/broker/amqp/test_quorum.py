@@ -1,13 +1,18 @@
 """The session's behaviour on quorum queues, where it differs from classic ones inside the broker."""
 
+import threading
+
 import msgspec
+import pamqp.frame
 import pytest
 import trio
+from pamqp import commands
 
 from fleettrio.core.model.topology import DEAD_LETTERS, MSG, OPS, REPORTED_DEAD_LETTERS, REPORTED_KEY, Binding, Queue
 from fleettrio.daemon.broker.amqp import open_session
 from fleettrio.daemon.broker.declare import QueueCounts, TopologyChannel
 from fleettrio.daemon.broker.port import ConsumerLocked, QueueMismatch
+from fleettrio.testing.proxy import Proxy
 from tests.integration.broker.amqp.inbox import INBOX, PREFETCH, consume, message, next_delivery, send, wait_for_count
 
 
@@ -30,6 +35,35 @@ async def test_second_consumer_is_locked_out_until_the_first_has_gone(session, s
         assert locked.value.in_use
     await fill(session, 1)
     assert (await next_delivery(await consume(session))).body == b"0"
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_cancelled_consumer_that_the_broker_keeps_gets_no_messages(session, settings, broker, vhost, is_paused):
+    """RabbitMQ 4.3 sends `basic.cancel` after a consumer timeout, but keeps the consumer. A proxy adds that frame."""
+    cancels, is_due = [], threading.Event()
+
+    def from_broker(data):
+        if data[7:11] == b"\0\x3c\0\x15":  # basic.consume-ok
+            _, channel, reply = pamqp.frame.unmarshal(data)
+            cancels.append(pamqp.frame.marshal(commands.Basic.Cancel(reply.consumer_tag, nowait=True), channel))
+        elif data[7:11] == b"\0\x32\0\x0b" and is_due.is_set():  # queue.declare-ok
+            is_due.clear()
+            return cancels[0] + data
+        return None
+
+    with Proxy(broker.port, lambda to_broker: (lambda _: None) if to_broker else from_broker) as proxy:
+        uri = broker.uri(vhost=vhost).replace(str(broker.port), str(proxy.port))
+        async with open_session(msgspec.structs.replace(settings, uris=(uri,)), 8) as proxied:
+            received = await consume(proxied)
+            await send(session, message(b"unread"))
+            await next_delivery(received)
+            if is_paused:
+                await proxied.stop_consuming(INBOX.name)
+            is_due.set()
+            await proxied.message_count(INBOX.name)
+            await send(session, message(b"later"))
+            received = await consume(proxied)
+            assert [(await next_delivery(received)).body for _ in range(2)] == [b"unread", b"later"]
 
 
 async def test_other_queue_type_is_a_mismatch_that_names_the_setting(session, settings):

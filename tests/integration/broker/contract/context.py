@@ -27,7 +27,7 @@ from fleettrio.daemon.broker.port import (
     RawDelivery,
     RawPublish,
 )
-from fleettrio.daemon.broker.session import QUEUE_DELETED
+from fleettrio.daemon.broker.session import BROKER_CANCELLED
 from fleettrio.errors import SessionLost
 from fleettrio.testing.broker_model.message import Value
 from fleettrio.wire.deaths import read_deaths
@@ -291,7 +291,7 @@ class Client:
         with trio.fail_after(LIMIT_S):
             event = await self.session.events.receive()
         match event:
-            case ConsumerCancelled(queue, reason) if reason == QUEUE_DELETED:
+            case ConsumerCancelled(queue, reason) if reason == BROKER_CANCELLED:
                 self.record("cancelled", queue, "its queue is gone")
             case ConsumerCancelled(queue, reason):
                 self.record("cancelled", queue, *re.findall(_REASONS, reason))

@@ -10,7 +10,7 @@ import trio
 
 from fleettrio.core.model.topology import Binding
 from fleettrio.daemon.broker.port import ConsumerCancelled, ConsumerLocked, RawDelivery
-from fleettrio.daemon.broker.session import QUEUE_DELETED
+from fleettrio.daemon.broker.session import BROKER_CANCELLED
 from fleettrio.testing.broker_node import BrokerNode
 from tests.integration.broker.contract.backends import ModelRunner, RabbitRunner
 from tests.integration.broker.contract.context import Client, Context, Scenario
@@ -51,7 +51,7 @@ class Actor:
             assert isinstance(event, ConsumerCancelled)
             self.client.record("cancelled", event.queue)
             del self.consuming[event.queue]
-            if event.reason != QUEUE_DELETED:
+            if event.reason != BROKER_CANCELLED:
                 self.unacked = [each for each in self.unacked if each.queue != event.queue]
         for name in sorted(self.consuming):
             with contextlib.suppress(trio.WouldBlock):
