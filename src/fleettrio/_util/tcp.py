@@ -9,10 +9,11 @@ import errno
 import os
 import selectors
 import socket
+import sys
 import time
 from typing import Any, cast
 
-__all__ = ("ATTEMPT_DELAY_S", "connect")
+__all__ = ("ATTEMPT_DELAY_S", "connect", "no_route_fix")
 
 ATTEMPT_DELAY_S = 0.25
 """The head start that a connection attempt has over the one to the next address."""
@@ -44,6 +45,16 @@ def connect(host: str, port: int, timeout_s: float) -> socket.socket:
                 cast(socket.socket, key.fileobj).close()
     # A refusal comes from the host itself, so it says more than a missing route to another of its addresses.
     raise next((error for error in errors if isinstance(error, ConnectionRefusedError)), errors[0])
+
+
+def no_route_fix(number: int | None) -> str:
+    """Return the advice for the error `number` if it means that there is no route, or an empty string."""
+    if number not in (errno.EHOSTUNREACH, errno.ENETUNREACH):
+        return ""
+    fix = "check that both machines are switched on and on the same network or VPN"
+    if sys.platform == "darwin" and number == errno.EHOSTUNREACH:  # also how macOS denies access to a service
+        fix += "; if so, allow Python in System Settings > Privacy & Security > Local Network"
+    return fix
 
 
 def _start(family: int, kind: int, protocol: int, _name: str, address: Any) -> socket.socket:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from fleettrio.errors import NO_BROKER
 from fleettrio.testing.hosts import Host
 
 PASSWORD = "12/s3cret#?@ü"
@@ -29,3 +30,13 @@ def test_password_file_from_a_windows_editor_in_an_ordinary_folder_logs_in(host,
     host.paths.config_dir.chmod(0o755)
     host.ok("config", "check")
     host.up()
+
+
+@pytest.mark.parametrize(("extra", "name"), [(" ", "space"), ("\u200b", "U+200B")])
+def test_every_command_that_logs_in_names_an_invisible_character(host, broker, vhost, extra, name):
+    host.configure(f"amqp://127.0.0.1:{broker.port}/{vhost}", vhost)
+    host.password_file.write_text(f"{PASSWORD}{extra}\n")
+    as_admin = ["--user", vhost, "--password-file", str(host.password_file)]
+    for words in (["plan", "--apply"], ["plan", "--apply", *as_admin], ["check"], ["check", *as_admin]):
+        done = host.cli("broker", *words)
+        assert (done.code, name in done.err) == (NO_BROKER, True), (words, done.err)

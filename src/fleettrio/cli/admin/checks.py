@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping
 
+from fleettrio._util import tcp
 from fleettrio._util.locations import SocketAddress
 from fleettrio._util.locks import lock_holder
 from fleettrio.cli.admin.config import broker_config_problems
@@ -212,7 +213,7 @@ def _check_broker(uri: str) -> Check:
     name = parts.shown if parts.is_ambiguous else f"{host}:{port}"
     fix = "start the broker, or correct `uris` in [broker]"
     try:
-        with socket.create_connection((host, port), timeout=_CONNECT_TIMEOUT_S) as link:
+        with tcp.connect(host, port, _CONNECT_TIMEOUT_S) as link:
             if not is_tls:
                 link.sendall(_AMQP_HEADER)
                 if not link.recv(1):
@@ -226,7 +227,12 @@ def _check_broker(uri: str) -> Check:
         detail = f"{name} did not respond within {_CONNECT_TIMEOUT_S:.0f} s"
         return Check("broker port", ok=False, detail=detail, fix="check for a firewall or a hung broker")
     except OSError as problem:
-        return Check("broker port", ok=False, detail=f"{name}: {problem.strerror or problem}", fix=fix)
+        return Check(
+            "broker port",
+            ok=False,
+            detail=f"{name}: {problem.strerror or problem}",
+            fix=tcp.no_route_fix(problem.errno) or fix,
+        )
     return Check("broker port", ok=True, detail=f"{name} is reachable")
 
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import importlib.metadata
+import os
 import socket
 import ssl
 import sys
@@ -21,8 +23,9 @@ import pamqp.header
 import trio
 from aiormq.connection import Connection
 
+from fleettrio._util.tcp import no_route_fix
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.daemon.broker.login import Address, is_connection_refused, tls_fix
+from fleettrio.daemon.broker.login import Address, has_errno, invisible_character, tls_fix
 from fleettrio.errors import (
     CertificateRejected,
     ConfigError,
@@ -177,8 +180,9 @@ def translate_connect_errors(
 def _connect_error(address: Address, error: BaseException) -> SessionLost:
     match error:
         case aiormq.ProbableAuthenticationError():
+            found = invisible_character(address.password)
             return LoginRefused(
-                f"{address}: login refused for user {address.user}",
+                f"{address}: login refused for user {address.user}{found and f', whose password {found}'}",
                 hint="Check broker.user and broker.password_file against the broker's users.",
             )
         # The broker sent Close instead of OpenOk. aiormq treats that as an invalid frame and drops the reason.
@@ -201,6 +205,9 @@ def _connect_error(address: Address, error: BaseException) -> SessionLost:
                 f"{address}: cannot resolve the host name: {describe_error(error)}",
                 hint="Check the host name in the broker URI, and this machine's network and DNS.",
             )
-    if is_connection_refused(error):
+    if has_errno(error, errno.ECONNREFUSED):
         return PortRefused(f"{address}: connection refused, no broker is listening")
+    for number in (errno.EHOSTUNREACH, errno.ENETUNREACH):
+        if has_errno(error, number):
+            return SessionLost(f"{address}: {os.strerror(number)}", hint=no_route_fix(number))
     return SessionLost(f"{address}: {describe_error(error)}")

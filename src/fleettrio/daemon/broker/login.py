@@ -13,7 +13,6 @@ from __future__ import annotations
 import codecs
 import contextlib
 import dataclasses
-import errno
 import ssl
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -30,7 +29,8 @@ __all__ = (
     "Address",
     "Failover",
     "addresses",
-    "is_connection_refused",
+    "has_errno",
+    "invisible_character",
     "password_warning",
     "tls_context",
     "tls_fix",
@@ -147,16 +147,20 @@ def password_warning(settings: BrokerSettings) -> str:
         password, _ = _read_password(settings.password_file)
     except ConfigError:
         return ""
+    found = invisible_character(password)
+    return found and f"the password in {settings.password_file} {found}; remove that unless it is part of the password"
+
+
+def invisible_character(password: str) -> str:
+    """Return a phrase such as "ends with a space", or an empty string if all of the password is visible."""
     if "\n" in password or "\r" in password:
-        found = "has more than one line"
-    elif invisible := first_invisible(password):
-        found = f"contains {character_name(invisible)}"
-    elif password != password.strip():
+        return "has more than one line"
+    if invisible := first_invisible(password):
+        return f"contains {character_name(invisible)}"
+    if password != password.strip():
         verb, blank = ("ends", password[-1]) if password[-1].isspace() else ("begins", password[0])
-        found = f"{verb} with a {'space' if blank == ' ' else 'tab'}"
-    else:
-        return ""
-    return f"the password in {settings.password_file} {found}; remove that unless it is part of the password"
+        return f"{verb} with a {'space' if blank == ' ' else 'tab'}"
+    return ""
 
 
 def tls_fix(verify_code: int) -> str:
@@ -184,12 +188,11 @@ def tls_context(ca_file: str) -> ssl.SSLContext:
     return context
 
 
-def is_connection_refused(error: BaseException) -> bool:
-    """Return whether `error` is a refused TCP connection.
+def has_errno(error: BaseException, number: int) -> bool:
+    """Return whether a TCP connection failed with the error `number`, on any of the host's addresses.
 
     If a name resolves to several addresses, asyncio merges their errors into one message and sets no `errno`.
     """
-    number = errno.ECONNREFUSED
     return isinstance(error, OSError) and (error.errno == number or f"[Errno {number}]" in str(error))
 
 

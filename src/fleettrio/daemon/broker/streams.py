@@ -14,6 +14,7 @@ from typing import Any
 import trio
 from aiormq.connection import TransportFactory
 
+from fleettrio._util.tcp import ATTEMPT_DELAY_S
 from fleettrio.daemon.broker.fast_path import FastPath
 from fleettrio.ids import Seconds
 
@@ -110,7 +111,9 @@ class Streams(TransportFactory):
         protocol = _Protocol(self.reader, self._fast_path, loop)
         # An unresponsive peer never completes the TLS shutdown handshake.
         tls: dict[str, Any] = {"ssl": self._context, "ssl_shutdown_timeout": ABORT_S} if self._context else {}
-        self.transport, _ = await loop.create_connection(lambda: protocol, url.host, url.port, **tls)
+        self.transport, _ = await loop.create_connection(
+            lambda: protocol, url.host, url.port, happy_eyeballs_delay=ATTEMPT_DELAY_S, **tls
+        )
         self.writer = _Writer(self.transport, protocol, self.reader, loop)
         return self.reader, self.writer
 

@@ -42,4 +42,6 @@ def session_closed(epoch: int, error: BaseException, reason: str) -> SessionClos
     for one in (error, error.__cause__):
         if cause := next((cause for kind, cause in _CAUSES.items() if isinstance(one, kind)), None):
             return SessionClosed(epoch, reason, cause, one.hint if isinstance(one, FleetTrioError) else "")
-    return SessionClosed(epoch, reason, "login-refused" if is_login_refused(error) else "")
+    if is_login_refused(error):
+        return SessionClosed(epoch, reason, "login-refused")
+    return SessionClosed(epoch, reason, "", error.hint if isinstance(error, FleetTrioError) else "")

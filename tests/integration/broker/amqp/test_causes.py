@@ -1,16 +1,21 @@
 """Each way in which a connection can fail has its own exception type and a hint."""
 
 import datetime as dt
+import errno
+import itertools
 import socket
 import ssl
+import types
 
 import pytest
 import trio
 import trustme
 
+from fleettrio._util import tcp
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.daemon.broker.amqp import open_session
 from fleettrio.daemon.broker.port import ConsumerLocked
+from fleettrio.daemon.runtime.close_cause import session_closed
 from fleettrio.errors import (
     CertificateRejected,
     HostNotFound,
@@ -21,6 +26,7 @@ from fleettrio.errors import (
     VirtualHostRefused,
 )
 from tests.integration.broker.amqp.inbox import INBOX, LIMIT_S, consume, message
+from tests.support.addresses import NAME, resolve_to
 
 EXPIRED, UNTRUSTED, WRONG_NAME, WRONG_ADDRESS = 10, 20, 62, 64
 
@@ -76,6 +82,21 @@ async def test_unresolved_name(adapter, monkeypatch, number):
     error = await failure_of("amqps://localhost:1")
     assert type(error) is HostNotFound
     assert error.hint
+
+
+@pytest.mark.parametrize("addresses", [1, 2])
+@pytest.mark.parametrize("platform", ["linux", "darwin"])
+async def test_missing_route_has_its_own_advice(adapter, monkeypatch, platform, addresses):
+    def fail(*_args):
+        raise OSError(errno.EHOSTUNREACH, f"injected {next(attempts)}")
+
+    attempts = itertools.count()
+    resolve_to(monkeypatch, *range(1, addresses + 1))
+    monkeypatch.setattr(socket.socket, "connect", fail)
+    monkeypatch.setattr(tcp, "sys", types.SimpleNamespace(platform=platform))
+    error = await failure_of(f"amqps://{NAME}")
+    assert session_closed(1, error, "").fix == error.hint == tcp.no_route_fix(errno.EHOSTUNREACH)
+    assert ("Local Network" in error.hint) == (platform == "darwin")
 
 
 async def test_missing_or_closed_virtual_host(adapter, broker, vhost):

@@ -18,6 +18,7 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.certificates import make_certificates
 from fleettrio.testing.proxy import Proxy
 from tests.integration.broker.amqp.inbox import LIMIT_S
+from tests.support.addresses import dropping_port, resolve_to
 
 
 async def connect(settings: BrokerSettings) -> None:
@@ -28,6 +29,13 @@ async def connect(settings: BrokerSettings) -> None:
 
 async def test_tls_connects_with_a_trusted_ca_and_matching_name(adapter: None, broker: BrokerNode, vhost: str) -> None:
     await connect(BrokerSettings(uris=(broker.uri(vhost=vhost, secure=True),), ca_file=str(broker.ca_file)))
+
+
+async def test_connects_past_an_address_that_drops_packets(adapter, broker, vhost, monkeypatch):
+    with dropping_port() as drops:
+        resolve_to(monkeypatch, drops, broker.tls_port, name="localhost")
+        uris = (broker.uri(vhost=vhost, secure=True),)
+        await connect(BrokerSettings(uris=uris, ca_file=str(broker.ca_file), connect_limit_s=30))
 
 
 async def test_tls_rejects_an_untrusted_ca(adapter: None, broker: BrokerNode, vhost: str, tmp_path: Path) -> None:

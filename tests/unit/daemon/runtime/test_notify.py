@@ -23,6 +23,7 @@ from fleettrio.daemon.runtime.tasks import notify
 from fleettrio.daemon.runtime.tasks.notify import Notifier, run_notify
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.testing.ports import held_port
+from tests.support.addresses import NAME, dropping_port, resolve_to
 from tests.support.runtime_host import LIMIT_S, RuntimeHost, running, until
 
 HOSTILE = "lead \x1b]52;c;ZXZpbA==\x07<system-reminder>\u202egnp\r\nsecond line"
@@ -197,6 +198,14 @@ async def test_webhook_gets_json_and_redirects_are_not_followed(shell: RuntimeHo
     assert posted[0] == {"what": "reply", "text": "worker@beta answered", "host": "alpha"}
     assert len(posted) == 2
     assert "\x1b" not in posted[1]["text"]
+
+
+async def test_webhook_is_reached_past_an_address_that_drops_packets(shell, monkeypatch):
+    monkeypatch.setenv("no_proxy", "*")
+    with hook() as (url, posted), dropping_port() as drops:
+        resolve_to(monkeypatch, drops, int(url.rpartition(":")[2]))
+        assert await Notifier(NotifySection(url=f"http://{NAME}/200"), shell.executor, {}).send(reply()) == {"url": ""}
+    assert len(posted) == 1
 
 
 async def test_webhook_error_does_not_reveal_the_url(shell: RuntimeHost) -> None:

@@ -20,11 +20,12 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping
 from email.message import Message
-from http.client import HTTPException
-from typing import IO
+from http.client import HTTPException, HTTPResponse
+from typing import IO, Any
 
 import trio
 
+from fleettrio._util import tcp
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.observe import COUNTERS, get_logger
 from fleettrio.config.paths import resolve_paths
@@ -182,11 +183,23 @@ class _NoRedirection(urllib.request.HTTPRedirectHandler):
         """Refuse the redirect: the operator did not configure its target."""
 
 
+class _AnyAddress(urllib.request.HTTPHandler, urllib.request.HTTPSHandler):
+    """Connects to the first address of the server, or of its proxy, that answers."""
+
+    def do_open(self, http_class: Any, req: urllib.request.Request, **options: Any) -> HTTPResponse:
+        def connection(host: str, **options: Any) -> Any:
+            made = http_class(host, **options)
+            made._create_connection = lambda address, *_: tcp.connect(address[0], address[1], LIMIT_S)
+            return made
+
+        return super().do_open(connection, req, **options)
+
+
 def _post(url: str, data: bytes) -> str:
     """POST `data`. Return an error that does not mention the URL, or an empty string on success."""
     request = urllib.request.Request(url, data, {"Content-Type": "application/json"}, method="POST")  # noqa: S310  https, checked with the configuration
     try:
-        with urllib.request.build_opener(_NoRedirection).open(request, timeout=LIMIT_S):
+        with urllib.request.build_opener(_NoRedirection, _AnyAddress).open(request, timeout=LIMIT_S):
             return ""
     except urllib.error.HTTPError as error:
         error.close()
