@@ -6,7 +6,6 @@ import contextlib
 import datetime as dt
 import os
 import secrets
-import shutil
 import signal
 import subprocess
 import sys
@@ -24,12 +23,12 @@ from fleettrio.cli.common.output import ProgressLine, echo, note
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.deploy.broker import running
-from fleettrio.deploy.broker.installation import server_folder
+from fleettrio.deploy.broker.installation import find_installation
 from fleettrio.deploy.broker.settings import BrokerFiles, Settings, advertised_name, files_of
 from fleettrio.errors import BrokerUnavailable, ConfigError, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder, read_private, write_private
 
-__all__ = ("broker_pid", "run", "set_up_broker", "start_broker", "stop_broker", "wait_for_broker")
+__all__ = ("broker_pid", "run", "set_up_broker", "start_broker", "stop_broker", "wait_for_broker", "write_section")
 
 _START_LIMIT_S = 180.0
 _LAUNCH_LIMIT_S = 20.0
@@ -92,7 +91,7 @@ def set_up_broker(
         if not read_private(files.password_file):
             write_private(files.password_file, f"{secrets.token_urlsafe(32)}\n".encode(), replace=True)
         ensure_certificates(files, settings.certificate_names, dt.datetime.now(dt.UTC))
-        _write_section(paths, files, settings)
+        write_section(paths, files, settings)
         _found_fleet(paths, settings.user)
         files.write_settings(settings)
     if before is not None and before.advertise:
@@ -172,9 +171,7 @@ def _choose_settings(
     key = read_host_key(config.paths)
     user = config.host_id if key is None else key.host
     settings = before or Settings(user=user)
-    server, erlang = server_folder(settings.server_folder), settings.erlang_folder
-    if server != settings.server_folder or not shutil.which("erl", path=erlang):
-        erlang = os.path.dirname(os.path.abspath(found)) if (found := shutil.which("erl")) else ""
+    server, erlang = find_installation(settings.server_folder, settings.erlang_folder)
     return msgspec.structs.replace(
         settings,
         user=user,
@@ -185,7 +182,7 @@ def _choose_settings(
     )
 
 
-def _write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None:
+def write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None:
     """Point `[broker]` at the managed broker, and keep the section's other settings."""
     from fleettrio.config.editing import edit_toml, subtable
 
