@@ -2,6 +2,7 @@
 
 import contextlib
 import datetime as dt
+import json
 import os
 import secrets
 import shutil
@@ -12,6 +13,7 @@ import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
+import msgspec
 import psutil
 import pytest
 
@@ -25,6 +27,8 @@ from fleettrio.daemon.clock import SystemClock
 from fleettrio.daemon.routing.topology import LINK_PERMISSIONS, relay_permissions_of
 from fleettrio.deploy.broker.admin import find_broker, password_hash
 from fleettrio.deploy.broker.certificates import RENEW_BEFORE, SERVER_LIFE
+from fleettrio.deploy.broker.database import ensure_logins_saved
+from fleettrio.deploy.broker.installation import BrokerNodeError
 from fleettrio.deploy.broker.logins import Mismatches, reconcile, set_host_login
 from fleettrio.deploy.broker.node import answers_amqp, binary
 from fleettrio.deploy.broker.running import read_record
@@ -40,6 +44,7 @@ from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
 from fleettrio.wire.relay import Packet
+from tests.support.service_manager import end_processes
 
 RUN = [sys.executable, "-m", "fleettrio", "broker", "run"]
 REFUSED = (RawClientError, ssl.SSLError, ConnectionError)
@@ -337,6 +342,62 @@ def test_orphaned_node_is_replaced_and_certificate_renewed_without_dropping_conn
         finally:
             supervisor.stop()
         result.result()
+
+
+def test_portable_files_rebuild_the_node_elsewhere_without_revoked_logins(paths, tmp_path, monkeypatch):
+    files, broker = files_of(paths), find_broker(paths)
+    for host in ("staying", "leaving", "deleted"):
+        member(paths, host)
+    broker.remove_logins("deleted")
+    node = read_record(files).node
+    for command in ("add_vhost leads", "add_user admin secret", "set_permissions -p fleet admin .* .* .*"):
+        node.rabbitmqctl(*command.split(), limit_s=BOUND_S)
+    node.rabbitmqctl("set_policy", "-p", VHOST, "short", "^nothing$", '{"max-length": 5}', limit_s=BOUND_S)
+    before = broker.list_logins()
+    stop_broker(paths)
+    saved = files.logins_file.read_bytes()
+    revoke_host(paths, "leaving", now())
+
+    shutil.copytree(paths.config_dir, tmp_path / "new", ignore=shutil.ignore_patterns("broker"))
+    monkeypatch.setenv("FLEETTRIO_HOME", str(tmp_path / "new"))
+    moved = resolve_paths(os.environ)
+    files_of(moved).folder.mkdir(mode=0o700)
+    for file in filter(os.path.exists, files.portable_files):
+        shutil.copy(file, files_of(moved).folder)
+    gone = {"server_folder": "/gone/sbin", "erlang_folder": "/gone/bin"}
+    files_of(moved).write_settings(msgspec.structs.replace(files.read_settings(), **gone))
+    try:
+        start_broker(moved)
+        Client(moved).close()
+        for user in ("staying", "admin"):
+            Client(moved, user).close()
+        del before["leaving"]
+        assert find_broker(moved).list_logins() == before
+        rebuilt = json.loads(files_of(moved).logins_file.read_bytes())
+        assert {"name": "leads"} in rebuilt["vhosts"]
+        assert rebuilt["policies"] == json.loads(saved)["policies"] != []
+    finally:
+        stop_broker(moved)
+
+
+def test_logins_that_were_never_saved_are_read_from_a_crashed_database(paths):
+    files = files_of(paths)
+    member(paths, "unsaved")
+    evaluate(paths, "catch mnesia:sync_log(), ok.")
+    before = find_broker(paths).list_logins()
+    end_processes([process.pid for process in processes(paths)], signal.SIGKILL)
+    saved = files.logins_file.read_bytes()
+    files.logins_file.unlink()
+    if not any(files.data_folder.glob("*/rabbit_user.DCD")):  # Khepri
+        with pytest.raises(BrokerNodeError):
+            ensure_logins_saved(files, files.read_settings())
+        return
+    ensure_logins_saved(files, files.read_settings())
+    assert json.loads(files.logins_file.read_bytes())["permissions"] == json.loads(saved)["permissions"]
+    shutil.rmtree(files.data_folder)
+    start_broker(paths)
+    assert find_broker(paths).list_logins() == before
+    Client(paths, "unsaved").close()
 
 
 def test_interrupted_first_start_is_repeated(shared_home):

@@ -1,7 +1,8 @@
 """Change the logins and queues of the running managed broker.
 
 Changes go over Erlang distribution on loopback, so the broker needs no administrator login and no management plugin.
-The broker stores them in its own database. All calls block, and raise `FleetTrioError` if the broker is not running.
+The broker stores them in its own database, and each change of a login is copied to the logins file. All calls block,
+and raise `FleetTrioError` if the broker is not running.
 """
 
 from __future__ import annotations
@@ -12,10 +13,12 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.locks import take_lock
 from fleettrio.config.paths import Paths
 from fleettrio.core.model.topology import Permissions, fleet_file_queues, permissions_of
 from fleettrio.deploy.broker.definitions import password_hash, permission_definitions, user_definitions
 from fleettrio.deploy.broker.installation import BrokerNodeError
+from fleettrio.deploy.broker.logins_file import read_logins, write_logins
 from fleettrio.deploy.broker.node import Node, binary
 from fleettrio.deploy.broker.running import live_processes, read_record
 from fleettrio.deploy.broker.settings import VHOST, BrokerFiles, Settings, files_of
@@ -62,18 +65,13 @@ class ManagedBroker:
 
     def list_logins(self) -> dict[str, Permissions]:
         """Return the permissions of each login in the fleet's virtual host."""
-        # The result goes through a file, because the two programs that evaluate it print terms differently.
-        file, vhost = self.folder / f"logins-{secrets.token_hex(6)}.json", binary(VHOST)
+        vhost = binary(VHOST)
         tables = (
             f"[[lists:keydelete(tags, 1, U) || U <- {_USERS}:list_users()], {_USERS}:list_vhost_permissions({vhost}),"
             f" {_USERS}:list_vhost_topic_permissions({vhost})]"
         )
-        encoded = f"rabbit_json:encode([[maps:from_list(Row) || Row <- Table] || Table <- {tables}])"
-        try:
-            self._execute("list the logins", f'ok = file:write_file("{file.name}", {encoded})')
-            users, plain, topics = msgspec.json.decode(file.read_bytes())
-        finally:
-            file.unlink(missing_ok=True)
+        maps = f"[[maps:from_list(Row) || Row <- Table] || Table <- {tables}]"
+        users, plain, topics = self._query("list the logins", maps)
         rights = {row["user"]: (row["configure"], row["write"], row["read"]) for row in plain}
         topic = {row["user"]: (row["exchange"], row["write"], row["read"]) for row in topics}
         names = (row["user"] for row in users)
@@ -84,17 +82,34 @@ class ManagedBroker:
         create = _import(user_definitions({user: password_hash}))
         close = _disconnect(user, "the password was replaced")
         self._execute(f"set the login {user}", f"{create}, {_grant(user, rights)}, {close}")
+        self.save_logins()
 
     def set_permissions(self, user: str, rights: Permissions, *, disconnect: bool = False) -> None:
         """Replace the permissions of a login, if it exists, and optionally close its connections."""
         close = _disconnect(user, "the permissions have changed") if disconnect else "ok"
         self._execute(f"set the permissions of {user}", _if_exists(user, f"{_grant(user, rights)}, {close}"))
+        self.save_logins()
 
     def remove_logins(self, *users: str) -> None:
         """Delete those of the logins that exist, and close their connections."""
         deletes = (_if_exists(user, f"ok = {_USERS}:delete_user({binary(user)}, {_ACTOR})") for user in users)
         closes = (_disconnect(user, "the login was removed") for user in users)
         self._execute(f"remove the login of {', '.join(users)}", ", ".join((*deletes, *closes)))
+        self.save_logins()
+
+    def save_logins(self) -> None:
+        """Update the logins file, which picks up changes that were made with RabbitMQ's own tools."""
+        try:
+            lock = take_lock(self._files.logins_file, wait_s=_LIMIT_S)  # an older export must not be written last
+        except OSError as error:
+            raise BrokerNodeError(f"cannot lock {self._files.logins_file}: {error.strerror}") from error
+        with lock:
+            write_logins(self._files, self._query("export the logins", "rabbit_definitions:all_definitions()"))
+
+    def restore_policies(self) -> None:
+        """Import the policies from the logins file."""
+        if policies := read_logins(self._files).get("policies"):
+            self._execute("restore the policies", _import({"policies": policies}))
 
     def wait_for_fetch(self, *hosts: HostId) -> None:
         """Wait up to three seconds until those of `hosts` that are connected have installed their fleet files."""
@@ -119,6 +134,15 @@ class ManagedBroker:
     def reload_certificate(self) -> None:
         """Present the certificate on disk to new connections. Open connections are not affected."""
         self._execute("load the renewed certificate", "ssl:clear_pem_cache()")
+
+    def _query(self, action: str, expression: str) -> Any:
+        # The result goes through a file, because the two programs that evaluate it print terms differently.
+        file = self.folder / f"query-{secrets.token_hex(6)}.json"
+        try:
+            self._execute(action, f'ok = file:write_file("{file.name}", rabbit_json:encode({expression}))')
+            return msgspec.json.decode(file.read_bytes())
+        finally:
+            file.unlink(missing_ok=True)
 
     def _execute(self, action: str, expressions: str) -> None:
         node = self._node or self._running_node(action)

@@ -2,7 +2,8 @@
 
 RabbitMQ imports the definitions at every start, before it opens its port, and then creates no guest user. They contain
 this host's login only until the database has it, so a restart undoes no change to a login. They also give each ended
-login an unknown password, because the port opens before the supervisor can delete those logins.
+login an unknown password, because the port opens before the supervisor can delete those logins. For a node without a
+database, they also contain the saved logins.
 """
 
 from __future__ import annotations
@@ -18,18 +19,20 @@ import msgspec
 
 from fleettrio.core.model.topology import permissions_of
 from fleettrio.deploy.broker.definitions import (
+    merge_definitions,
     password_hash,
     permission_definitions,
     topology_definitions,
     user_definitions,
 )
+from fleettrio.deploy.broker.logins_file import read_logins
 from fleettrio.deploy.broker.node import Node
 from fleettrio.deploy.broker.settings import VHOST, BrokerFiles, Settings
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import read_private, write_private
 from fleettrio.wire.relay import Packet
 
-__all__ = ("check_port", "configure", "mark_imported")
+__all__ = ("check_port", "configure", "has_database", "mark_imported")
 
 
 def configure(files: BrokerFiles, settings: Settings, node: Node, ended_logins: set[str]) -> str:
@@ -38,13 +41,16 @@ def configure(files: BrokerFiles, settings: Settings, node: Node, ended_logins: 
     if not password:
         raise ConfigError([f"{files.password_file} is missing or empty"], hint="fleettrio up --with-broker")
     digest = hashlib.sha256(f"{settings.user}:{password}".encode()).hexdigest()
+    saved = {} if has_database(files) else read_logins(files)
+    saved.pop("policies", None)  # imported later, because RabbitMQ does not start if it rejects one
     _prepare_database(files)
     definitions = topology_definitions(VHOST)
     passwords = {user: secrets.token_hex(32) for user in ended_logins - {settings.user}}
     if read_private(_marker(files)) != digest.encode():
         passwords[settings.user] = password
         definitions |= permission_definitions(VHOST, {settings.user: permissions_of(settings.user, is_reporter=True)})
-    definitions |= user_definitions({user: password_hash(secret) for user, secret in passwords.items()})
+    users = user_definitions({user: password_hash(secret) for user, secret in passwords.items()})
+    definitions = merge_definitions(definitions, saved, users)
     write_private(files.folder / "definitions.json", msgspec.json.encode(definitions), replace=True)
     listeners = [f"{address}:{settings.port}" for address in settings.loopback_addresses]
     if settings.is_exposed:
@@ -75,23 +81,30 @@ def mark_imported(files: BrokerFiles, digest: str) -> None:
     write_private(_marker(files), digest.encode(), replace=True)  # also makes the deletion durable
 
 
+def has_database(files: BrokerFiles) -> bool:
+    """Return whether the node has a database whose first start has finished."""
+    return bool(_database_folders(files)) and not _first_start_file(files).exists()
+
+
+def _database_folders(files: BrokerFiles) -> list[Path]:
+    return [entry for entry in files.data_folder.glob("*") if entry.is_dir()]
+
+
 def _prepare_database(files: BrokerFiles) -> None:
-    """Discard a database whose first start did not finish. It has no other logins, and RabbitMQ may not open it."""
-    flag = _first_start_file(files)
-    if flag.exists():
-        for entry in flag.parent.iterdir():
-            if entry.is_dir():
-                shutil.rmtree(entry)
-    elif not flag.parent.exists():
-        write_private(flag, b"", replace=True)
+    """Discard a database whose first start did not finish. It has only saved logins, and RabbitMQ may not open it."""
+    if not has_database(files):
+        write_private(_first_start_file(files), b"", replace=True)
+        _marker(files).unlink(missing_ok=True)
+        for folder in _database_folders(files):
+            shutil.rmtree(folder)
 
 
 def _first_start_file(files: BrokerFiles) -> Path:
-    return files.folder / "data" / "first-start"
+    return files.data_folder / "first-start"
 
 
 def _marker(files: BrokerFiles) -> Path:
-    return files.folder / "data" / "imported-login"  # deleted together with the database
+    return files.data_folder / "imported-login"  # deleted together with the database
 
 
 def check_port(settings: Settings) -> None:

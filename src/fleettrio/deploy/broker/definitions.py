@@ -10,9 +10,28 @@ from typing import Any
 
 from fleettrio.core.model.topology import EXCHANGES, Exchange, Permissions, shared_queues
 
-__all__ = ("password_hash", "permission_definitions", "topology_definitions", "user_definitions")
+__all__ = (
+    "Definitions",
+    "merge_definitions",
+    "password_hash",
+    "permission_definitions",
+    "topology_definitions",
+    "user_definitions",
+)
+
+Definitions = dict[str, list[dict[str, Any]]]
 
 _FIXED: Mapping[str, Any] = {"auto_delete": False, "arguments": {}}
+_IDENTITY = ("vhost", "name", "user", "exchange", "source", "destination", "routing_key")
+
+
+def merge_definitions(*parts: Definitions) -> Definitions:
+    """Combine definitions. If several define the same object, the last one wins."""
+    merged: dict[str, dict[tuple[object, ...], dict[str, Any]]] = {}
+    for part in parts:
+        for kind, rows in part.items():
+            merged.setdefault(kind, {}).update({tuple(map(row.get, _IDENTITY)): row for row in rows})
+    return {kind: list(rows.values()) for kind, rows in merged.items()}
 
 
 def password_hash(password: str) -> str:

@@ -134,6 +134,11 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
         finally:
             script.unlink()
 
+    def run_erlang(self, script: str, *options: str, limit_s: float) -> str:
+        """Run `script` in a VM that has the name of this node but opens no port, and return its output."""
+        offline = ("-noshell", "-sname", self.name, "-dist_listen", "false", "-env", "ERL_CRASH_DUMP_SECONDS", "0")
+        return self._run(["erl", *offline, *options, "-eval", script.strip()], "", limit_s)
+
     def _run(self, command: list[str], stdin: str, limit_s: float) -> str:
         program, hint = Path(command[0]).name, f"see {self.folder}/broker.log"
         try:

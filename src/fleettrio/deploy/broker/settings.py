@@ -81,6 +81,21 @@ class BrokerFiles(msgspec.Struct, frozen=True):
         return self.folder / "password"
 
     @property
+    def logins_file(self) -> Path:
+        return self.folder / "logins.json"
+
+    @property
+    def data_folder(self) -> Path:
+        """RabbitMQ's database and queued messages."""
+        return self.folder / "data"
+
+    @property
+    def portable_files(self) -> tuple[Path, ...]:
+        """The files from which the broker can be rebuilt anywhere, without its messages. Some may not exist."""
+        own = self.folder / "advanced.config"
+        return (self.ca_file, self.ca_key_file, self.password_file, self.logins_file, own, self.settings_file)
+
+    @property
     def log_file(self) -> Path:
         """The output of a supervisor that runs in the background."""
         return self.folder / "supervisor.log"

@@ -23,10 +23,11 @@ from fleettrio._util.logfile import log_tail
 from fleettrio.config.paths import Paths
 from fleettrio.deploy.broker.admin import ManagedBroker
 from fleettrio.deploy.broker.certificates import ensure_certificates
-from fleettrio.deploy.broker.configuration import check_port, configure, mark_imported
-from fleettrio.deploy.broker.installation import BrokerNodeError, server_folder
+from fleettrio.deploy.broker.configuration import check_port, configure, has_database, mark_imported
+from fleettrio.deploy.broker.database import describe_node
+from fleettrio.deploy.broker.installation import BrokerNodeError
 from fleettrio.deploy.broker.logins import ended_logins, reconcile
-from fleettrio.deploy.broker.node import Node, answers_amqp
+from fleettrio.deploy.broker.node import answers_amqp
 from fleettrio.deploy.broker.ports import held_port
 from fleettrio.deploy.broker.running import Record, hold_lock, stop_node, write_record
 from fleettrio.deploy.broker.settings import Settings, files_of
@@ -36,12 +37,11 @@ from fleettrio.ids import WallMs
 
 __all__ = ("Supervisor",)
 
-_NODE_NAME = "fleettrio@localhost"
-"""The database belongs to this name, so it must not depend on the port or the machine's name."""
 _START_LIMIT_S = 300.0
 _START_POLL_S = 0.05
 _POLL_S = 0.5
 _RETRY_S = 10.0
+_SAVE_INTERVAL_S = 30.0
 _RENEWAL_INTERVAL = dt.timedelta(hours=1)
 
 
@@ -93,21 +93,14 @@ class Supervisor:
         check_port(settings)
         self._renew()
         with held_port() as dist, held_port() as epmd:
-            search_path = (settings.erlang_folder, os.environ.get("PATH"), os.defpath)
-            node = Node(
-                folder=os.path.realpath(files.folder),
-                name=_NODE_NAME,
-                server_folder=server_folder(settings.server_folder),
-                search_path=os.pathsep.join(filter(None, search_path)),
-                dist_port=dist.getsockname()[1],
-                epmd_port=epmd.getsockname()[1],
-            )
+            node = describe_node(files, settings, dist.getsockname()[1], epmd.getsockname()[1])
             if sys.platform != "linux":  # Other systems do not let the node bind a reserved port.
                 dist.close()
                 epmd.close()
             ended: set[str] = set()
             with contextlib.suppress(ConfigError, OSError):  # `_reconcile` logs it
                 ended = ended_logins(self._paths, self._wall())
+            is_new = not has_database(files)
             login = configure(files, settings, node, ended)
             (files.folder / "console.log").unlink(missing_ok=True)
             record = Record(os.getpid(), settings, node)
@@ -119,7 +112,11 @@ class Supervisor:
                 return
         mark_imported(files, login)
         self._expired, self._retry_at = None, 0.0
-        self._reconcile(ManagedBroker(files, settings, node))
+        broker = ManagedBroker(files, settings, node)
+        if is_new:
+            self._attempt(broker.restore_policies)
+        self._reconcile(broker)
+        self._attempt(broker.save_logins)
         write_record(files, msgspec.structs.replace(record, is_ready=True))
         self._log(f"listening on port {settings.port} of {'every interface' if settings.is_exposed else 'loopback'}")
 
@@ -137,17 +134,28 @@ class Supervisor:
 
     def _watch(self, settings: Settings) -> None:
         """Return when `stop` is called or the settings change."""
-        checked = self._now()
+        broker, checked, saved = ManagedBroker(self._files, settings), self._now(), time.monotonic()
         while self._should_run() and self._settings() == settings:
             if abs(self._now() - checked) > _RENEWAL_INTERVAL:  # wall time, which also passes during a suspend
                 checked = self._now()
                 try:
                     if self._renew():
-                        ManagedBroker(self._files, settings).reload_certificate()
+                        broker.reload_certificate()
                 except FleetTrioError as error:
                     self._log(f"cannot renew the server certificate: {error}")
-            self._reconcile(ManagedBroker(self._files, settings))
+            self._reconcile(broker)
+            if time.monotonic() - saved > _SAVE_INTERVAL_S:
+                self._attempt(broker.save_logins)
+                saved = time.monotonic()
             time.sleep(_POLL_S)
+        self._attempt(broker.save_logins)
+
+    def _attempt(self, step: Callable[[], object]) -> None:
+        """Run a step whose failure must not stop the node."""
+        try:
+            step()
+        except (FleetTrioError, OSError) as error:
+            self._log(str(error))
 
     def _reconcile(self, broker: ManagedBroker) -> None:
         """Reconcile the logins, unless that has succeeded since the latest invitation expired."""
