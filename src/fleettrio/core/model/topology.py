@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
-from fleettrio.ids import Gid, HostId
+from fleettrio.ids import Gid, HostId, WallMs
 
 __all__ = (
     "ALL_GROUP",
@@ -42,8 +42,10 @@ __all__ = (
     "QueueOwner",
     "RosterQueue",
     "broadcast_key",
+    "cluster_name_for",
     "control_queue",
     "coordinator_permissions_of",
+    "creation_time_in",
     "fleet_file_key",
     "fleet_file_queues",
     "for_lavinmq",
@@ -191,6 +193,17 @@ _DEAD_LETTER_ARGUMENTS: Mapping[str, str | int] = {
     "x-max-length-bytes": 512 * _MIB,
     "x-message-ttl": 31 * _DAY_MS,
 }
+
+
+def cluster_name_for(created_at: WallMs) -> str:
+    """Return the cluster name by which a broker tells its clients that it has no message from before `created_at`."""
+    return f"fleettrio-created-{created_at}"
+
+
+def creation_time_in(cluster_name: str) -> WallMs:
+    """Return the time in a name from `cluster_name_for`, or 0 for any other name."""
+    found = re.fullmatch(r"fleettrio-created-([0-9]{1,15})", cluster_name)
+    return WallMs(int(found[1]) if found else 0)
 
 
 def broadcast_key(group: str) -> str:

@@ -10,6 +10,7 @@ Invariants:
 4. Only open rows are kept in memory. A finished row is cached briefly, and then exists only in the store.
 5. Every resend goes through `reopen`, which records whether an earlier copy may exist. A message that has one, or that
    the gateway will resend by itself, does not fail because one attempt did.
+6. `absent` is final only for a message that is older than the broker's database, which cannot have a copy of it.
 
 Most messages get a receipt almost immediately, so a new row has no timer of its own unless it expires soon. One shared
 timer (`look`) scans all rows after a minute and gives each remaining row a deadline timer (`bound`).
@@ -28,7 +29,13 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, UNANSWERABLE_STATES, CallRegistry
 from fleettrio.core.model.handlers import CoreCallbacks
-from fleettrio.core.model.kinds import ENDS_ELSEWHERE, QUERYABLE_KINDS, RECALLABLE_KINDS, RECEIPTED_KINDS
+from fleettrio.core.model.kinds import (
+    ENDS_ELSEWHERE,
+    QUERYABLE_KINDS,
+    RECALLABLE_KINDS,
+    RECEIPTED_KINDS,
+    RETRYABLE_KINDS,
+)
 from fleettrio.core.model.rows import AUTO, COPIES, ENDED, BridgeStage, Key, SentRow, SentState
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
@@ -47,6 +54,7 @@ from fleettrio.core.state.outcomes import (
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.signing import SKEW_MS
 
 __all__ = (
     "GRACE_MS",
@@ -72,6 +80,7 @@ MIN_RESCAN_S = 1.0
 FORGET_MS = 31 * 24 * 60 * 60 * 1000
 PARTIAL_QUERY_DELAY_S = 2.0
 HOST_REMOVED = "host-removed"
+BROKER_REBUILT = "broker-rebuilt"
 PARTLY = "partly"
 """The reason on a broadcast that may have reached only some members, because one member's broker queue was full."""
 SLOW_LINK = "slow-link"
@@ -114,6 +123,8 @@ class Outbox:
         self.rows: dict[Key, SentRow] = {r.key: r for r in rows if is_open(r)}
         self.tasks: dict[MsgId, SentRow] = {r.msg_id: r for r in self.rows.values() if r.pool}
         """The open pool tasks, whose keys change."""
+        self.broker_created_at = WallMs(0)
+        """When the broker's database was created, by its own clock, or 0 if it does not say."""
         self._recent: Recent[SentRow] = Recent()
         self._calls = calls
         self._timers = timers
@@ -508,9 +519,19 @@ class Outbox:
         if key not in self.rows:
             return []
         self._progress[key] = note, detail
+        if self.is_absent(row) and self._predates_broker(row, now):
+            return self.lost(row, BROKER_REBUILT, "", now)
         if row.state in (SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN) and state != "absent":
             return self._change(row, now, state=SentState.CONFIRMED, reason="", detail="")
         return []
+
+    def _predates_broker(self, row: SentRow, now: Now) -> bool:
+        """Return whether every copy of a message went to an earlier database of the broker."""
+        if row.kind not in RETRYABLE_KINDS or row.to_host in self._roster.bridged:
+            return False
+        if row.pool or row.said_by == COPIES:  # a task is resent by its pool, and `at` may not date the latest copy
+            return False
+        return row.at + SKEW_MS < self.broker_created_at <= now.wall + SKEW_MS
 
     def _awaits_receipt(self, row: SentRow) -> bool:
         if row.is_head or row.kind not in RECEIPTED_KINDS:

@@ -306,6 +306,7 @@ class MemoryLink:
     """A `fleettrio.daemon.broker.connection.Link` backed by a `ModelConnection`."""
 
     io_path = ("model", "in-memory broker")
+    cluster_name = ""
 
     def __init__(self, broker: MemoryBroker, role: str, settings: BrokerSettings, epoch: int) -> None:
         self.broker = broker
