@@ -7,9 +7,12 @@ import re
 import unicodedata
 from typing import Any
 
+from fleettrio.errors import FleetTrioError
+
 __all__ = (
     "UnreadableText",
     "character_name",
+    "decode_lenient",
     "decode_text",
     "escaped",
     "first_invisible",
@@ -17,24 +20,39 @@ __all__ = (
     "strip_invisible",
 )
 
-_MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
+_MARKS = (
+    (codecs.BOM_UTF8, "utf-8-sig"),
+    (codecs.BOM_UTF32_LE, "utf-32"),  # it begins with the mark of UTF-16
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
 _INVISIBLE = frozenset({"Zs", "Zl", "Zp", "Cf", "Cc"})
 """The Unicode categories of separators, format characters and control characters."""
 _QUOTES = "‘’‚‛“”„‟«»"
 
 
-class UnreadableText(ValueError):
+class UnreadableText(FleetTrioError, ValueError):
     """A file's encoding or syntax is wrong. The message names the line and the remedy, but not the file."""
 
 
 def decode_text(data: bytes) -> str:
-    """Decode UTF-8, or UTF-16 with a byte order mark. The mark is dropped. Raise `UnreadableText` for anything else."""
+    """Decode UTF-8, or UTF-16 or UTF-32 with a byte order mark, which is dropped. Raise `UnreadableText` otherwise."""
     encoding = next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
     try:
         return data.decode(encoding)
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise UnreadableText(f"line {line} is not UTF-8; save the file as UTF-8") from None
+
+
+def decode_lenient(data: bytes) -> str:
+    """Decode text of which only the ASCII parts matter, such as a mail with a key line. Any encoding is accepted."""
+    try:
+        text = decode_text(data)
+    except UnreadableText:
+        text = data.decode("latin-1")
+    return text.replace("\0", "")  # UTF-16 without a byte order mark
 
 
 def escaped(text: str) -> str:

@@ -7,6 +7,7 @@ import pytest
 from fleettrio._util.usertext import (
     UnreadableText,
     character_name,
+    decode_lenient,
     decode_text,
     first_invisible,
     parse_toml,
@@ -18,7 +19,13 @@ TEXT = 'name = "Größe"\r\n'
 
 @pytest.mark.parametrize(
     "data",
-    [TEXT.encode(), TEXT.encode("utf-8-sig"), TEXT.encode("utf-16"), codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be")],
+    [
+        TEXT.encode(),
+        TEXT.encode("utf-8-sig"),
+        TEXT.encode("utf-16"),
+        TEXT.encode("utf-32"),
+        codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"),
+    ],
 )
 def test_unicode_encodings_give_the_same_text(data):
     assert decode_text(data) == TEXT
@@ -28,6 +35,12 @@ def test_unicode_encodings_give_the_same_text(data):
 def test_other_encoding_is_refused_with_its_line(mark):
     with pytest.raises(UnreadableText, match="line 3 "):
         decode_text(mark + "a\nb\nö".encode("cp1252"))
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "mac-roman", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("cut", [None, -1])
+def test_an_ascii_line_is_found_in_any_encoding(encoding, cut):
+    assert "ft-line:abc" in decode_lenient("Grüße,\nft-line:abc\nà bientôt".encode(encoding)[:cut])
 
 
 def test_invisible_characters_are_found_named_and_stripped():
@@ -50,7 +63,7 @@ def test_invisible_characters_are_found_named_and_stripped():
         ("```toml\na = 1\n```\n", "Markdown"),
         ("a = 1\rb = 2\r", "carriage return"),
         (decode_text("a = 1".encode("utf-16-le")), "UTF-16"),
-        (decode_text("a = 1".encode("utf-32")), "UTF-8"),
+        (decode_text("a = 1".encode("utf-32-le")), "UTF-8"),
         ("a = " + "[" * 5000, "nested"),
     ],
     ids=lambda value: ascii(value[:20]),
