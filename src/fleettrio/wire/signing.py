@@ -38,6 +38,7 @@ from fleettrio.wire.sealing import SEALED_KINDS, Opener, Sealer
 __all__ = (
     "MAX_BATCH",
     "REFUSAL_REASONS",
+    "SKEW_FIX",
     "SKEW_MS",
     "Duplicate",
     "Judgement",
@@ -50,6 +51,7 @@ __all__ = (
     "Verifier",
     "parse_delivery",
     "parse_many",
+    "skew_problem",
 )
 
 REFUSAL_REASONS = (
@@ -73,12 +75,21 @@ REFUSAL_REASONS = (
 
 SKEW_MS = 30_000
 """The clock skew tolerated between hosts. It applies only when a message arrives."""
+SKEW_FIX = "set both clocks, for example with `timedatectl set-ntp true`"
 
 KnownLeaf = bytes
 """The hash of the message already stored under the same msgId and queue owner."""
 
 _TOKEN = object()
 _KINDS = frozenset(Kind)
+
+
+def skew_problem(host: str, offset_ms: int) -> str:
+    """Describe the clock offset of another host if it is more than is tolerated. Otherwise return an empty string."""
+    if abs(offset_ms) <= SKEW_MS:
+        return ""
+    difference = f"{abs(offset_ms) / 1000:.0f} s {'ahead of' if offset_ms > 0 else 'behind'}"
+    return f"the clock of {host} is {difference} this host's, so messages between them are refused"
 
 
 class QueueOwner(Protocol):

@@ -74,8 +74,8 @@ def wait_closed(owner, line):
 
 def test_wrapped_line_joins_once_with_a_least_privilege_login(desk, laptop):
     line = invite(desk, "first", "--grants", "send,reply")
-    mail = "Run this:\n> " + "\n> ".join(textwrap.wrap(line, 72)) + "\n\nThanks"
-    assert laptop.ok("join", "--json", given=mail.encode()).json()["host"] == "first"
+    mail = "Grüße! Run this:\n> " + "\n> ".join(textwrap.wrap(line, 72)) + "\n\nThanks"
+    assert laptop.ok("join", "--json", given=mail.encode("cp1252")).json()["host"] == "first"
     assert "looks good" in laptop.ok("send", "reviewer@desk", "please review", "--wait").text
     assert load_fleet(laptop.paths).grants("first") == {"send", "reply"}
 
@@ -157,6 +157,25 @@ def test_listed_host_id_admits_only_its_own_key(desk, laptop):
     assert desk.cli("invite", "friend", "--user", "friend").code == USAGE
 
 
+def test_join_and_send_name_a_clock_that_is_behind(desk, laptop):
+    laptop.env[OFFSET_VARIABLE] = "-180000"
+    assert "clock" in laptop.ok("join", invite(desk, "behind")).err
+    sent = laptop.cli("send", "reviewer@desk", "hello")
+    assert (sent.code, "clock" in sent.err) == (FAILED, True)
+
+
+def test_invite_refuses_an_address_at_which_the_managed_broker_cannot_work(desk, laptop):
+    line = invite(desk, "addressed")
+    (uri,) = read_invitation(line).uris
+    unlisted = desk.cli("invite", "addressed", "--broker", uri.replace("127.0.0.1", "127.0.0.2"))
+    assert (unlisted.code, unlisted.err.count("--advertise")) == (FAILED, 2)
+    for wrong in (uri.replace("amqps", "amqp"), uri.replace("/fleet", "/other")):
+        assert desk.cli("invite", "addressed", "--broker", wrong).code == FAILED
+    short = laptop.cli("join", changed(line, uris=(uri.replace("127.0.0.1", "127.1"),)))  # not in the certificate
+    assert (short.code, "--advertise" in short.err, "clock" in short.err) == (FAILED, True, False)
+    laptop.ok("join", invite(desk, "addressed", "--broker", uri.replace("127.0.0.1", "LOCALHOST")))
+
+
 def test_external_broker_uses_an_existing_login(broker, laptop):
     with Fleet(broker, "alpha", later=("laptop", "beta")) as fleet:
         alpha, (user, password) = fleet["alpha"], fleet.logins["laptop"]
@@ -164,6 +183,9 @@ def test_external_broker_uses_an_existing_login(broker, laptop):
         write_private(file, password.encode(), replace=True)
         write_private(wrong, b"wrong", replace=True)
         assert alpha.cli("invite", "laptop").code == USAGE
+        write_private(latin := fleet.folder / "latin", "größe".encode("cp1252"), replace=True)
+        unreadable = alpha.cli("invite", "laptop", "--user", user, "--password-file", str(latin))
+        assert (unreadable.code, str(latin) in unreadable.err) == (FAILED, True)
 
         replaced = invite(alpha, "laptop", "--user", user, "--password-file", str(file))
         line = invite(alpha, "laptop", "--user", user)

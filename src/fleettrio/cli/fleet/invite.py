@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 import msgspec
 
-from fleettrio._util.usertext import decode_text
+from fleettrio._util.usertext import decode_lenient
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.grants import describe_own, own_hosts, own_option, parse_grants
@@ -23,9 +23,10 @@ from fleettrio.cli.fleet.join import read_password_file
 from fleettrio.config.addresses import is_loopback
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
-from fleettrio.config.uris import AMBIGUITY, ENCODING_FIX, parse_uri
+from fleettrio.config.uris import AMBIGUITY, ENCODING_FIX, BrokerUri, parse_uri
 from fleettrio.core.model.topology import Permissions
 from fleettrio.deploy.broker.admin import find_broker, password_hash
+from fleettrio.deploy.broker.settings import VHOST, Settings, advertised_name, files_of
 from fleettrio.errors import BrokerUnavailable, ConfigError
 from fleettrio.identity.invitations import issue
 from fleettrio.identity.keys import read_host_key
@@ -97,6 +98,8 @@ def invite(
     password = read_password_file(password_file) if password_file else addresses[0].password if uri else ""
     if managed and (user or password):
         raise click.UsageError("the managed broker creates the host's login; omit the user and password")
+    if uri and (settings := files_of(config.paths).read_settings()):
+        _check_managed_address(settings, addresses[0])
     if not managed and not user:
         raise click.UsageError(
             f"with an external broker, create a login for {host_id} (`fleettrio broker permissions {host_id}`) "
@@ -146,6 +149,21 @@ def _fleet_to_join(config: Config, host: HostId) -> Fleet:
     return fleet
 
 
+def _check_managed_address(settings: Settings, address: BrokerUri) -> None:
+    """Refuse an address at which no host could use the managed broker. Its port may be a forwarded one."""
+    try:
+        name = advertised_name(address.host)
+    except ValueError as error:
+        raise ConfigError([f"--broker: {address.host} {error}"]) from None
+    if not address.secure or address.vhost != VHOST:
+        problem = f"--broker: the managed broker needs amqps:// and the virtual host {VHOST}"
+        raise ConfigError([problem], hint=f"use --broker {settings.uri(name)}")
+    if name not in settings.certificate_names:
+        problem = f"--broker: the broker's certificate lists {', '.join(settings.certificate_names)}, but not {name}"
+        options = " ".join(f"--advertise {each}" for each in (*settings.advertise, name))
+        raise ConfigError([problem], hint=f"run `fleettrio up --with-broker {options}`, then invite the host again")
+
+
 def _require_daemon(*, has_new_grants: bool) -> str:
     """Check that the daemon can admit the new host as invited, and return this host's id."""
     with connect() as client:
@@ -161,8 +179,12 @@ def _require_daemon(*, has_new_grants: bool) -> str:
 
 def _certificates(ca_file: str) -> tuple[bytes, ...]:
     """Return the certificates in a PEM file, and nothing else that it may contain, such as a private key."""
-    text = decode_text(Path(ca_file).read_bytes()) if ca_file else ""
-    return tuple(map(ssl.PEM_cert_to_DER_cert, _CERTIFICATE.findall(text)))
+    text = decode_lenient(Path(ca_file).read_bytes()) if ca_file else ""
+    try:
+        return tuple(map(ssl.PEM_cert_to_DER_cert, _CERTIFICATE.findall(text)))
+    except ValueError:
+        hint = f"copy the certificate of the broker's CA, in PEM format, to {ca_file}"
+        raise ConfigError([f"broker.ca_file: {ca_file} has a damaged certificate"], hint=hint) from None
 
 
 def _temporary_permissions(host: str) -> Permissions:

@@ -18,17 +18,18 @@ import msgspec
 
 from fleettrio._util.files import locked
 from fleettrio._util.observe import failpoint
-from fleettrio._util.usertext import decode_text
+from fleettrio._util.usertext import UnreadableText, decode_lenient, decode_text
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.daemon import restart_daemon, stop_daemon
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import echo, print_json
+from fleettrio.cli.common.output import echo, print_json, warn
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.editing import edit_toml, subtable
 from fleettrio.config.settings import Config, load_config
 from fleettrio.deploy.broker.admin import password_hash
+from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.joining import JoinProgress, begin_join, install_identity, read_progress, save_progress
 from fleettrio.identity.keys import HostKeyFile, public_key, read_host_key
@@ -36,6 +37,7 @@ from fleettrio.identity.private_files import make_private_folder, read_secret, w
 from fleettrio.schema import Empty, Status
 from fleettrio.wire.enrolment import JoinRequest
 from fleettrio.wire.invitation import MAX_PASTE, Invitation, JoinRefused, read_invitation
+from fleettrio.wire.signing import SKEW_FIX, skew_problem
 
 __all__ = ("join", "read_password_file")
 
@@ -84,11 +86,19 @@ def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int
 
 
 def _wait_for_agents() -> None:
-    """Wait briefly until the other hosts' agents are known, so that the next command can address them."""
+    """Wait briefly until the other hosts' agents are known, so that the next command can address them.
+
+    Warn if a difference between the clocks prevents that.
+    """
     deadline = time.monotonic() + _ROSTER_WAIT_S
     with connect() as client:
         while time.monotonic() < deadline:
             status: Status = client.call("status", Empty())
+            if problem := next(
+                filter(None, (skew_problem(each.host, each.offset_ms) for each in status.fleet.hosts)), ""
+            ):
+                warn(f"{problem}; {SKEW_FIX}")
+                return
             online = [host for host in status.fleet.hosts if host.status == "up" and not host.is_self]
             if online and all(host.agents for host in online):
                 return
@@ -98,7 +108,7 @@ def _wait_for_agents() -> None:
 def _read_from_stdin() -> Invitation:
     """Read all input, or at a terminal until the invitation is complete or an empty line follows it."""
     if not sys.stdin.isatty():
-        return read_invitation(decode_text(sys.stdin.buffer.read(MAX_PASTE)))
+        return read_invitation(decode_lenient(sys.stdin.buffer.read(MAX_PASTE)))
     with contextlib.suppress(ImportError):
         importlib.import_module("readline")  # without it, macOS limits a typed line to 1,024 characters
     click.echo("Paste the invitation, then press Enter:", err=True)
@@ -161,7 +171,10 @@ def _external_password(invitation: Invitation, password_file: str | None) -> str
 
 
 def read_password_file(file: str) -> str:
-    return decode_text(read_secret(Path(file).absolute())).rstrip("\r\n")
+    try:
+        return decode_text(read_secret(Path(file).absolute())).rstrip("\r\n")
+    except UnreadableText as error:
+        raise ConfigError([f"{file}: {error}"]) from None
 
 
 def _enrol(

@@ -30,6 +30,7 @@ from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
 from fleettrio.wire.bodies import PauseEntry
 from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.signing import SKEW_FIX, skew_problem
 
 __all__ = (
     "BRIDGED",
@@ -361,6 +362,13 @@ class Roster:
             return UnknownRecipient(
                 text, "`fleettrio list` shows the other agents", "fleet_list shows the other agents"
             )
+        for peer in self.peers.values():  # its announcements are refused, so it may have such an agent
+            is_candidate = host in ("", peer.host) and peer.host not in self.revoked_hosts
+            if is_candidate and (problem := skew_problem(peer.host, peer.offset_ms)):
+                if host:
+                    return UnknownRecipient(f"cannot resolve {address}: {problem}", SKEW_FIX)
+                unknown = self._unknown(address, name, host)
+                return msgspec.structs.replace(unknown, message=f"{unknown.message}; {problem}")
         if host in self.unseen_hosts():
             return self._not_seen_yet(address, host)
         return self._unknown(address, name, host)

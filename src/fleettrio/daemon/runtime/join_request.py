@@ -7,8 +7,10 @@ from collections.abc import Callable
 import trio
 
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.config.uris import parse_uri
 from fleettrio.core.model.topology import CONTROL
 from fleettrio.daemon.broker.amqp import open_adapter, open_session
+from fleettrio.daemon.broker.login import tls_fix
 from fleettrio.daemon.broker.port import (
     CONTENT_TYPE,
     BrokerSession,
@@ -70,11 +72,8 @@ def _explain(error: BaseException, invitation: Invitation, is_sent: bool) -> Bas
         why = str(error) or f"waited {ANSWER_LIMIT_S} s"
         return JoinRefused("no-answer", f"the fleet's owner did not answer: {why}", _RUN_AGAIN)
     if isinstance(error, CertificateRejected):
-        return JoinRefused(
-            "certificate",
-            f"the broker's certificate does not match the invitation: {error}",
-            "check this machine's clock, and that this address leads to the fleet's broker; no secret was sent to it",
-        )
+        hint = f"{_certificate_fix(error.verify_code, invitation)}; no secret was sent"
+        return JoinRefused("certificate", f"the broker's certificate does not match the invitation: {error}", hint)
     if is_login_refused(error) and not invitation.user:
         return JoinRefused(
             "used",
@@ -86,3 +85,17 @@ def _explain(error: BaseException, invitation: Invitation, is_sent: bool) -> Bas
         return JoinRefused("refused-login", str(error), hint)
     check = f"check that the owner's host is up and that a firewall does not block the port, then {_RUN_AGAIN}"
     return JoinRefused("broker-unreachable", f"cannot reach the fleet's broker: {error}", hint or check)
+
+
+def _certificate_fix(verify_code: int, invitation: Invitation) -> str:
+    """Return the remedy for one of OpenSSL's `X509_V_ERR_*` codes. This host has no broker settings to correct yet."""
+    match verify_code:
+        case 62 | 64 if invitation.user:
+            return "ask for an invitation with `--broker URI` and a name that the broker's certificate lists"
+        case 62 | 64:
+            name = parse_uri(invitation.uris[0]).host
+            return f"on the owner's host, add `--advertise {name}` to `fleettrio up --with-broker`, then join again"
+        case 2 | 7 | 18 | 19 | 20 | 21:
+            owner = ", and that `ca_file` on the owner's host has its CA" if invitation.user else ""
+            return f"check that this address leads to the fleet's broker{owner}"
+    return tls_fix(verify_code)

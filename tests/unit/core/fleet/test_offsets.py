@@ -33,3 +33,15 @@ def test_late_response_to_a_probe_proves_no_skew():
         world.clock.advance(8)
         world.route(sender, *sender.pop_publishes())
     assert beta.peers["alpha"].offset_ms == 0
+
+
+@pytest.mark.parametrize("address", ["unseen", "unseen@alpha"])
+@pytest.mark.parametrize("skew_s", [180, -180, 10])
+def test_an_unresolved_address_names_a_clock_that_is_too_far_off(skew_s, address):
+    world, alpha, beta = pair()
+    alpha.clock = copy.copy(world.clock)
+    alpha.clock.shift_wall(skew_s)
+    alpha.run(ev.HeartbeatDue())
+    world.settle()
+    assert ("clock" in beta.gateway.roster.resolve(address).message) is (skew_s != 10)
+    assert "clock" not in beta.gateway.roster.resolve("unseen@beta").message
