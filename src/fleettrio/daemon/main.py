@@ -44,6 +44,7 @@ from fleettrio.core.state import clock_guard
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
 from fleettrio.daemon.api.activity.traffic import TrafficLog
 from fleettrio.daemon.api.admin.enrolment import Enrolment
+from fleettrio.daemon.api.admin.environment_checks import environment_problems
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.app import run_local_socket
@@ -123,6 +124,8 @@ def main(env: Mapping[str, str] | None = None) -> int:
             default_file=config.paths.log_file,
         )
         os.chdir("/")  # the directory it was started in may be deleted or unmounted
+        for check in environment_problems(config, environment):
+            log.warning(check.name, reason=check.reason, problem=check.detail, hint=check.fix)
         trio.run(run_daemon, config, environment)
     except FleetTrioError as error:
         print(f"error: {error}", file=sys.stderr)

@@ -1,9 +1,13 @@
 """No agent or command inherits an earlier caller's variables, PATH or directory."""
 
+import re
+import shlex
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.user_terminal import Workstation
 
@@ -48,6 +52,66 @@ def test_up_passes_on_its_variables_only_on_request(station, flags):
     assert station.host.cli("up", *flags, env={"API_KEY": "of-up"}).code == 0
     station.host.ok("notify", "--test")
     assert ("of-up" in (station.host.paths.config_dir / "notify.env").read_text()) is bool(flags)
+
+
+def configure_tool(station):
+    """Define a profile whose program is only on the PATH of the station's terminals."""
+    station.program("tool", "#!/bin/sh\nenv >tool.env; echo up; cat\n")
+    profile = f'name = "p"\ncommand = ["tool"]\ncwd = "{station.work}"\nready = "pattern"\npattern = "up"'
+    station.host.configure(more=f"[[profile]]\n{profile}")
+
+
+def failing_reasons(host):
+    return {check["reason"] for check in host.cli("doctor", "--json").json()["checks"] if not check["ok"]}
+
+
+@pytest.mark.parametrize("start", [("up",), ("restart",), ("opencode", "-d")])
+def test_a_program_that_is_only_on_the_terminals_path_is_spawned(station, start):
+    configure_tool(station)
+    assert station.host.cli(*start, env={"API_KEY": "caller-only"}).code == 0
+    station.host.ok("spawn", "p")
+    assert not re.search("caller-only|AUTOSTART", (station.work / "tool.env").read_text())
+
+
+def test_a_missing_program_is_reported_with_the_path_and_found_after_a_restart(station):
+    host = station.host
+    configure_tool(station)
+    assert "/searched" in host.cli("up", env={"PATH": "/searched:/usr/bin:/bin"}).err
+    assert "no-program" in failing_reasons(host)
+    done = host.cli("spawn", "p")
+    assert (done.code, "doctor" in done.err) == (3, True)
+    assert not host.ok("restart").err
+    host.ok("spawn", "p")
+
+
+@pytest.mark.parametrize("as_service", [False, True])
+def test_an_unreadable_login_shell_is_reported_by_up_doctor_and_the_log(station, as_service):
+    host, profile = station.host, station.home / ".profile"
+    configure_tool(station)
+    profile.write_text("exit 1\n")
+    if as_service:
+        command = [*COMMAND, "up", "--foreground", "--login-env"]
+        with host.paths.log_file.open("ab") as log:
+            service = subprocess.Popen(command, env=host.env, stderr=log)
+        wait_until("the daemon is up", lambda: host.cli("status").code == 0)
+    assert "login shell" in host.ok("up").err
+    assert "login-shell" in failing_reasons(host)
+    assert "login-shell" in host.paths.log_file.read_text()
+    host.ok("spawn", "p")
+    assert "LOGIN_PROBLEM" not in (station.work / "tool.env").read_text()
+    profile.write_text('[ -n "$FLEETTRIO_READING_SHELL" ] || exit 1\n')
+    assert not host.ok("restart").err
+    assert "login-shell" not in failing_reasons(host)
+    assert not as_service or service.wait() == 0
+
+
+def test_up_in_a_start_up_file_does_not_start_itself_again(station):
+    runs, host = station.folder / "runs", station.host
+    variables = f"FLEETTRIO_HOME={host.paths.config_dir} PYTHONPATH={host.env['PYTHONPATH']}"
+    up = f"[ $(wc -l <{runs}) -gt 2 ] || {variables} {shlex.join(COMMAND)} up"
+    (station.home / ".profile").write_text(f"echo >>{runs}\n{up}\n")
+    host.ok("up")
+    assert runs.read_text() == "\n"
 
 
 @pytest.mark.parametrize("flags", [(), ("--stream",)])

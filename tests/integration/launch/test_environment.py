@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio._util.environment import decode_environment, encode_environment, login_environment
+from fleettrio._util.environment import decode_environment, encode_environment
 from fleettrio.cli.admin.lifecycle import daemon_environment
 from fleettrio.core.model.rows import Entity
 from fleettrio.panes.tmux import TmuxError
@@ -47,19 +47,6 @@ async def test_large_and_unusual_arguments_and_variables_arrive_exactly(host):
     process = await start(host, "a", env, *arguments)
     assert os.fsdecode((process / "cmdline").read_bytes()).split("\0")[3:-1] == arguments
     assert env.items() <= decode_environment((process / "environ").read_bytes()).items()
-
-
-@pytest.mark.parametrize(
-    ("ending", "expected"), [("echo hello", "yes"), ("case $- in *i*) exit 1;; esac", "yes"), ("exit 1", None)]
-)
-def test_the_login_environment_comes_from_the_shell_profile(tmp_path, ending, expected):
-    (tmp_path / ".profile").write_text(f"export FROM_PROFILE=yes FLEETTRIO_HOME=/other\n{ending}\n")
-    caller = {"HOME": str(tmp_path), "SHELL": "/bin/sh", "FLEETTRIO_HOME": "/h", "FLEETTRIO_TOKEN": "caller-only"}
-    caller |= {"API_KEY": "caller-only", "PATH": f"/caller-only:{os.environ['PATH']}"}
-    env = daemon_environment(login_environment(caller))
-    assert (env.get("FROM_PROFILE"), env["FLEETTRIO_HOME"]) == (expected, "/h")
-    assert "caller-only" not in str(env)
-    assert shutil.which("tmux", path=env["PATH"])
 
 
 async def test_a_pane_never_starts_in_a_substitute_directory(host):

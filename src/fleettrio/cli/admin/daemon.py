@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import click
 
-from fleettrio._util.environment import login_environment
+from fleettrio._util.login_shell import is_login_probe, login_environment
 from fleettrio.cli.admin.lifecycle import (
     POLL_S,
     START_TIMEOUT_S,
@@ -20,14 +20,14 @@ from fleettrio.cli.admin.lifecycle import (
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.fleet_view import format_broker
 from fleettrio.cli.common.operator import require_operator
-from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, warn_ignored
+from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, warn, warn_ignored
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import Paths, make_run_dir, resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
-from fleettrio.schema import KEPT_OFF, Empty, Status
+from fleettrio.schema import KEPT_OFF, DoctorReport, Empty, Status
 
 __all__ = ("demo", "down", "restart", "restart_daemon", "start_host", "stop_daemon", "up")
 
@@ -82,6 +82,8 @@ def up(
         raise click.UsageError("--host, --advertise and --port require --with-broker")
     if with_broker and foreground:
         raise click.UsageError("--with-broker cannot be combined with --foreground; use `fleettrio broker run`")
+    if is_login_probe(os.environ):
+        return 0  # in a start-up file, this command would start itself without end
     paths = _prepare_home()
     if with_broker:
         return _up_with_broker(paths, advertise or None, port, host_id, keep_env=keep_env)
@@ -148,12 +150,24 @@ def _start_and_report(paths: Paths, *, wait_ready: bool, keep_env: bool) -> int:
         status: Status = client.call("status", Empty())
         if status.out_of_date:
             note(f"{status.out_of_date}: run `fleettrio restart`")
+        _warn_about_environment(client)
         if wait_ready:
             with ProgressLine() as line:
                 return _wait_ready(client, line)
         if status.broker == KEPT_OFF:
             note(f"broker: {format_broker(status)}; run `fleettrio doctor` for details")
         return 0
+
+
+def _warn_about_environment(client: Client) -> None:
+    try:
+        report: DoctorReport = client.call("doctor", Empty())
+    except FleetTrioError:
+        return  # as with a damaged store, which `status` and `doctor` report
+    for check in report.checks:
+        if check.reason in ("login-shell", "no-program"):
+            warn(f"{check.name}: {check.detail}")
+            note(f"hint: {check.fix}")
 
 
 def _wait_ready(client: Client, line: ProgressLine) -> int:

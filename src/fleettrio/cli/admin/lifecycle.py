@@ -10,15 +10,18 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 
-from fleettrio._util.environment import inheritable, login_environment
+from fleettrio._util.environment import LOGIN_PROBLEM, inheritable
 from fleettrio._util.locks import lock_holder, lock_path, try_lock
 from fleettrio._util.logfile import log_tail
+from fleettrio._util.login_shell import LOGIN_LIMIT_S, login_environment
 from fleettrio._util.processes import has_open, wait_for_exit
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import ProgressLine, note, warn, warn_ignored
 from fleettrio.client.connection import Client, ConnectionLost
 from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.config.programs import configured_programs
+from fleettrio.config.settings import load_config
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.deploy.services.catalogue import describe_service, log_file, platform_manager
@@ -46,7 +49,7 @@ _SERVICE_POLL_S = 0.25
 
 def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
     """Return the daemon's environment, without the identity of the caller that starts it."""
-    return inheritable(env) | {name: env[name] for name in ("FLEETTRIO_FAILPOINT",) if name in env}
+    return inheritable(env) | {name: env[name] for name in ("FLEETTRIO_FAILPOINT", LOGIN_PROBLEM) if name in env}
 
 
 def _service_manager(paths: Paths, *, warns: bool = False) -> Manager | None:
@@ -67,12 +70,12 @@ def start_daemon(paths: Paths, *, keep_env: bool = False) -> Client:
     manager = _service_manager(paths, warns=True)
     if manager and keep_env:
         warn_ignored("--keep-env", "because the daemon runs as a service")
-    env = os.environ if manager or keep_env else login_environment(os.environ)
+    env = os.environ if manager or keep_env else _login_environment()
     # The lock serialises concurrent `up` commands, which would otherwise start two competing daemons.
     lock_fd = os.open(paths.state_dir, os.O_RDONLY | os.O_CLOEXEC)
     try:
         with ProgressLine() as line:
-            deadline = time.monotonic() + START_TIMEOUT_S
+            deadline = time.monotonic() + START_TIMEOUT_S + LOGIN_LIMIT_S
             while not try_lock(lock_fd) and time.monotonic() < deadline:
                 line.show("waiting for another command to start the daemon")
                 time.sleep(POLL_S)
@@ -81,13 +84,23 @@ def start_daemon(paths: Paths, *, keep_env: bool = False) -> Client:
         os.close(lock_fd)
 
 
+def _login_environment() -> dict[str, str]:
+    config = load_config(os.environ)
+    programs = [program for _, program, _ in configured_programs(config)]
+    programs += (profile.command[0] for profile in config.profiles if profile.sandbox)
+    with ProgressLine() as line:
+        line.show("reading your login shell's environment")
+        return login_environment(os.environ, programs)
+
+
 def _launch(paths: Paths, manager: Manager | None, env: Mapping[str, str]) -> Client:
     log = paths.log_file
     with open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600), "ab") as output:
         offset = output.tell()
         if manager:
             manager.start("daemon")
-            return _await_daemon(log, offset, lambda: "" if manager.state("daemon").pid else "as a service")
+            limit_s = START_TIMEOUT_S + LOGIN_LIMIT_S  # the service reads the login shell first
+            return _await_daemon(log, offset, lambda: "" if manager.state("daemon").pid else "as a service", limit_s)
         # -P prevents imports from the current directory.
         daemon = subprocess.Popen(
             [sys.executable, "-P", "-m", "fleettrio", "up", "--foreground"],
@@ -100,11 +113,13 @@ def _launch(paths: Paths, manager: Manager | None, env: Mapping[str, str]) -> Cl
     return _await_daemon(log, offset, lambda: "" if daemon.poll() is None else f"with code {daemon.returncode}")
 
 
-def _await_daemon(log: pathlib.Path, offset: int, exit_detail: Callable[[], str]) -> Client:
+def _await_daemon(
+    log: pathlib.Path, offset: int, exit_detail: Callable[[], str], limit_s: float = START_TIMEOUT_S
+) -> Client:
     """Connect to a starting daemon. `exit_detail` returns an empty string for as long as its process runs."""
     started = time.monotonic()
     with ProgressLine() as line:
-        while (waited := time.monotonic() - started) < START_TIMEOUT_S:
+        while (waited := time.monotonic() - started) < limit_s:
             if client := try_connect():
                 return client
             if detail := exit_detail():
@@ -116,7 +131,7 @@ def _await_daemon(log: pathlib.Path, offset: int, exit_detail: Callable[[], str]
                 )
             line.show(f"starting ({waited:.0f} s)")
             time.sleep(POLL_S)
-    raise FleetTrioError(f"the daemon did not respond within {START_TIMEOUT_S:.0f} s", hint="fleettrio logs")
+    raise FleetTrioError(f"the daemon did not respond within {limit_s:.0f} s", hint="fleettrio logs")
 
 
 def stop_daemon() -> str:

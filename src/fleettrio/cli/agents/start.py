@@ -15,6 +15,7 @@ from collections.abc import Sequence
 
 import click
 
+from fleettrio._util.environment import AUTOSTART
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect, try_connect
 from fleettrio.cli.common.current_pane import current_pane
 from fleettrio.cli.common.ignored import given_options
@@ -116,7 +117,8 @@ def ensure_daemon() -> Client:
     if client is not None:
         return client
     # Use an intermediate process, so that the harness that replaces this one is not the daemon's parent.
-    done = subprocess.run([sys.executable, "-P", "-m", "fleettrio", "up"], stdout=subprocess.DEVNULL, check=False)
+    command = [sys.executable, "-P", "-m", "fleettrio", "up"]
+    done = subprocess.run(command, env={**os.environ, AUTOSTART: "1"}, stdout=subprocess.DEVNULL, check=False)
     if done.returncode not in (0, NO_BROKER):  # the daemon runs even if the managed broker fails
         raise FleetTrioError(
             "the daemon could not be started", hint="run `fleettrio up` or `fleettrio doctor` for details"

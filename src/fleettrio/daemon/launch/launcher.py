@@ -15,7 +15,6 @@ from __future__ import annotations
 import hashlib
 import os
 import shlex
-import shutil
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -38,6 +37,7 @@ from fleettrio.integrations.harnesses import find_integration
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
+from fleettrio.transports.process import find_program
 
 __all__ = ("LaunchSpec", "Launched", "Launcher", "attach_command", "resolve_cwd", "server_name")
 
@@ -337,9 +337,9 @@ def _first_argument(profile: Profile) -> int:
 def _check_program(profile: Profile, folder: Path, env: Mapping[str, str]) -> None:
     """Fail early if the program is missing, because in tmux it would exit without any error message."""
     program = profile.argv[0]
-    found = os.access(folder / program, os.X_OK) if "/" in program else shutil.which(program, path=env.get("PATH"))
-    if not found:
-        raise LaunchError("command", f"the program {program} was not found or is not executable")
+    if not find_program(program, str(folder), env.get("PATH")):
+        advice = "" if "/" in program else "; run `fleettrio doctor` on that host"
+        raise LaunchError("command", f"the program {program} was not found or is not executable{advice}")
 
 
 def _command_line(profile: Profile, argv: Sequence[str]) -> str:

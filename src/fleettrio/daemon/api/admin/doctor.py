@@ -6,6 +6,7 @@ hooks are running and which agents could read this host's key.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 
 import msgspec
@@ -19,6 +20,7 @@ from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.daemon.api.admin.bridge import bridge_checks
 from fleettrio.daemon.api.admin.encryption_checks import encryption_checks
+from fleettrio.daemon.api.admin.environment_checks import environment_problems
 from fleettrio.daemon.api.admin.fleet_checks import fleet_file_problems
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.link_checks import QUEUE_FIXES, link_problem
@@ -366,10 +368,11 @@ class Diagnostics:
 
 
 def agent_checks(gateway: Gateway, config: Config, seen: Mapping[str, WallMs], now: WallMs) -> list[Check]:
-    """Report on hooks and sandboxing. `seen` maps each harness to its latest hook call since the daemon started."""
+    """Report on hooks, environment and sandboxing. `seen` maps each harness to its latest hook call to this daemon."""
     local = [agent for agent in gateway.roster.entities.values() if agent.harness and agent.status != "away"]
     hooked = HARNESSES.keys() & {agent.harness for agent in local}
     checks = [_hooks(harness, seen.get(harness), now) for harness in sorted(hooked)]
+    checks += environment_problems(config, os.environ)
     unsandboxed = [agent for agent in local if not _is_sandboxed(agent, gateway, config)]
     return [*checks, _sandbox(unsandboxed)] if local else checks
 
