@@ -351,10 +351,11 @@ class Gateway:
 
     # --- publishes and sessions
 
-    def _session_opened(self, _: ev.SessionOpened, now: Now) -> list[Action]:
+    def _session_opened(self, event: ev.SessionOpened, now: Now) -> list[Action]:
         if self.components.epochs.clone_error:
             return self.components.presence.disconnect_if_cloned()
         self.link.opened(now)
+        self.outbox.broker_created_at = WallMs(event.broker_created_at)
         self.components.backlog.session_opened()
         self.inbox_state.clear()
         inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]

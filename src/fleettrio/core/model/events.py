@@ -91,6 +91,8 @@ class SessionOpened(Event, frozen=True):
     """The control and roster queues are being consumed. Inboxes are opened afterwards, one by one."""
 
     epoch: int
+    broker_created_at: int = 0
+    """When the broker's database was created, in wall-clock milliseconds, or 0 if it does not say."""
 
 
 CloseCause = Literal[

@@ -44,6 +44,7 @@ FAILED: Mapping[str, str] = {
     "bridge-unavailable": "the bridge's spool could not be written; run `fleettrio doctor`, then resend with {retry}",
     "bridge-untrusted": "the message was not sent",
     "broker-blocked": "the broker has a memory or disk alarm; once it clears, resend with {retry}",
+    "broker-rebuilt": "the broker was rebuilt without its messages before {host} got this one; resend with {retry}",
     "broker-unreachable": "the broker was unreachable, so the message never left this host; resend with {retry}, or "
     "send with {queue} to wait for the broker",
     "busy": "too many messages were queued for the broker; resend with {retry}",
