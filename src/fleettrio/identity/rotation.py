@@ -22,7 +22,7 @@ from fleettrio.wire.kinds import Kind, longest_lifetime_ms
 from fleettrio.wire.rotation import RotationRequest, apply_request, sign_request
 from fleettrio.wire.signing import SKEW_MS
 
-__all__ = ("OVERLAP_MS", "accept_request", "next_key", "pending_request", "switch_key")
+__all__ = ("OVERLAP_MS", "accept_request", "is_replaced", "next_key", "pending_request", "reissue_key", "switch_key")
 
 OVERLAP_MS = max(map(longest_lifetime_ms, Kind)) + SKEW_MS
 """The old key's validity after the switch. By then every message that it signed has expired."""
@@ -31,6 +31,30 @@ OVERLAP_MS = max(map(longest_lifetime_ms, Kind)) + SKEW_MS
 def next_key(key: HostKeyFile) -> HostKeyFile:
     """Create the generation after `key`."""
     return msgspec.structs.replace(key, gen=key.gen + 1, seed=secrets.token_bytes(32).hex())
+
+
+def is_replaced(key: HostKeyFile, rotation: Rotation, fleet: Fleet) -> bool:
+    """Return whether this host lacks its newest key in `fleet`, as after a restore from before a rotation."""
+    if not fleet.trusts(key.host):
+        return False
+    newest = max(fleet.hosts[HostId(key.host)].keys, key=lambda listed: listed.gen)
+    return newest.gen >= key.gen and newest not in map(public_key, filter(None, (key, rotation.next)))
+
+
+def reissue_key(paths: Paths, key: HostKeyFile, rotation: Rotation, now: WallMs) -> None:
+    """Start a forced rotation of the owner's host, whose key `is_replaced`, and revoke the keys that it has lost.
+
+    The owner key takes the place of the lost key's endorsement. May raise `ConfigError`.
+    """
+    with revising(paths, now) as (fleet, sign):
+        entry = fleet.hosts[HostId(key.host)]
+        fresh = next_key(msgspec.structs.replace(key, gen=max(listed.gen for listed in entry.keys)))
+        old = rotation.old if public_key(key) in entry.keys else ()
+        write_rotation(paths, Rotation(next=fresh, old=old, force=True, retire=rotation.retire))
+        held = {public_key(each) for each in (key, *(one.key for one in old))}
+        lost = {(listed.host, listed.gen) for listed in entry.keys if listed not in held}
+        hosts = {**fleet.hosts, entry.host: msgspec.structs.replace(entry, keys=(*entry.keys, public_key(fresh)))}
+        sign(msgspec.structs.replace(fleet, hosts=hosts, revoked=fleet.revoked | lost))
 
 
 def pending_request(key: HostKeyFile, rotation: Rotation, fleet: Fleet, now: WallMs) -> bytes:

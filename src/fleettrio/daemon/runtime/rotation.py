@@ -20,7 +20,7 @@ from fleettrio.daemon.runtime.tasks.owner_requests import serve_requests
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import Identity
 from fleettrio.identity.keys import HostKeyFile, Rotation, public_key, read_host_key, read_rotation, write_rotation
-from fleettrio.identity.rotation import accept_request, next_key, pending_request, switch_key
+from fleettrio.identity.rotation import accept_request, is_replaced, next_key, pending_request, reissue_key, switch_key
 from fleettrio.ids import FleetId
 from fleettrio.schema.rotation import Rotate, RotationStatus
 from fleettrio.wire.fleet import Fleet
@@ -92,6 +92,10 @@ class KeyRotator:
         """Record the operator's request, and advance the rotation as far as possible. May raise `ConfigError`."""
         async with self._lock:
             key, before = self._read()
+            if params.start and self._is_owner() and is_replaced(key, before, self._executor.gateway.fleet):
+                await trio.to_thread.run_sync(reissue_key, self._paths, key, before, self._executor.clock.now().wall)
+                await self._reload()
+                key, before = self._read()
             rotation = before
             if params.start and rotation.next is None and not (params.retire and rotation.old):
                 if self._identity.is_solo:

@@ -1,11 +1,16 @@
-"""Diagnose fleet files that conflict, as they do after the owner's host was restored from a backup."""
+"""Diagnose what a restore from an older backup can cause: conflicting fleet files and a replaced key."""
 
 from __future__ import annotations
 
+from fleettrio.config.paths import Paths
 from fleettrio.core.gateway import Gateway
+from fleettrio.errors import ConfigError
+from fleettrio.identity.keys import read_host_key, read_rotation
+from fleettrio.identity.rotation import is_replaced
 from fleettrio.schema import Check
+from fleettrio.wire.fleet import Fleet
 
-__all__ = ("fleet_file_problems",)
+__all__ = ("fleet_file_problems", "replaced_key_problems")
 
 _NAME, _REASON = "fleet file", "fleet-file-conflict"
 _TO_OWNER = "`fleettrio host export > fleet.cbor` on {}, then `fleettrio host import fleet.cbor` on the owner's host"
@@ -31,3 +36,18 @@ def fleet_file_problems(gateway: Gateway, *, is_owner: bool) -> list[Check]:
         fix = f"wait until {host} and the owner are both online, or run " + _TO_OWNER.format(host)
         problems.append(Check(f"{_NAME} {host}", False, detail, fix, _REASON))
     return problems
+
+
+def replaced_key_problems(paths: Paths, fleet: Fleet) -> list[Check]:
+    """Report a host that lacks its newest key."""
+    try:
+        key = read_host_key(paths)
+        if key is None or not is_replaced(key, read_rotation(paths, key), fleet):
+            return []
+    except ConfigError as error:
+        return [Check("own key", False, str(error), error.hint)]
+    detail = f"the fleet has replaced this host's key (generation {key.gen}), so it cannot decrypt new messages"
+    remedy = f"run `fleettrio invite {key.host} --replace` on the owner's host and join again"
+    if paths.owner_key_file.exists():
+        remedy = "run: fleettrio host rotate"
+    return [Check("own key", False, detail, f"restore a newer backup, or {remedy}", "key-replaced")]
