@@ -11,14 +11,20 @@ import click
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.operator import require_operator
-from fleettrio.cli.common.output import echo
+from fleettrio.cli.common.output import echo, warn
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.daemon.store import backup as backups
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.integrity import check_store
 from fleettrio.daemon.store.repair import repair
 from fleettrio.daemon.store.snapshot import pending_work
+from fleettrio.deploy.backup.contents import decode_contents
+from fleettrio.deploy.backup.restoring import Restorer
+from fleettrio.deploy.backup.saving import Collector
+from fleettrio.deploy.broker.admin import find_broker
+from fleettrio.deploy.broker.settings import files_of
 from fleettrio.errors import FleetTrioError, StoreError
+from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import HostKeyFile, read_host_key
 
 __all__ = ("backup", "fix_store", "restore")
@@ -29,43 +35,101 @@ _IN_DOUBT = "older messages to agents may have been delivered already, so they e
 @click.command(epilog="\b\nExample:\n  fleettrio backup ~/backups/fleettrio-$(date +%F).db")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=pathlib.Path))
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
-def backup(file: pathlib.Path, force: bool) -> int:
-    """Copy this host's store to FILE.
+@click.option(
+    "--store-only", is_flag=True, help="Leave out the keys and settings. Such a file cannot rebuild the host."
+)
+def backup(file: pathlib.Path, force: bool, store_only: bool) -> int:
+    """Save this host's keys, settings and store to FILE.
 
-    The daemon can keep running. The copy is verified, and holds the agents, messages and claims, but not the keys,
-    settings or attached files.
+    The daemon can keep running. `fleettrio restore` rebuilds the host from FILE on any machine, including its managed
+    broker. Attached files are left out. FILE is not encrypted, and whoever can read it can act as this host, so keep it
+    private.
     """
     paths, key = _this_host()
     target = file.resolve()
     if not paths.store.exists():
         raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
-    if target.parent == paths.store.parent.resolve() and target.name.startswith(paths.store.name):
-        raise FleetTrioError(f"{file} is reserved for the store's own files", hint="choose another folder or name")
+    collected = None if store_only else Collector(paths)
+    if _is_reserved(paths, target) or (collected and target in collected.sources):
+        raise FleetTrioError(f"{file} is reserved for this host's own files", hint="choose another folder or name")
     if target.exists() and not (force and target.is_file()):
         raise FleetTrioError(f"{file} exists", hint="choose another name, or overwrite a regular file with --force")
-    backups.back_up(paths.store, target, key.host)
-    echo(f"backed up the store of {key.host} to {target} ({target.stat().st_size / 2**20:.1f} MiB)")
+    backups.back_up(paths.store, target, key.host, collected.contents.encode() if collected else b"")
+    found = target.stat()
+    what = "the keys, settings and store" if collected else "the store"
+    echo(f"backed up {what} of {key.host} to {target} ({found.st_size / 2**20:.1f} MiB)")
+    if collected:
+        power = f"act as {key.host}" + (" and change the fleet" if paths.owner_key_file.exists() else "")
+        echo(f"  keep it private (mode 0600): it is not encrypted, and whoever can read it can {power}", indent="  ")
+        echo("  attached files are not included")
+        for warning in collected.warnings:
+            warn(warning)
+    if found.st_mode & 0o077:
+        warn(f"other users can access {target}, because its file system does not keep mode 0600")
     return 0
+
+
+def _is_reserved(paths: Paths, target: pathlib.Path) -> bool:
+    own = (paths.config_file, paths.fleet_file, paths.of_coordinator.fleet_file, paths.keys_dir, files_of(paths).folder)
+    is_store = target.parent == paths.store.parent.resolve() and target.name.startswith(paths.store.name)
+    return is_store or any(target.is_relative_to(path.resolve()) for path in own)
 
 
 @click.command(epilog="\b\nExample:\n  fleettrio down && fleettrio restore backup.db && fleettrio up")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=pathlib.Path))
 def restore(file: pathlib.Path) -> int:
-    """Replace this host's store with the backup in FILE.
+    """Rebuild this host, or replace its store, from a backup.
 
-    Stop the daemon first. The present store is kept under another name. Messages that were sent before the restore
-    may have been delivered already, so they are never injected: they end as unconfirmed, and pull clients get them
-    marked as repeats. To downgrade, restore the copy store.db.vN and then install the older release.
+    Stop the daemon first. An empty home gets the backup's keys, settings and store. A home that is in use keeps its
+    settings and any newer keys, and its present store is kept under another name. Messages that were sent before the
+    restore may have been delivered already, so they are never injected: they end as unconfirmed, and pull clients get
+    them marked as repeats. To downgrade, restore the copy store.db.vN and then install the older release.
     """
-    paths, key = _this_host()
+    paths = resolve_paths(os.environ)
+    require_operator(paths)
     source = file.resolve()
     if not source.is_file():
         raise FleetTrioError(f"there is no file {file}", hint="name a file that `fleettrio backup` wrote")
     _require_stopped(paths)
-    kept = backups.restore(paths.store, source, key.host, key.solo)
-    echo(f"restored the store of {key.host} from {source}")
+    if files := backups.read_files(source):
+        restorer = Restorer(paths, decode_contents(files, source), source, backups.stored_host(paths.store))
+        kept = backups.restore(paths.store, source, restorer.key.host, restorer.key.solo, restorer.write)
+        _print_files(paths, restorer, source)
+    elif key := read_host_key(paths):
+        kept = backups.restore(paths.store, source, key.host, key.solo)
+        echo(f"restored the store of {key.host} from {source}")
+    else:
+        raise FleetTrioError(
+            f"{file} holds only a store, and there is no host key in {paths.keys_dir}",
+            hint="first restore a backup that has the keys, or copy the keys folder back (docs/reference/backup.md)",
+        )
     _print_outcome(paths, kept, is_in_doubt=True)
     return 0
+
+
+def _print_files(paths: Paths, restorer: Restorer, source: pathlib.Path) -> None:
+    """Report what became of the keys and settings, and what a rebuilt owner must check."""
+    host, details = restorer.key.host, []
+    if restorer.is_rebuild:
+        echo(f"rebuilt host {host} from {source}")
+        details.append(f"the machine that was {host} must not run fleettrio again")
+    else:
+        echo(f"restored the store of {host} from {source}")
+        details += [f"also restored {path}" for path in restorer.restored]
+    details += [f"kept {path}, which differs from the backup's" for path in restorer.differing]
+    if restorer.replaced_folder.exists():
+        details.append(f"the files that were replaced are now in {restorer.replaced_folder}")
+    if restorer.is_rebuild and paths.owner_key_file.exists() and (fleet := load_fleet(paths)):
+        if (broker := find_broker(paths)) and broker.is_advertised:
+            details.append(f"other hosts must be able to reach this machine as {broker.public_uri}")
+        members = ", ".join(sorted(filter(fleet.trusts, fleet.hosts.keys() - {host}))) or "no other host"
+        details.append(
+            f"the backup trusts {members}. If you have removed a host since, import a member's fleet file before you "
+            "start (`fleettrio host export`, `fleettrio host import`), or run `fleettrio host revoke HOST`"
+        )
+        details.append("a host that joined after the backup needs `fleettrio invite HOST` again")
+    for detail in details:
+        echo(f"  {detail}", indent="  ")
 
 
 def fix_store() -> int:
@@ -92,7 +156,7 @@ def _this_host() -> tuple[Paths, HostKeyFile]:
     require_operator(paths)
     key = read_host_key(paths)
     if key is None:
-        hint = "for a new host, run `fleettrio up`; to recover one, copy its keys folder back first"
+        hint = "for a new host, run `fleettrio up`; to rebuild one, run `fleettrio restore FILE`"
         raise FleetTrioError(f"there is no host key in {paths.keys_dir}", hint=hint)
     return paths, key
 

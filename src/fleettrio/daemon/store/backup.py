@@ -4,84 +4,123 @@ Invariants:
 1. A file gets its final name only after it has been verified and flushed.
 2. A store that is replaced is renamed, never deleted.
 3. A backup carries a mark, so that a daemon that opens it makes it safe first (`store.rollback`).
+4. A backup is a valid store. The host's keys and settings are in one extra table, which a store in use never has.
 """
+
+# ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import secrets
 import sqlite3
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from fleettrio._util.files import sync_files, sync_folder
 from fleettrio.daemon.clock import SystemClock
 from fleettrio.daemon.store.downgrade import secure_restored
-from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
+from fleettrio.daemon.store.errors import STATEMENT_ERRORS, damaged, store_error
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.integrity import open_read_only, verify
 from fleettrio.daemon.store.lock import hold_lock
 from fleettrio.daemon.store.rekey import recorded_ids
-from fleettrio.daemon.store.rollback import BACKUP_SETTING, read_setting, write_setting
+from fleettrio.daemon.store.rollback import BACKUP_SETTING, FILES_TABLE, drop_files, read_setting, write_setting
 from fleettrio.daemon.store.schema import MIGRATIONS, clear_index, schema_version
 from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 
-__all__ = ("back_up", "drafted", "replace_store", "restore")
+__all__ = ("back_up", "drafted", "read_files", "replace_store", "restore", "stored_host")
 
 _NOT_A_BACKUP = "name a file that `fleettrio backup` wrote"
 
 
-def back_up(store: Path, target: Path, host: str) -> None:
-    """Write a consistent, compact copy of the store to `target`, replacing that file. May raise `StoreError`."""
+def back_up(store: Path, target: Path, host: str, files: bytes = b"") -> None:
+    """Write a consistent, compact copy of the store and `files` to `target`, replacing it. May raise `StoreError`."""
     with drafted(target, f"backing up {store} to {target}") as draft:
-        with open_read_only(store) as source:
-            _copy(source, store, draft, host)
+        with open_read_only(store) as source, _copy(source, store, draft, host) as copy:
+            if files:
+                copy.execute(f"CREATE TABLE {FILES_TABLE}(data BLOB NOT NULL, sha256 BLOB NOT NULL)")
+                copy.execute(f"INSERT INTO {FILES_TABLE} VALUES (?, ?)", (files, hashlib.sha256(files).digest()))
         os.replace(draft, target)
         sync_folder(target.parent)
 
 
-def restore(store: Path, backup: Path, host: str, solo: str = "") -> Path | None:
+def read_files(backup: Path) -> bytes:
+    """Return the `files` of a backup, which are empty if it holds only a store. May raise `StoreError`."""
+    with _open_backup(backup) as source:
+        if not source.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (FILES_TABLE,)).fetchone():
+            return b""
+        files, digest = source.execute(f"SELECT data, sha256 FROM {FILES_TABLE}").fetchone() or (None, None)
+        if not isinstance(files, bytes) or hashlib.sha256(files).digest() != digest:
+            raise damaged(f"{backup} is damaged: its keys and settings no longer match their hash")
+        return files
+
+
+def stored_host(store: Path) -> str:
+    """Return the id of the host that last used the store, or an empty string if that is unknown."""
+    with contextlib.suppress(*STATEMENT_ERRORS, ValueError), open_read_only(store) as connection:
+        if ids := recorded_ids(connection):
+            return ids.host
+    return ""
+
+
+def restore(
+    store: Path, backup: Path, host: str, solo: str = "", write_files: Callable[[], None] = lambda: None
+) -> Path | None:
     """Replace the store by `backup`, and return the new path of the old store, if there was one.
 
     Raise `StoreError`, and change nothing, if a daemon is running or `backup` is damaged or from another host. A
     backup from the host's own fleet `solo` is accepted under any host id, because joining a fleet can change the id.
+    `write_files` is called after these checks, while no daemon can open the store.
     """
     make_private_folder(store.parent)
-    has_wal = backup.with_name(f"{backup.name}-wal").exists()
     with hold_lock(store), drafted(store, f"restoring {backup}") as draft:
-        try:
-            # Without `immutable`, SQLite cannot open a plain copy of a store in a read-only folder.
-            with open_read_only(backup, "" if has_wal else "&immutable=1") as source:
-                _copy(source, backup, draft, host, solo, is_restore=True)
-        except (*STATEMENT_ERRORS, StoreError) as error:
-            problem = error if isinstance(error, StoreError) else store_error(error, f"restoring {backup}")
-            if problem.reason in ("corrupt", "foreign"):
-                problem.hint = _NOT_A_BACKUP
-            raise problem from None
+        with _open_backup(backup) as source, _copy(source, backup, draft, host, solo) as copy:
+            clear_index(copy)  # VACUUM may renumber rows
+            secure_restored(copy, len(MIGRATIONS), SystemClock().wall())
+        write_files()
         return replace_store(store, draft)
 
 
+@contextlib.contextmanager
+def _open_backup(backup: Path) -> Iterator[sqlite3.Connection]:
+    """Open a file that is to be restored. Turn failures into `StoreError`."""
+    has_wal = backup.with_name(f"{backup.name}-wal").exists()
+    try:
+        # Without `immutable`, SQLite cannot open a plain copy of a store in a read-only folder.
+        with open_read_only(backup, "" if has_wal else "&immutable=1") as source:
+            if not schema_version(source, backup):
+                raise StoreError(f"{backup} is empty", reason="foreign")
+            yield source
+    except (*STATEMENT_ERRORS, StoreError) as error:
+        problem = error if isinstance(error, StoreError) else store_error(error, f"restoring {backup}")
+        if problem.reason in ("corrupt", "foreign"):
+            problem.hint = _NOT_A_BACKUP
+        raise problem from None
+
+
+@contextlib.contextmanager
 def _copy(
-    source: sqlite3.Connection, path: Path, draft: Path, host: str, solo: str = "", *, is_restore: bool = False
-) -> None:
-    """Copy the store `source`, which is at `path`, to `draft`. Verify, mark and flush the copy."""
+    source: sqlite3.Connection, path: Path, draft: Path, host: str, solo: str = ""
+) -> Iterator[sqlite3.Connection]:
+    """Copy the store `source`, which is at `path`, to `draft`. Verify, mark and yield the copy, then flush it."""
     if not schema_version(source, path):
         raise StoreError(f"{path} is empty", reason="foreign", hint="run `fleettrio doctor`")
     owner = read_setting(source, BACKUP_SETTING)
     ids = recorded_ids(source)
     if owner not in (None, host) and not (ids and ids.fleet == solo):
-        hint = f"restore it on {owner}, or copy that host's keys and settings here first (docs/operations.md)"
+        hint = f"restore it on {owner}, or copy that host's keys and settings here first (docs/reference/backup.md)"
         raise StoreError(f"{path} is a backup of host {owner}, but this is {host}", reason="other-host", hint=hint)
     source.execute("VACUUM INTO ?", (str(draft.absolute()),))
     with contextlib.closing(sqlite3.connect(draft, isolation_level=None)) as copy:
         verify(copy, path)
         write_setting(copy, BACKUP_SETTING, host)
-        if is_restore:
-            clear_index(copy)  # VACUUM may renumber rows
-            secure_restored(copy, len(MIGRATIONS), SystemClock().wall())
+        drop_files(copy)
+        yield copy
     sync_files([draft])
 
 

@@ -26,8 +26,10 @@ from fleettrio.ids import WallMs
 
 __all__ = (
     "BACKUP_SETTING",
+    "FILES_TABLE",
     "CommitCounter",
     "counter_path",
+    "drop_files",
     "make_safe",
     "open_counter",
     "read_setting",
@@ -37,6 +39,8 @@ __all__ = (
 COUNT_SETTING = "commits"
 BACKUP_SETTING = "backup-of"
 """Present in a backup or a repaired store until a daemon opens it. The value is the id of the store's host."""
+FILES_TABLE = "backup_files"
+"""Present only in a backup. Its one row has the host's keys and settings, and their hash."""
 _DIGITS = 20
 
 # A message that is `injecting` at start-up ends as `unconfirmed` (`core.inbound.inbox`).
@@ -79,6 +83,14 @@ def write_setting(connection: sqlite3.Connection, key: str, value: object) -> No
     connection.execute("INSERT OR REPLACE INTO setting(key, value) VALUES (?, ?)", (key, str(value)))
 
 
+def drop_files(connection: sqlite3.Connection) -> None:
+    """Erase the keys and settings from a copy of a backup."""
+    (before,) = connection.execute("PRAGMA secure_delete").fetchone()
+    connection.execute("PRAGMA secure_delete = ON")
+    connection.execute(f"DROP TABLE IF EXISTS {FILES_TABLE}")
+    connection.execute(f"PRAGMA secure_delete = {('OFF', 'ON', 'FAST')[before]}")
+
+
 class CommitCounter:
     """The number of commits, in the store and in the file next to it. Only the writer's thread may use it."""
 
@@ -101,6 +113,7 @@ class CommitCounter:
                 connection.execute("BEGIN IMMEDIATE")
                 make_safe(connection, now)
                 connection.execute("DELETE FROM setting WHERE key = ?", (BACKUP_SETTING,))
+                drop_files(connection)
                 self.increment(connection)
         self.committed()
 

@@ -1,0 +1,223 @@
+"""Put the keys and settings of a backup into a home.
+
+Invariants:
+1. A home that belongs to another host is refused before anything is written.
+2. The backup supplies missing files. It replaces only a damaged key or fleet file, an older host key, and the key and
+   settings of a home that is in no fleet yet. Each replaced file is kept.
+3. Fleet files are merged, so no revocation is lost. A bridge that has a key is left alone, and so is its trust.
+4. An interrupted restore can be repeated: the files that decide what is restored are written last.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import secrets
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+import tomlkit
+from tomlkit.exceptions import TOMLKitError
+
+from fleettrio._util.usertext import UnreadableText, decode_text, parse_toml
+from fleettrio.bridge.amq.root import Root
+from fleettrio.bridge.apply import make_mailbox
+from fleettrio.bridge.bot import write_wrapper
+from fleettrio.bridge.settings import load_settings
+from fleettrio.config.paths import Paths
+from fleettrio.config.settings import written_settings
+from fleettrio.deploy.backup.contents import (
+    BRIDGE_SETTINGS,
+    HOST_KEY,
+    ROTATION,
+    SETTINGS,
+    Contents,
+    areas_of,
+    bridge_root,
+    resolve,
+    strings_in,
+)
+from fleettrio.deploy.broker.configuration import has_database
+from fleettrio.deploy.broker.settings import Settings, files_of
+from fleettrio.errors import ConfigError, FleetTrioError
+from fleettrio.identity.host import load_fleet, update_fleet
+from fleettrio.identity.keys import HostKeyFile, OwnerPin, read_host_key, read_owner_key, read_pin, read_rotation
+from fleettrio.identity.private_files import private_problem, write_private
+
+__all__ = ("Restorer",)
+
+T = TypeVar("T")
+
+_PIN, _BRIDGE_KEY, _BROKER_SETTINGS = "state/keys/owner.pin", "bridge/identity", "state/broker/settings.json"
+_LAST = (_BROKER_SETTINGS, _BRIDGE_KEY, ROTATION, HOST_KEY, _PIN)
+
+
+class Restorer:
+    """Decides what to take from a backup, and writes it. `stored_host` is the host of the home's store, if known."""
+
+    def __init__(self, paths: Paths, contents: Contents, source: Path, stored_host: str) -> None:
+        """Raise `FleetTrioError` if the home belongs to another host. Write nothing."""
+        self.restored: list[Path] = []
+        self.differing: list[Path] = []
+        """The settings and bridge key that were kept although the backup has others."""
+        self.replaced_folder = paths.keys_dir / f"replaced-{time.strftime('%Y%m%d-%H%M%S')}-{secrets.token_hex(2)}"
+        self._paths = paths
+        self._source = source
+        self._files = dict(contents.files)
+        self._references = contents.references
+        self._damaged: set[Path] = set()
+        saved = self._decode(HOST_KEY, HostKeyFile)
+        saved_pin = self._decode(_PIN, OwnerPin) if _PIN in self._files else None
+        key = self._read(paths.key_file, lambda: read_host_key(paths))
+        pin = self._read(paths.owner_pin_file, lambda: read_pin(paths))
+        is_same = key is not None and key.solo == saved.solo  # rotating, renaming and joining all keep this id
+        host = key.host if key else stored_host or saved.host
+        if (not is_same and host != saved.host) or (pin and pin != saved_pin and (saved_pin or not is_same)):
+            raise FleetTrioError(
+                f"{source} is a backup of {_describe(saved.host, saved_pin)}, but this is {_describe(host, pin)}",
+                hint="restore it into an empty home: set FLEETTRIO_HOME to a new folder, or delete this host with "
+                "`fleettrio uninstall --purge`",
+            )
+        self.is_rebuild = not (pin or paths.fleet_file.exists()) and (not is_same or saved_pin is not None)
+        """Whether the home only now becomes the backup's host."""
+        is_newer = key is not None and key.gen > saved.gen
+        self.key = saved if key is None or saved.gen > key.gen or (self.is_rebuild and not is_newer) else key
+        """The host key after the restore."""
+        self._replaces_key = self.key != key
+        if (self.key.gen, self.key.seed) != (saved.gen, saved.seed):
+            self._files.pop(ROTATION, None)
+
+    def _decode(self, name: str, kind: type[T]) -> T:
+        try:
+            return msgspec.json.decode(decode_text(self._files[name]), type=kind)
+        except ValueError:
+            raise FleetTrioError(f"{name} in {self._source} is damaged", hint="use an earlier backup") from None
+
+    def _read(self, file: Path, reader: Callable[[], T]) -> T | None:
+        """Return what `reader` finds in the home, or None if its `file` is damaged."""
+        try:
+            return reader()
+        except ConfigError:
+            if private_problem(file):  # it may be intact, and the error says how to make it usable
+                raise
+            self._damaged.add(file)
+            return None
+
+    def write(self) -> None:
+        """Write the files. The caller holds the store's lock. May raise `FleetTrioError` or `OSError`."""
+        paths = self._paths
+        self._read(paths.owner_key_file, lambda: read_owner_key(paths))
+        self._read(paths.keys_dir / "rotation.json", lambda: read_rotation(paths, self.key))
+        takes_settings = SETTINGS in self._files and (self.is_rebuild or not os.path.lexists(paths.config_file))
+        self._areas = areas_of(paths, Root(paths.default_bridge_root))
+        self._relocate(SETTINGS, is_used=takes_settings)
+        settings = _parse(self._files[SETTINGS]) if takes_settings else written_settings(paths.config_file) or {}
+        root = Root(bridge_root(paths, settings))
+        self._areas = areas_of(paths, root)
+        takes_bridge = _BRIDGE_KEY in self._files and not os.path.lexists(root.identity_file)
+        self._relocate(BRIDGE_SETTINGS, is_used=takes_bridge)
+        self.differing = [
+            self._path(name)
+            for name, is_taken in ((SETTINGS, takes_settings), (_BRIDGE_KEY, takes_bridge))
+            if name in self._files and not is_taken and not _holds(self._path(name), self._files[name])
+        ]
+        if not takes_bridge:
+            self._drop("bridge/")
+        if not (takes_settings or self.is_rebuild):
+            self._drop("config/harness/")
+        if not takes_settings and files_of(paths).ca_file not in _paths_in(settings, paths.config_dir):
+            self._drop("state/broker/")  # the host has moved to another broker
+        if has_database(files_of(paths)):
+            self._drop("state/broker/logins.json")
+        self._forget_installation()
+        fleet_files = [(each, self._files.pop(f"state/{each.fleet_file.name}", b"")) for each in _fleets(paths)]
+        replaced = {SETTINGS} if takes_settings else set()
+        replaced |= {HOST_KEY, ROTATION} if self._replaces_key else set()
+        for name in (*sorted(self._files.keys() - set(_LAST)), *filter(self._files.__contains__, _LAST)):
+            self._put(self._path(name), self._files[name], replace=name in replaced)
+        for each, data in fleet_files:
+            self._merge_fleet(each, data)
+        if takes_bridge:
+            for handle in load_settings(root).receive:
+                make_mailbox(root, handle)
+            write_wrapper(root)
+
+    def _path(self, name: str) -> Path:
+        area, _, rest = name.partition("/")
+        return self._areas[area] / rest
+
+    def _drop(self, prefix: str) -> None:
+        self._files = {name: data for name, data in self._files.items() if not name.startswith(prefix)}
+
+    def _relocate(self, name: str, *, is_used: bool) -> None:
+        """Point the paths in a settings file at this home. An external file that this machine has stays in use."""
+        references, folder = self._references.get(name, {}), self._path(name).parent
+        try:
+            before = decode_text(self._files.get(name, b""))
+            document = tomlkit.parse(before)
+        except (UnreadableText, TOMLKitError):
+            return
+        for key, table, index in strings_in(document):
+            target, path = references.get(key, ""), resolve(folder, table[index])
+            if target.startswith("external/") and (os.path.isfile(path) or not is_used):
+                self._files.pop(target, None)
+            elif target and path != self._path(target):
+                table[index] = str(self._path(target))
+            elif key == "bridge.root" and not target and not os.path.isdir(path):
+                table[index] = ""
+        if document.as_string() != before:
+            self._files[name] = document.as_string().encode()
+
+    def _forget_installation(self) -> None:
+        """Have the managed broker use this machine's RabbitMQ."""
+        if _BROKER_SETTINGS in self._files:
+            with contextlib.suppress(FleetTrioError):  # `up` reports it, with a remedy
+                settings = self._decode(_BROKER_SETTINGS, Settings)
+                portable = msgspec.structs.replace(settings, server_folder="", erlang_folder="")
+                self._files[_BROKER_SETTINGS] = msgspec.json.encode(portable)
+
+    def _merge_fleet(self, paths: Paths, data: bytes) -> None:
+        saved_pin = self._files.get(f"state/keys/{paths.owner_pin_file.name}", b"")
+        if not data or not _holds(paths.owner_pin_file, saved_pin):  # the host has changed its coordinator
+            return
+        before = self._read(paths.fleet_file, functools.partial(load_fleet, paths))
+        self._put(paths.fleet_file, data, replace=False)
+        update_fleet(paths, data)
+        if before and load_fleet(paths) != before:
+            self.restored.append(paths.fleet_file)
+
+    def _put(self, path: Path, data: bytes, *, replace: bool) -> None:
+        if os.path.lexists(path):
+            if not (replace or path in self._damaged) or _holds(path, data):
+                return
+            if path.exists():
+                write_private(self.replaced_folder / path.name, path.read_bytes(), replace=False)
+        write_private(path, data, replace=True)
+        self.restored.append(path)
+
+
+def _describe(host: str, pin: OwnerPin | None) -> str:
+    return f"host {host} of fleet {pin.fleet}" if pin else f"host {host}"
+
+
+def _fleets(paths: Paths) -> tuple[Paths, Paths]:
+    return paths, paths.of_coordinator
+
+
+def _holds(path: Path, data: bytes) -> bool:
+    return path.is_file() and path.read_bytes() == data
+
+
+def _parse(data: bytes) -> dict[str, Any]:
+    try:
+        return parse_toml(decode_text(data))
+    except UnreadableText:
+        return {}
+
+
+def _paths_in(settings: dict[str, Any], folder: Path) -> Iterator[Path]:
+    return (resolve(folder, table[index]) for _, table, index in strings_in(settings))

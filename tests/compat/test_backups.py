@@ -1,0 +1,66 @@
+"""The releases' backups hold only a store. They still restore, and a released home can be rebuilt after an upgrade."""
+
+import shutil
+
+import pytest
+
+from fleettrio.errors import FAILED
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, send, take_texts
+from tests.support.e2e.machines import free_port, invite, kill_services, machine
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("released", ["0.2"], indirect=True)  # the first release with `backup`
+def test_released_backup_restores_next_to_a_copy_of_the_keys(released, tmp_path):
+    file = str(tmp_path / "backup.db")
+    with machine("old") as old, machine("new") as new:
+        old.env["PYTHONPATH"] = str(released)
+        old.ok("up")
+        reader = attach(old, "reader")
+        queued = send(old, "reader", "saved").msg_id
+        old.ok("backup", file)
+        old.ok("down")
+
+        assert (new.cli("restore", file).code, new.paths.store.exists()) == (FAILED, False)
+        shutil.copytree(old.paths.keys_dir, new.paths.keys_dir)
+        new.paths.state_dir.chmod(0o700)
+        new.ok("restore", file)
+        new.ok("up")
+        assert take_texts(new, reader) == {"saved": queued}
+
+
+def test_home_of_a_running_release_is_rebuilt_elsewhere(released, current, tmp_path):
+    file = str(tmp_path / "backup.db")
+    with machine("old") as old, machine("new") as new:
+        old.env["PYTHONPATH"] = str(released)
+        old.ok("up")
+        reader = attach(old, "reader")
+        queued = send(old, "reader", "saved").msg_id
+        old.env["PYTHONPATH"] = str(current)
+        old.ok("backup", file)
+        old.ok("down")
+
+        new.ok("restore", file)
+        new.ok("up")
+        assert take_texts(new, reader) == {"saved": queued}
+
+
+def test_released_managed_broker_is_rebuilt_with_its_logins(release_0_2, current, tmp_path):
+    file = str(tmp_path / "backup.db")
+    with machine("desk") as desk, machine("box") as box, machine("desk") as new:
+        desk.env["PYTHONPATH"] = box.env["PYTHONPATH"] = str(release_0_2)
+        desk.ok("init", "--host", "desk")
+        desk.ok("up", "--with-broker", "--advertise", "127.0.0.1", "--port", str(free_port()))
+        box.ok("join", invite(desk, "box"))
+        desk.env["PYTHONPATH"] = str(current)
+        desk.ok("backup", file)
+        kill_services(desk)
+
+        new.ok("restore", file)
+        new.ok("up", "--wait-ready")
+        reader = attach(new, "reader", seen_from=box)
+        wait_until("the member is back", lambda: box.status().broker == "connected")
+        sent = send(box, "reader@desk").msg_id
+        assert take_texts(new, reader) == {"hello": sent}
