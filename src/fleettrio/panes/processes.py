@@ -7,15 +7,13 @@ process other than the one that was originally started.
 from __future__ import annotations
 
 import os
-import shutil
 import signal
-from collections.abc import Mapping
-from pathlib import Path
 
 import msgspec
 import trio
 
 from fleettrio._util.processes import is_running, session_members, status_of
+from fleettrio._util.systemd import scope_prefix
 
 __all__ = ("Process", "end_process", "process_of", "scope_prefix")
 
@@ -40,20 +38,6 @@ def process_of(pid: int) -> Process | None:
     """Return the running process with this pid, or None."""
     status = status_of(pid) if pid > 1 else None
     return Process(pid, status.started) if status is not None and not status.is_zombie else None
-
-
-def scope_prefix(env: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the command prefix that runs a program in its own systemd scope, or () without systemd.
-
-    Without a separate scope, systemd would kill agents when it stops the daemon's unit.
-    """
-    runtime = env.get("XDG_RUNTIME_DIR", "")
-    if not runtime or not (Path(runtime) / "systemd" / "private").exists():
-        return ()
-    program = shutil.which("systemd-run", path=env.get("PATH"))
-    if program is None:
-        return ()
-    return (program, "--user", "--scope", "--quiet", "--collect", "--")
 
 
 async def end_process(process: Process) -> None:

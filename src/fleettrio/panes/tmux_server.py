@@ -21,6 +21,7 @@ import msgspec
 import trio
 
 from fleettrio._util.environment import session_environment
+from fleettrio._util.systemd import scope_prefix
 from fleettrio.panes.processes import process_of
 from fleettrio.panes.tmux import Tmux, TmuxError
 
@@ -64,7 +65,7 @@ class _ExitStatus(msgspec.Struct, frozen=True):
 class PrivateTmuxServer(Tmux):
     """The private tmux server named `socket`.
 
-    `prefix` is prepended to any command that may start the server (see `panes.processes.scope_prefix`).
+    `prefix` is prepended to any command that may start the server. By default it is chosen at each start.
     """
 
     def __init__(self, socket: str, env: Mapping[str, str], prefix: Sequence[str] = ()) -> None:
@@ -102,12 +103,9 @@ class PrivateTmuxServer(Tmux):
         ]
         script = "".join(f"{line}\n" for line in lines).encode()
         command = ("start-server", ";", "source-file", "-")
-        result = await self._run(*command, data=script, env=client, prefix=self._prefix)
+        prefix = self._prefix or await trio.to_thread.run_sync(scope_prefix, self._env, abandon_on_cancel=True)
+        result = await self._run(*command, data=script, env=client, prefix=prefix)
         pane = _parse_pane(result.stdout.decode("utf-8", "replace"))
-        if pane is None and self._prefix:
-            # The systemd scope is optional. Without it the server still runs in its own process session.
-            result = await self._run(*command, data=script, env=client)
-            pane = _parse_pane(result.stdout.decode("utf-8", "replace"))
         if pane is None:
             output = (result.stderr or result.stdout).decode("utf-8", "replace").strip() or "no output"
             raise TmuxError(f"tmux could not start the program: {output}", may_have_run=True)

@@ -26,8 +26,9 @@ from pathlib import Path
 
 import trio
 
+from fleettrio._util.systemd import scope_prefix
 from fleettrio.identity.private_files import make_private_folder
-from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
+from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.process import TAIL_BYTES, open_output
 from fleettrio.transports.session_files import read_tail
 
@@ -80,7 +81,10 @@ class ChildProcess:
         return f"{self._process.pid}/{self._process.started}" if self._process else ""
 
     def start(self, **variables: str) -> None:
-        """Start a new process with these additional `variables`, blocking during the fork. Raises `OSError`."""
+        """Start a new process with these additional `variables`. Raises `OSError`.
+
+        It blocks, also while it asks systemd for a scope, so that no other task can start a second process.
+        """
         make_private_folder(self._folder)
         for file in (self._pipe, self._output):
             file.unlink(missing_ok=True)

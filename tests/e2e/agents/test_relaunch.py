@@ -16,7 +16,7 @@ from fleettrio.testing.waiting import wait_until
 from tests.integration.launch.conftest import git
 from tests.support.e2e.calls import attach, call, send, wait_injected, wait_state
 from tests.support.e2e.user_terminal import Workstation
-from tests.support.service_manager import FakeManager
+from tests.support.user_systemd import unit_of, user_systemd
 
 PROFILES = """
 [[profile]]
@@ -313,6 +313,7 @@ def test_record_does_not_apply_to_a_program_attached_later_and_is_purged(station
     assert not (station.host.paths.state_dir / "launches").exists()
 
 
+@pytest.mark.needs_root
 def test_service_relaunches_agents_at_boot_in_a_scope_of_their_own(station):
     before = [start(station, "a"), spawn(station)]
     lose_power(station, *before)
@@ -320,22 +321,22 @@ def test_service_relaunches_agents_at_boot_in_a_scope_of_their_own(station):
     assert station.host.cli("relaunch", "--dry-run").code == NO_DAEMON
     configure(station)
 
-    fake = FakeManager(station.home)
-    assert station.host.cli("service", "install", env=fake.create()).code == 0
-    try:
-        fake.kill_all()
+    exported = {name: station.host.env[name] for name in ("PATH", "STANDIN_LOGS")} | {"ANTHROPIC_API_KEY": "login"}
+    (station.home / ".profile").write_text("".join(f"export {key}='{value}'\n" for key, value in exported.items()))
+    with user_systemd(station.home) as systemd:
+        assert (
+            station.host.cli(
+                "service", "install", env=systemd.env | {"TMUX_TMPDIR": station.host.env["TMUX_TMPDIR"]}
+            ).code
+            == 0
+        )
         configure(station, "[relaunch]\nat_start = true")
-        (fake.folder / "systemd").mkdir()
-        (fake.folder / "systemd" / "private").touch()
-        station.program("systemd-run", f'#!/bin/sh\ntouch {station.folder}/scope; shift 5; exec "$@"\n')
-        exported = {name: station.host.env[name] for name in ("PATH", "STANDIN_LOGS")}
-        exported |= {"XDG_RUNTIME_DIR": fake.folder, "ANTHROPIC_API_KEY": "login"}
-        (station.home / ".profile").write_text("".join(f"export {key}='{value}'\n" for key, value in exported.items()))
-        fake.boot()
-        for agent in before:
-            after = station.wait_agent(agent.name, where=lambda found, old=agent: found.pid != old.pid)
-            assert converse(station, agent.name).session == agent.session
-            assert environment_of(after.pid)["ANTHROPIC_API_KEY"] == "login"
-        assert (station.folder / "scope").exists()
-    finally:
-        fake.kill_all()
+        for end in (systemd.lose_power, systemd.shut_down):
+            end()
+            systemd.boot()
+            for index, old in enumerate(before):
+                wait_until("the daemon is up", lambda: station.host.cli("status").code != NO_DAEMON)
+                before[index] = agent = station.wait_agent(old.name, where=lambda new, old=old: new.pid != old.pid)
+                assert converse(station, agent.name).session == old.session
+                assert environment_of(agent.pid)["ANTHROPIC_API_KEY"] == "login"
+                assert unit_of(agent.pid).endswith(".scope")

@@ -11,8 +11,8 @@ import pytest
 
 from fleettrio.config.profiles import Profile
 from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.launcher import Launched, Launcher, LaunchSpec
-from fleettrio.panes.processes import process_of, scope_prefix
+from fleettrio.daemon.launch.launcher import Launched, LaunchSpec
+from fleettrio.panes.processes import process_of
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.ports import held_port
 from tests.integration.launch.conftest import LaunchHost, git
@@ -224,28 +224,3 @@ async def test_a_process_profile_becomes_the_command_for_each_message(host: Laun
     assert (launched.pid, launched.cwd) == (0, str(host.work))
     await host.launcher.until_ready(profile, launched, never)
     assert await host.launcher.adopt(launched)
-
-
-async def test_systemd_scope_is_tried_and_the_agent_starts_even_if_that_fails(
-    host: LaunchHost,
-) -> None:
-    runtime, programs = host.work / "runtime", host.work / "bin"
-    (runtime / "systemd").mkdir(parents=True)
-    programs.mkdir()
-    assert scope_prefix({"XDG_RUNTIME_DIR": str(runtime), "PATH": str(programs)}) == ()
-    (runtime / "systemd" / "private").touch()
-    assert scope_prefix({"XDG_RUNTIME_DIR": str(runtime), "PATH": str(programs)}) == ()
-    fake = programs / "systemd-run"
-    fake.write_text('#!/bin/sh\necho "$@" > "$XDG_RUNTIME_DIR/../log"\nexit 1\n')
-    fake.chmod(0o755)
-    log = host.work / "log"
-    host.env |= {
-        "XDG_RUNTIME_DIR": str(runtime),
-        "PATH": f"{programs}:{os.environ['PATH']}",
-    }
-    launcher = Launcher(host.paths, host.env)
-    spec = host.spec(host.profile("sleep", "600"))
-    launched = await launcher.launch(spec)
-    assert log.read_text().startswith("--user --scope --quiet --collect -- tmux ")
-    assert await launcher.adopt(launched)
-    await launcher.end(spec.spawn_id)

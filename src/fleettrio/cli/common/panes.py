@@ -18,7 +18,7 @@ from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.errors import FleetTrioError
-from fleettrio.panes.processes import process_of, scope_prefix
+from fleettrio.panes.processes import process_of
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 from fleettrio.schema import AgentView, Empty, Fleet
 
@@ -42,7 +42,7 @@ class NewPane:
         own = {key: value for key, value in env.items() if key == _TOKEN or key.startswith("GIT_")}
         env = inheritable(env) | own | {key: env[key] for key in HARNESS_MARKS if key in env}
         self._env = env
-        self._server = PrivateTmuxServer(server_name(resolve_paths(os.environ)), env, scope_prefix(env))
+        self._server = PrivateTmuxServer(server_name(resolve_paths(os.environ)), env)
         name = f"{title}-{secrets.token_hex(2)}"
         self._pane: Pane = trio.run(self._server.start, name, "", argv, cwd or os.getcwd(), env)
         self.pid = self._pane.pid
