@@ -1,12 +1,12 @@
-"""`up --with-broker`, `restart` and `service`, with real daemons and a real managed broker under a fake systemd."""
+"""`up --with-broker`, `restart` and `service`, with real daemons and a real managed broker under a real systemd."""
 
 from __future__ import annotations
 
+import os
+import signal
 import socket
 import subprocess
 import sys
-import tempfile
-from pathlib import Path
 
 import pytest
 
@@ -15,12 +15,14 @@ from fleettrio._util.processes import environment_of, is_running
 from fleettrio.cli.admin.managed_broker import broker_pid
 from fleettrio.client.connection import ConnectionLost, DaemonMissing
 from fleettrio.errors import FAILED, NO_BROKER, USAGE
+from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, clean_environment, end_process
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach
-from tests.support.e2e.machines import kill_services
-from tests.support.service_manager import FakeManager
+from tests.support.user_systemd import user_systemd
+
+pytestmark = pytest.mark.needs_root
 
 PROFILE = """
 [[profile]]
@@ -33,19 +35,20 @@ BROKER_S = 180
 
 
 @pytest.fixture
-def fake():
-    with tempfile.TemporaryDirectory(prefix="ft-") as folder:
-        yield FakeManager(Path(folder))
+def systemd(home):
+    with user_systemd(home) as manager:
+        yield manager
 
 
 @pytest.fixture
-def desk(fake):
-    host = Host("desk", fake.home / "my 100% $home", clean_environment() | fake.create())
-    host.configure(more=PROFILE.format(python=sys.executable, work=fake.home))
-    yield host
-    fake.kill_all()
-    kill_services(host)
-    host.end_panes()
+def desk(systemd):
+    host = Host(
+        "desk",
+        systemd.home / "my 100% $home",
+        clean_environment() | systemd.env,
+    )
+    host.configure(more=PROFILE.format(python=sys.executable, work=systemd.home))
+    return host
 
 
 def daemon_pid(host):
@@ -79,10 +82,10 @@ def is_connected(host):
         return False
 
 
-def test_agent_survives_restart_takeover_and_removal_of_the_service(desk, fake):
+def test_agent_survives_restart_takeover_and_removal_of_the_service(desk, systemd):
     desk.ok("up")
     desk.ok("spawn", "coder", "--name", "worker")
-    agent, seen = int((fake.home / "agent.pid").read_text()), {0, daemon_pid(desk)}
+    agent, seen = int((systemd.home / "agent.pid").read_text()), {0, daemon_pid(desk)}
     for command in (["restart"], ["service", "install"], ["restart"]):
         desk.ok(*command)
         assert daemon_pid(desk) not in seen
@@ -91,19 +94,19 @@ def test_agent_survives_restart_takeover_and_removal_of_the_service(desk, fake):
     assert services(desk)["daemon"]["pid"] == daemon_pid(desk)
 
     desk.ok("service", "uninstall")
-    assert (daemon_pid(desk), fake.enabled(), states(desk)) == (0, [], {"daemon": "not-installed"})
+    assert (daemon_pid(desk), systemd.enabled(), states(desk)) == (0, [], {"daemon": "not-installed"})
     desk.ok("up")
     desk.ok("send", "worker", "still there?", "--wait")
     assert is_running(agent)
 
 
-def test_install_is_repeatable_and_up_down_and_uninstall_use_the_manager(desk, fake):
-    (fake.home / ".profile").write_text("export API_KEY=from-profile\n")
+def test_install_is_repeatable_and_up_down_and_uninstall_use_the_manager(desk, systemd):
+    (systemd.home / ".profile").write_text("export API_KEY=from-profile\n")
     desk.ok("service", "install")
     pid, report = daemon_pid(desk), desk.ok("service", "status", "--json").json()
     assert (report["starts_at_boot"], report["problem"], report["services"][0]["pid"]) == (True, "", pid)
     desk.ok("spawn", "coder", "--name", "worker")
-    assert environment_of(int((fake.home / "agent.pid").read_text()))["API_KEY"] == "from-profile"
+    assert environment_of(int((systemd.home / "agent.pid").read_text()))["API_KEY"] == "from-profile"
     desk.ok("service", "install")
     assert daemon_pid(desk) == pid
     assert desk.cli("service", "install", env={"FLEETTRIO_LOG_LEVEL": "debug"}).code == 0
@@ -114,35 +117,76 @@ def test_install_is_repeatable_and_up_down_and_uninstall_use_the_manager(desk, f
     desk.ok("up")
     assert services(desk)["daemon"]["pid"] == daemon_pid(desk) != 0
     desk.ok("uninstall", "--yes")
-    assert (daemon_pid(desk), fake.enabled(), list(fake.units.glob("*.service"))) == (0, [], [])
+    assert (daemon_pid(desk), systemd.enabled(), list(systemd.units.glob("*.service"))) == (0, [], [])
 
 
-def test_unreachable_manager_installs_nothing_and_does_not_block_other_commands(desk, fake):
+def test_unreachable_manager_installs_nothing_and_does_not_block_other_commands(desk, systemd):
     desk.ok("up")
     pid = daemon_pid(desk)
-    fake.unreachable.touch()
-    assert (desk.cli("service", "install").code, daemon_pid(desk), fake.units.exists()) == (FAILED, pid, False)
+    systemd.lose_power()
+    assert (desk.cli("service", "install").code, daemon_pid(desk), systemd.units.exists()) == (FAILED, pid, False)
 
-    fake.unreachable.unlink()
-    fake.refuses_lingering.touch()
-    assert "enable-linger" in desk.ok("service", "install").err
-    assert desk.ok("service", "status", "--json").json()["starts_at_boot"] is False
-
-    fake.unreachable.touch()
+    systemd.boot()
+    desk.ok("service", "install")
+    systemd.lose_power()
     assert states(desk) == {"daemon": "unknown"}
     desk.ok("restart")
     desk.ok("service", "uninstall")
-    assert (fake.enabled(), list(fake.units.glob("*.service"))) == ([], [])
+    assert (systemd.enabled(), list(systemd.units.glob("*.service"))) == ([], [])
+
+
+def test_running_host_depends_on_a_login_only_with_consent(desk, systemd):
+    systemd.refuses_lingering.touch()
+    desk.ok("up")
+    pid = daemon_pid(desk)
+    refused = desk.cli("service", "install")
+    assert (refused.code, "enable-linger" in refused.err) == (USAGE, True)
+    assert (daemon_pid(desk), systemd.units.exists()) == (pid, False)
+
+    desk.ok("service", "install", "--yes")
+    assert services(desk)["daemon"]["pid"] == daemon_pid(desk) != pid
+    assert desk.ok("service", "status", "--json").json()["starts_at_boot"] is False
+    assert "enable-linger" in desk.ok("service", "install").err
+    desk.ok("service", "uninstall")
+    assert "enable-linger" in desk.ok("service", "install").err  # nothing was running
+
+
+def test_install_waits_until_a_connected_host_has_connected_again(systemd, broker):
+    with Fleet(broker, "laptop", env=systemd.env, folder=systemd.home) as fleet:
+        laptop = fleet["laptop"]
+        laptop.stop()
+        run(laptop, "up", "--wait-ready")
+        (overrides := systemd.units / f"{services(laptop)['daemon']['name']}.d").mkdir(parents=True)
+        (overrides / "network.conf").write_text("[Service]\nPrivateNetwork=yes\n")
+        assert laptop.cli("service", "install").code == NO_BROKER
+
+        (overrides / "network.conf").unlink()
+        run(laptop, "service", "uninstall")
+        run(laptop, "up", "--wait-ready")
+        run(laptop, "service", "install")
+        assert is_connected(laptop)
+
+
+def test_killed_daemon_is_restarted_and_its_agent_keeps_running(desk, systemd):
+    desk.ok("service", "install")
+    desk.ok("spawn", "coder", "--name", "worker")
+    agent, killed = int((systemd.home / "agent.pid").read_text()), daemon_pid(desk)
+    os.kill(killed, signal.SIGKILL)
+    wait_until("systemd has restarted the daemon", lambda: daemon_pid(desk) not in (0, killed))
+    desk.ok("up")
+    desk.ok("send", "worker", "still there?", "--wait")
+    assert is_running(agent)
 
 
 def test_service_that_fails_to_start_is_reported(desk):
     desk.ok("service", "install")
     desk.ok("down")
     desk.paths.key_file.write_text("damaged")
-    assert (desk.cli("up").code, states(desk)) == (FAILED, {"daemon": "failed"})
+    assert desk.cli("up").code == FAILED
+    wait_until("the service is shown as failed", lambda: states(desk) == {"daemon": "failed"})
 
 
-def test_refused_commands_leave_the_daemon_running(desk, fake):
+def test_refused_commands_leave_the_daemon_running(desk, systemd):
     desk.ok("up")
     pid = daemon_pid(desk)
     token = attach(desk, "reader", takes="pull")
@@ -153,10 +197,10 @@ def test_refused_commands_leave_the_daemon_running(desk, fake):
     assert desk.cli("restart", "--with-broker").code == FAILED
     desk.configure(more="no_such_key = 1")
     assert desk.cli("restart").code == FAILED
-    assert (daemon_pid(desk), fake.enabled()) == (pid, [])
+    assert (daemon_pid(desk), systemd.enabled()) == (pid, [])
 
 
-def test_courier_service_takes_over_and_is_removed_with_the_rendezvous(desk, fake):
+def test_courier_service_takes_over_and_is_removed_with_the_rendezvous(desk, systemd):
     def bridge(*arguments):
         subprocess.run([*BRIDGE, *arguments], env=desk.env, check=True)
 
@@ -167,12 +211,12 @@ def test_courier_service_takes_over_and_is_removed_with_the_rendezvous(desk, fak
 
     desk.ok("init")
     alive = desk.paths.default_bridge_root / "bridge" / "alive"
-    (folder := fake.home / "rendezvous").mkdir()
+    (folder := systemd.home / "rendezvous").mkdir()
     with RendezvousProcess(folder) as rendezvous:
         bridge("init", "--rendezvous", rendezvous.url, "--ca-file", str(rendezvous.ca_file))
         restricted = start_courier("--allow-source-host", "far")
         try:
-            assert (desk.cli("service", "install").code, restricted.poll(), fake.enabled()) == (FAILED, None, [])
+            assert (desk.cli("service", "install").code, restricted.poll(), systemd.enabled()) == (FAILED, None, [])
         finally:
             end_process(restricted)
         manual = start_courier()
@@ -219,27 +263,22 @@ def test_daemon_starts_even_if_the_managed_broker_cannot(desk):
     run(desk, "up", "--wait-ready")
 
 
-def test_units_bring_the_fleet_back_with_its_queued_messages_after_everything_is_killed(desk, fake):
+def test_units_bring_the_fleet_back_with_its_queued_messages_after_everything_is_killed(desk, systemd):
     desk.ok("service", "install")
     up_with_broker(desk)
     assert states(desk) == {"broker": "running", "daemon": "running"}
-    laptop = Host("laptop", fake.home / "laptop", desk.env)
-    try:
-        run(laptop, "join", desk.ok("invite", "laptop").text.strip())
-        run(laptop, "service", "install")
-        tokens = {host: attach(host, "reader", takes="pull") for host in (desk, laptop)}
-        wait_until("desk knows the reader", lambda: desk.agent("reader@laptop"))
-        desk.ok("send", "reader@desk", "queued in the store")
-        run(laptop, "down")
-        desk.ok("send", "reader@laptop", "queued in the broker")
+    laptop = Host("laptop", systemd.home / "laptop", desk.env)
+    run(laptop, "join", desk.ok("invite", "laptop").text.strip())
+    run(laptop, "service", "install")
+    tokens = {host: attach(host, "reader", takes="pull") for host in (desk, laptop)}
+    wait_until("desk knows the reader", lambda: desk.agent("reader@laptop"))
+    desk.ok("send", "reader@desk", "queued in the store")
+    run(laptop, "down")
+    desk.ok("send", "reader@laptop", "queued in the broker")
 
-        fake.kill_all()
-        # A killed process holds its lock until its last thread has exited.
-        wait_until("all have ended", lambda: not (daemon_pid(desk) or daemon_pid(laptop) or broker_pid(desk.paths)))
-        fake.boot()
+    systemd.lose_power()
+    systemd.boot()
 
-        wait_until("both hosts are connected", lambda: is_connected(desk) and is_connected(laptop), BROKER_S)
-        for host, text in ((desk, "queued in the store"), (laptop, "queued in the broker")):
-            assert host.ok("inbox", "--take", "--wait", "30", token=tokens[host]).text.count(text) == 1
-    finally:
-        kill_services(laptop)
+    wait_until("both hosts are connected", lambda: is_connected(desk) and is_connected(laptop), BROKER_S)
+    for host, text in ((desk, "queued in the store"), (laptop, "queued in the broker")):
+        assert host.ok("inbox", "--take", "--wait", "30", token=tokens[host]).text.count(text) == 1

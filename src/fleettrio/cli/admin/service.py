@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+from collections.abc import Mapping
 
 import click
 import msgspec
@@ -12,6 +13,9 @@ import msgspec
 from fleettrio.bridge.amq.root import Root
 from fleettrio.cli.admin.daemon import start_host
 from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker, wait_for_stop
+from fleettrio.cli.admin.managed_broker import broker_pid
+from fleettrio.cli.admin.setup import confirm
+from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
@@ -21,9 +25,10 @@ from fleettrio.config.settings import Config, load_config
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.services.catalogue import describe_service, log_file, platform_manager
 from fleettrio.deploy.services.courier import has_rendezvous, replaceable_courier
-from fleettrio.deploy.services.manager import ROLES, Manager, ManagerError, Role, State
+from fleettrio.deploy.services.manager import ROLES, Manager, ManagerError, Role, Service, State
 from fleettrio.errors import FAILED
 from fleettrio.identity.private_files import make_private_folder
+from fleettrio.schema import Empty, Status
 
 __all__ = ("remove_services", "service")
 
@@ -53,11 +58,13 @@ def service() -> None:
 
 
 @service.command(epilog="\b\nExample:\n  fleettrio service install")
-def install() -> int:
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before making a running host depend on your login.")
+def install(yes: bool) -> int:
     """Install and start the services.
 
     They take over from programs that are already running; agents keep running. Run it again after moving fleettrio,
-    changing FLEETTRIO_ variables or configuring a rendezvous.
+    changing FLEETTRIO_ variables or configuring a rendezvous. Exits with 8 if a host that was connected to its broker
+    does not connect again.
     """
     config = load_config(os.environ)
     paths, root = config.paths, Root(config.bridge_root)
@@ -72,8 +79,31 @@ def install() -> int:
     wanted = {role: describe_service(role, paths, os.environ) for role in _needed_roles(config)}
     to_restart = [role for role, each in wanted.items() if not (manager.is_current(each) and manager.state(role).pid)]
     courier_pid = replaceable_courier(root) if "courier" in to_restart else 0
+    link = _broker_link()
+    if advice := manager.enable_start_at_boot():
+        warn(advice)
+        if manager.kind == "systemd" and not manager.installed() and (link or courier_pid or broker_pid(paths)):
+            confirm("Replace the running programs with services that stop when you log out?", yes=yes)
 
     make_private_folder(paths.state_dir)
+    _write_services(manager, wanted)
+
+    if "daemon" in to_restart:
+        stop_daemon()
+    if "broker" in to_restart:
+        stop_managed_broker(paths)
+    if "courier" in to_restart:
+        _restart_courier(manager, courier_pid)
+    if code := start_host(paths, wait_ready="broker" in wanted or link == "connected"):
+        if link == "connected":
+            note("this host was connected before; to go back, run `fleettrio service uninstall && fleettrio up`")
+        return code
+    if "courier" in wanted and not manager.state("courier").pid:
+        raise ManagerError("the courier exited during start-up", hint=f"see {wanted['courier'].log}")
+    return 0
+
+
+def _write_services(manager: Manager, wanted: Mapping[Role, Service]) -> None:
     for role in manager.installed():
         if role not in wanted:
             manager.stop(role)
@@ -82,20 +112,15 @@ def install() -> int:
         each.log.touch(0o600)
         manager.install(each)
         echo(f"installed {manager.name(role)}")
-    if advice := manager.enable_start_at_boot():
-        warn(advice)
 
-    if "daemon" in to_restart:
-        stop_daemon()
-    if "broker" in to_restart:
-        stop_managed_broker(paths)
-    if "courier" in to_restart:
-        _restart_courier(manager, courier_pid)
-    if code := start_host(paths, wait_ready="broker" in wanted):
-        return code
-    if "courier" in wanted and not manager.state("courier").pid:
-        raise ManagerError("the courier exited during start-up", hint=f"see {wanted['courier'].log}")
-    return 0
+
+def _broker_link() -> str:
+    """Return the state of the daemon's broker connection, or an empty string if no daemon is running."""
+    if (client := try_connect(warns=False)) is None:
+        return ""
+    with client:
+        found: Status = client.call("status", Empty())
+    return found.broker
 
 
 def _needed_roles(config: Config) -> list[Role]:

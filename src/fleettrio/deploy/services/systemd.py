@@ -7,6 +7,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from fleettrio._util.systemd import is_lingering
 from fleettrio.config.paths import Paths
 from fleettrio.deploy.services.manager import STOP_TIMEOUT_S, Manager, ManagerError, Role, Service, State
 from fleettrio.errors import ConfigError
@@ -102,10 +103,7 @@ class Systemd(Manager):
             self._systemctl("daemon-reload")
 
     def starts_at_boot(self) -> bool:
-        try:
-            return self._run(["loginctl", "show-user", str(os.getuid()), "--property=Linger"]).strip() == "Linger=yes"
-        except ManagerError:
-            return False
+        return is_lingering(self._env)
 
     def enable_start_at_boot(self) -> str:
         try:
@@ -113,8 +111,8 @@ class Systemd(Manager):
                 self._run(["loginctl", "--no-ask-password", "enable-linger", str(os.getuid())])
         except ManagerError as error:
             return (
-                f"the services run only while you are logged in, because {error}; "
-                f"to start them at boot, run `sudo loginctl enable-linger {os.getuid()}`"
+                f"logging out will stop the services and their agents, because {error}; "
+                f"to keep them running and start them at boot, run `sudo loginctl enable-linger {os.getuid()}`"
             )
         return ""
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import plistlib
-import re
+import shlex
+import signal
 import subprocess
-import sys
 
 import msgspec
 import pytest
 
+from fleettrio._util.processes import arguments_of, environment_of
 from fleettrio.config.paths import resolve_paths
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.deploy.services.catalogue import describe_service
@@ -17,59 +19,67 @@ from fleettrio.deploy.services.launchd import Launchd
 from fleettrio.deploy.services.manager import ROLES, ManagerError, State
 from fleettrio.deploy.services.systemd import Systemd
 from fleettrio.errors import ConfigError
-from tests.support.service_manager import FakeManager, read_unit
+from fleettrio.testing.waiting import wait_until
+from tests.support.service_manager import FakeLaunchd
+from tests.support.user_systemd import user_systemd
 
 AWKWARD = "a b %h 100% $HOME ${HOME} \"q\" 'r' \\n ; é <&>"
+LIVE = [pytest.param(Systemd, marks=[pytest.mark.needs_root, pytest.mark.slow]), Launchd]
 
 
 @pytest.fixture
 def fake(tmp_path):
-    fake = FakeManager(tmp_path)
+    fake = FakeLaunchd(tmp_path)
+    fake.create()
     yield fake
     fake.kill_all()
 
 
 @pytest.fixture
 def env(fake, tmp_path):
-    return fake.create() | {"FLEETTRIO_HOME": str(tmp_path / AWKWARD)}
+    return fake.env | {"XDG_RUNTIME_DIR": str(tmp_path), "FLEETTRIO_HOME": str(tmp_path / AWKWARD)}
+
+
+@pytest.fixture
+def systemd(env, tmp_path):
+    """Run a real manager, and make `env` select it."""
+    with user_systemd(tmp_path) as manager:
+        command = shlex.join([*manager.in_session, "/bin/systemctl"])
+        manager.program("systemctl", f'#!/bin/sh\nexec {command} "$@"\n')
+        env.update(manager.env)
+        yield manager
 
 
 def describe(role, env):
     return describe_service(role, resolve_paths(env), env)
 
 
-def verify(env, *files, level="info"):
-    command = ["systemd-analyze", "--user", "verify", *files]
-    return subprocess.run(command, env=env | {"SYSTEMD_LOG_LEVEL": level}, capture_output=True, text=True, check=False)
-
-
-def test_systemd_accepts_every_unit_without_a_warning(env, fake):
+def test_systemd_accepts_every_unit_without_a_warning(env):
     manager = Systemd(resolve_paths(env), env)
+    manager.file("daemon").parent.mkdir(parents=True)
     for role in ROLES:
-        manager.install(describe(role, env))
-    result = verify(env, *map(manager.file, ROLES))
+        manager.file(role).write_bytes(manager.render(describe(role, env)))
+    command = ["systemd-analyze", "--user", "verify", *map(manager.file, ROLES)]
+    result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
     assert (result.returncode, result.stdout, result.stderr) == (0, "", "")
-    assert fake.enabled() == sorted(map(manager.name, ROLES))
-    assert {manager.file(role).stat().st_mode & 0o777 for role in ROLES} == {0o600}
 
 
+@pytest.mark.slow
+@pytest.mark.needs_root
 @pytest.mark.parametrize("folder", ["a b %h", "$x ${y} $$"])
-def test_systemd_reads_back_awkward_paths(env, tmp_path, folder):
-    (python := tmp_path / folder / "python").parent.mkdir()
-    python.symlink_to(sys.executable)
-    service = describe("daemon", env)
-    service = msgspec.structs.replace(service, argv=(str(python), *service.argv[1:]))
+def test_systemd_passes_awkward_paths_and_values_unchanged(env, systemd, tmp_path, folder):
+    (program := tmp_path / folder / "sleep").parent.mkdir()
+    program.symlink_to("/bin/sleep")
+    service = msgspec.structs.replace(describe("daemon", env), argv=(str(program), "600"))
+    service.log.parent.mkdir(parents=True)
     manager = Systemd(resolve_paths(env), env)
     manager.install(service)
-
-    dump = verify(env, manager.file("daemon"), level="debug")
-    assert dump.returncode == 0  # which includes finding the program
-    settings = re.findall(r"^\t+([\w ]+): (.*)$", dump.stdout, re.MULTILINE)
-    assert dict(value.split("=", 1) for key, value in settings if key == "Environment") == service.env
-    expected = {"StandardOutputFileToAppend": str(service.log), "KillMode": "process", "Restart": "on-failure"}
-    assert dict(settings).items() >= expected.items()
-    job = read_unit(manager.file("daemon"))
-    assert (tuple(job.argv), job.env, job.log) == (service.argv, service.env, str(service.log))
+    assert systemd.enabled() == [manager.name("daemon")]
+    manager.start("daemon")
+    pid = manager.state("daemon").pid
+    wait_until("the program runs", lambda: tuple(arguments_of(pid)) == service.argv)
+    assert environment_of(pid).items() >= service.env.items()
+    assert os.readlink(f"/proc/{pid}/fd/1") == str(service.log)
 
 
 @pytest.mark.parametrize("role", ROLES)
@@ -123,8 +133,10 @@ def test_value_that_a_file_cannot_hold_is_refused(env, kind, value):
     assert manager.installed() == []
 
 
-@pytest.mark.parametrize("kind", [Systemd, Launchd])
-def test_service_that_the_manager_refuses_is_not_left_installed(env, fake, kind):
+@pytest.mark.parametrize("kind", LIVE)
+def test_service_that_the_manager_refuses_is_not_left_installed(env, fake, request, kind):
+    if kind is Systemd:
+        request.getfixturevalue("systemd").lose_power()
     manager = kind(resolve_paths(env), env)
     fake.unreachable.touch()
     with pytest.raises(ManagerError):
@@ -139,8 +151,10 @@ def test_real_systemctl_without_a_session_is_reported_as_unreachable(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", [Systemd, Launchd])
-def test_service_life_cycle(env, fake, tmp_path, kind):
+@pytest.mark.parametrize("kind", LIVE)
+def test_service_life_cycle(env, request, tmp_path, kind):
+    if kind is Systemd:
+        request.getfixturevalue("systemd")
     manager = kind(resolve_paths(env), env)
     service = msgspec.structs.replace(describe("daemon", env), argv=("/bin/sleep", "600"), log=tmp_path / "log")
     assert (manager.problem(), manager.is_current(service)) == ("", False)
@@ -149,13 +163,14 @@ def test_service_life_cycle(env, fake, tmp_path, kind):
     manager.start("daemon")
     running = manager.state("daemon")
     manager.start("daemon")
-    assert manager.state("daemon") == running == State("running", fake.pid(manager.name("daemon")))
-    fake.kill_all()
-    assert manager.state("daemon") == State("failed")
+    assert manager.state("daemon") == running
+    assert (running.name, manager.file("daemon").stat().st_mode & 0o777) == ("running", 0o600)
+    os.kill(running.pid, signal.SIGKILL)
+    wait_until("the service has failed", lambda: manager.state("daemon") == State("failed"))
     manager.start("daemon")
     assert manager.state("daemon").name == "running"
     for _ in range(2):
         manager.stop("daemon")
     assert manager.state("daemon") == State("stopped")
     manager.remove("daemon")
-    assert (manager.installed(), fake.enabled()) == ([], [])
+    assert (manager.installed(), list(tmp_path.glob(".config/**/*.service"))) == ([], [])
