@@ -180,6 +180,7 @@ def test_doctor_detects_unreachable_daemon_holding_the_lock(
 
 
 def test_up_reports_running_daemon(cli: Cli, daemon: FakeDaemon, snapshot) -> None:
+    daemon.answers["doctor"] = schema.DoctorReport([])
     daemon.answers["status"] = status()
     result = cli("up")
     assert result.code == 0
@@ -188,6 +189,7 @@ def test_up_reports_running_daemon(cli: Cli, daemon: FakeDaemon, snapshot) -> No
 
 
 def test_up_warns_when_broker_is_kept_off(cli: Cli, daemon: FakeDaemon) -> None:
+    daemon.answers["doctor"] = schema.DoctorReport([])
     daemon.answers["status"] = status(broker="kept-off", broker_detail="safe mode after 3 crashes")
     result = cli("up")
     assert result.code == 0
