@@ -13,12 +13,13 @@ from pathlib import Path
 
 from fleettrio._util.environment import without_secrets
 
-__all__ = ("GIT_OPTIONS", "find_worktree_root", "git_environment")
+__all__ = ("GIT_OPTIONS", "OTHER_OWNER", "find_worktree_root", "git_environment", "is_owner_refused")
 
 GIT_OPTIONS = (
     *("--no-optional-locks", "--no-pager"),
     *("-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "-c", "log.showSignature=false"),
 )
+OTHER_OWNER = "another user owns the repository; if you trust them, run `git config --global --add safe.directory PATH`"
 _ENV = {
     "GIT_TERMINAL_PROMPT": "0",
     "GIT_LITERAL_PATHSPECS": "1",
@@ -43,6 +44,11 @@ def git_environment(tree: str, *, user_config: bool = False) -> dict[str, str]:
     return env | _ENV | config | {"GIT_CEILING_DIRECTORIES": os.path.dirname(tree)}
 
 
+def is_owner_refused(code: int, errors: bytes) -> bool:
+    """Return whether git failed because of the repository's owner. Its wording varies, but names the setting."""
+    return code == 128 and b"--add safe.directory" in errors
+
+
 def find_worktree_root(folder: str) -> str | None:
     """Return the root of the worktree that contains `folder`, or None if there is none.
 
@@ -53,7 +59,7 @@ def find_worktree_root(folder: str) -> str | None:
     start = Path(os.path.realpath(folder))
     for candidate in [start, *start.parents][:_MAX_ANCESTORS]:
         with contextlib.suppress(OSError):
-            mode = os.lstat(candidate / ".git").st_mode
+            mode = os.stat(candidate / ".git").st_mode  # git follows a symlink too
             if stat.S_ISREG(mode) or (stat.S_ISDIR(mode) and not _is_empty(candidate / ".git")):
                 return str(candidate)
     return None

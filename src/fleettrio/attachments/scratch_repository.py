@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
-from fleettrio._util.git import GIT_OPTIONS, git_environment
+from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused
 from fleettrio._util.nofollow import open_folders, open_regular
 from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
@@ -157,6 +157,8 @@ class ScratchRepository:
             return os.fsdecode(result.stdout or b"").removesuffix("\n")
         if result.returncode in empty_on:
             return ""
+        if is_owner_refused(result.returncode, result.stderr):
+            raise _failure(f"{failed}: {OTHER_OWNER}", f"do that, or {_HINT}")
         if self._confined:
             raise _failure(failed, f"run `fleettrio send --attach-git` in a shell to see why, or {_HINT}")
         errors = [line for line in os.fsdecode(result.stderr).splitlines() if not line.startswith("warning:")]

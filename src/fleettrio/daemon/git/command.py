@@ -1,16 +1,18 @@
 """Running git safely on a repository that anyone may have configured.
 
 git takes no locks, runs no hooks, filters, file system monitors or signature programs, makes no network requests, and
-reads only the repository's own configuration. The caller sets the timeout; on cancellation, git is killed immediately.
+reads only the repository's own configuration. The user's decides only whether another user's repository is trusted. The
+caller sets the timeout; on cancellation, git is killed immediately.
 """
 
 from __future__ import annotations
 
+import os
 import subprocess
 
 import trio
 
-from fleettrio._util.git import GIT_OPTIONS, git_environment
+from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused
 
 __all__ = ("GitError", "git_output", "run_git")
 
@@ -32,22 +34,35 @@ async def run_git(
     With `git_dir`, git does not look for the repository. Use no command that reads or writes the files in `tree`,
     because those run filters.
     """
+    result = await _run(tree, command, git_dir, data)
+    if not git_dir and is_owner_refused(result.returncode, result.stderr):
+        # Let git apply the user's `safe.directory` entries. With --git-dir, it does not check the owner again.
+        trusted = await _run(tree, ("rev-parse", "--absolute-git-dir"), user_config=True)
+        if trusted.returncode:
+            is_refused = is_owner_refused(trusted.returncode, trusted.stderr)
+            raise GitError(OTHER_OWNER if is_refused else f"git rev-parse exited with code {trusted.returncode}")
+        result = await _run(tree, command, os.fsdecode(trusted.stdout).removesuffix("\n"), data)
+    if result.returncode not in codes:
+        raise GitError(f"git {command[0]} exited with code {result.returncode}")
+    return result
+
+
+async def _run(
+    tree: str, command: tuple[str, ...], git_dir: str = "", data: bytes = b"", *, user_config: bool = False
+) -> subprocess.CompletedProcess[bytes]:
     location = (f"--git-dir={git_dir}", "--work-tree=.") if git_dir else ()
     try:
-        result = await trio.run_process(
+        return await trio.run_process(
             ["git", "-C", tree, *location, *GIT_OPTIONS, *command],
             stdin=data or subprocess.DEVNULL,
             capture_stdout=True,
-            stderr=subprocess.DEVNULL,
+            capture_stderr=True,
             check=False,
-            env=git_environment(tree),
+            env=git_environment(tree, user_config=user_config),
             deliver_cancel=_kill,
         )
     except OSError as error:
         raise GitError(f"cannot run git: {error.strerror}") from None
-    if result.returncode not in codes:
-        raise GitError(f"git {command[0]} exited with code {result.returncode}")
-    return result
 
 
 async def _kill(process: trio.Process) -> None:

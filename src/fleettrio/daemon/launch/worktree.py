@@ -26,7 +26,7 @@ import msgspec
 import trio
 
 from fleettrio._util.environment import without_secrets
-from fleettrio._util.git import find_worktree_root
+from fleettrio._util.git import OTHER_OWNER, find_worktree_root, is_owner_refused
 from fleettrio._util.processes import environment_of, working_in
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import Checkout, linked_git_dir, read_link, unsaved_work
@@ -144,7 +144,8 @@ def _check_source(folder: Path, parent: Path) -> None:
 
 async def _git(folder: Path, env: Mapping[str, str], *command: str) -> str:
     """Run git with the user's settings and return its output. Raises `LaunchError` with its first line of errors."""
-    git_env = {key: value for key, value in without_secrets({**os.environ, **env}).items() if key[:4] != "GIT_"}
+    inherited = without_secrets({**os.environ, **env})
+    git_env = {key: value for key, value in inherited.items() if key[:4] != "GIT_" or key.startswith("GIT_CONFIG_")}
     git_env |= {"GIT_TERMINAL_PROMPT": "0", "LC_ALL": "C.UTF-8"}
     name = next(word for word in command if not word.startswith("-"))
     try:
@@ -162,6 +163,8 @@ async def _git(folder: Path, env: Mapping[str, str], *command: str) -> str:
         raise LaunchError("worktree", f"git {name} timed out after {LIMIT_S:.0f} s") from None
     except OSError as error:
         raise LaunchError("worktree", f"cannot run git: {error.strerror}") from error
+    if is_owner_refused(result.returncode, result.stderr):
+        raise LaunchError("worktree", OTHER_OWNER)
     if result.returncode:
         errors = result.stderr.decode("utf-8", "replace").strip().splitlines()
         raise LaunchError("worktree", f"git {name}: {errors[0] if errors else f'exit code {result.returncode}'}")
