@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-__all__ = ("expand_command", "expand_variable", "path_problems")
+__all__ = ("expand_command", "expand_variable", "is_for_shell", "path_problems")
 
 _HOME = re.compile(r"~([\w.-]*/|\Z)")
 _ASSIGNMENT = re.compile(r"[\w-]+=")
@@ -16,16 +16,19 @@ _SHELLS = frozenset({"sh", "bash", "dash", "ksh", "zsh", "fish"})
 def expand_command(words: Sequence[str]) -> tuple[str, ...]:
     """Expand `~` at the start of each word, and of the value in `--option=value`.
 
-    A script after `sh -c` and the arguments of `ssh` are left to those programs, which may use another home folder.
+    A word for a shell is left to that shell, which may use another home folder.
     """
-    expanded: list[str] = []
-    programs: set[str] = set()
-    for previous, word in zip(("", *words), words, strict=False):
-        is_script = programs & _SHELLS and re.fullmatch(r"-[a-z]*c", previous)
+    expanded = []
+    for index, word in enumerate(words):
         start = found.end() if (found := _ASSIGNMENT.match(word)) else 0
-        expanded.append(word if is_script or "ssh" in programs else word[:start] + _expand(word[start:]))
-        programs.add(os.path.basename(word))
+        expanded.append(word if is_for_shell(words[:index]) else word[:start] + _expand(word[start:]))
     return tuple(expanded)
+
+
+def is_for_shell(before: Sequence[str]) -> bool:
+    """Return whether a shell reads the word that follows `before`: a script after `sh -c`, or an argument of `ssh`."""
+    programs = set(map(os.path.basename, before))
+    return "ssh" in programs or bool(programs & _SHELLS and re.fullmatch(r"-[a-z]*c", before[-1]))
 
 
 def expand_variable(name: str, value: str) -> str:

@@ -84,6 +84,13 @@ def test_a_missing_program_is_reported_with_the_path_and_found_after_a_restart(s
     host.ok("spawn", "p")
 
 
+def test_up_and_doctor_name_a_setting_that_no_shell_expands(station):
+    station.host.configure(more='[notify]\ncommand = ["echo", "$TOPIC"]')
+    assert "notify.command" in station.host.ok("up").err
+    checks = station.host.cli("doctor", "--json").json()["checks"]
+    assert [check["ok"] for check in checks if check["reason"] == "unexpanded"] == [True]
+
+
 @pytest.mark.parametrize("as_service", [False, True])
 def test_an_unreadable_login_shell_is_reported_by_up_doctor_and_the_log(station, as_service):
     host, profile = station.host, station.home / ".profile"

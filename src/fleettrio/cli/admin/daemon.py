@@ -165,7 +165,7 @@ def _warn_about_environment(client: Client) -> None:
     except FleetTrioError:
         return  # as with a damaged store, which `status` and `doctor` report
     for check in report.checks:
-        if check.reason in ("login-shell", "no-program"):
+        if check.reason in ("login-shell", "no-program", "unexpanded"):
             warn(f"{check.name}: {check.detail}")
             note(f"hint: {check.fix}")
 

@@ -13,6 +13,7 @@ from fleettrio._util.usertext import character_name, first_invisible
 from fleettrio.config.broker import BrokerSection
 from fleettrio.config.regions import RegionsSection
 from fleettrio.config.settings import Config
+from fleettrio.config.unexpanded import unexpanded_settings
 from fleettrio.config.uris import AMBIGUITY, ENCODING_FIX, parse_uri
 from fleettrio.daemon.broker.login import addresses, password_warning, tls_context, uri_problems
 from fleettrio.errors import ConfigError
@@ -76,9 +77,8 @@ def setting_warnings(config: Config) -> Iterator[str]:
         for index, uri in enumerate(section.uris):
             if parse_uri(uri).is_ambiguous:
                 yield f"{name}.uris[{index}]: {AMBIGUITY}, and is read as the latter; {ENCODING_FIX}"
+    yield from (f"{key}: {problem}; {fix}" for key, problem, fix in unexpanded_settings(config))
     for key, words in values.items():
-        if found := re.search(r"\$\{?(HOME|PATH)\b", " ".join(words)):
-            yield f"{key}: ${found[1]} is not expanded; write out its value, or use ~ for the home folder"
         if invisible := first_invisible("".join(words)):
             yield f"{key}: contains {character_name(invisible)}"
 

@@ -10,6 +10,7 @@ from fleettrio._util.environment import LOGIN_PROBLEM
 from fleettrio._util.login_shell import LOGIN_FIX
 from fleettrio.config.programs import configured_programs
 from fleettrio.config.settings import Config
+from fleettrio.config.unexpanded import unexpanded_settings
 from fleettrio.schema import Check
 
 __all__ = ("environment_problems",)
@@ -21,7 +22,9 @@ _PATH_FIX = (
 
 
 def environment_problems(config: Config, env: Mapping[str, str]) -> Iterator[Check]:
-    """Yield a failing check if the login shell could not be read, and for each configured program that is missing."""
+    """Report an unreadable login shell, missing programs, and settings that seem to need a shell."""
+    for key, detail, remedy in unexpanded_settings(config):  # these checks pass, because the text may be intended
+        yield Check("setting", True, f"{key}: {detail}", remedy, "unexpanded")
     if problem := env.get(LOGIN_PROBLEM):
         yield Check("login shell", False, problem, LOGIN_FIX, "login-shell")
     for name, program, own_path in configured_programs(config):
