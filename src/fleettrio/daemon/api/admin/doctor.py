@@ -21,7 +21,7 @@ from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.daemon.api.admin.bridge import bridge_checks
 from fleettrio.daemon.api.admin.encryption_checks import encryption_checks
 from fleettrio.daemon.api.admin.environment_checks import environment_problems
-from fleettrio.daemon.api.admin.fleet_checks import fleet_file_problems
+from fleettrio.daemon.api.admin.fleet_checks import fleet_file_problems, replaced_key_problems
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.link_checks import QUEUE_FIXES, link_problem
 from fleettrio.daemon.api.admin.relay import RelayAdmin
@@ -199,6 +199,8 @@ class Diagnostics:
         if self._clone_error:
             detail = f"{self._clone_error}: both machines have disconnected; local messages are still delivered"
             return [Check("own key", False, detail, CLONE_FIX)]
+        if replaced := replaced_key_problems(self._config.paths, self._gateway.fleet):
+            return replaced
         if self.own_key_is_revoked:
             return [Check("own key", False, REVOKED)]
         reporters = sorted(peer.host for peer in self._peers() if peer.refuses_us == "revoked")
