@@ -15,6 +15,7 @@ from fleettrio._util.locks import lock_holder, lock_path, try_lock
 from fleettrio._util.logfile import log_tail
 from fleettrio._util.login_shell import LOGIN_LIMIT_S, login_environment
 from fleettrio._util.processes import has_open, wait_for_exit
+from fleettrio._util.systemd import scope_prefix
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import ProgressLine, note, warn, warn_ignored
@@ -103,7 +104,7 @@ def _launch(paths: Paths, manager: Manager | None, env: Mapping[str, str]) -> Cl
             return _await_daemon(log, offset, lambda: "" if manager.state("daemon").pid else "as a service", limit_s)
         # -P prevents imports from the current directory.
         daemon = subprocess.Popen(
-            [sys.executable, "-P", "-m", "fleettrio", "up", "--foreground"],
+            [*scope_prefix(env), sys.executable, "-P", "-m", "fleettrio", "up", "--foreground"],
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
