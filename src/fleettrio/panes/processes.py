@@ -13,9 +13,8 @@ import msgspec
 import trio
 
 from fleettrio._util.processes import is_running, session_members, status_of
-from fleettrio._util.systemd import scope_prefix
 
-__all__ = ("Process", "end_process", "process_of", "scope_prefix")
+__all__ = ("Process", "end_process", "process_of")
 
 GRACE_PERIOD_S = 5.0
 """Grace period between SIGHUP/SIGTERM and SIGKILL."""

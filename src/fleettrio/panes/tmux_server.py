@@ -63,14 +63,10 @@ class _ExitStatus(msgspec.Struct, frozen=True):
 
 
 class PrivateTmuxServer(Tmux):
-    """The private tmux server named `socket`.
+    """The private tmux server named `socket`."""
 
-    `prefix` is prepended to any command that may start the server. By default it is chosen at each start.
-    """
-
-    def __init__(self, socket: str, env: Mapping[str, str], prefix: Sequence[str] = ()) -> None:
+    def __init__(self, socket: str, env: Mapping[str, str]) -> None:
         super().__init__(socket, env)
-        self._prefix = tuple(prefix)
         # Do not load the user's tmux configuration.
         self._argv += ["-f", "/dev/null"]
 
@@ -103,7 +99,7 @@ class PrivateTmuxServer(Tmux):
         ]
         script = "".join(f"{line}\n" for line in lines).encode()
         command = ("start-server", ";", "source-file", "-")
-        prefix = self._prefix or await trio.to_thread.run_sync(scope_prefix, self._env, abandon_on_cancel=True)
+        prefix = await trio.to_thread.run_sync(scope_prefix, self._env, abandon_on_cancel=True)
         result = await self._run(*command, data=script, env=client, prefix=prefix)
         pane = _parse_pane(result.stdout.decode("utf-8", "replace"))
         if pane is None:

@@ -34,7 +34,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.integrations.harnesses import find_integration
-from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
+from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 from fleettrio.transports.process import find_program
@@ -124,7 +124,7 @@ class Launcher:
         self._removal = trio.Lock()
         self._env = without_secrets(env)
         self.server = server_name(paths)
-        self._tmux = PrivateTmuxServer(self.server, env, scope_prefix(env))
+        self._tmux = PrivateTmuxServer(self.server, env)
         self._herdr = HerdrRuntime(env)
 
     async def launch(self, spec: LaunchSpec) -> Launched:
