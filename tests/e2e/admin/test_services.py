@@ -18,8 +18,9 @@ from fleettrio.errors import FAILED, NO_BROKER, USAGE
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, clean_environment, end_process
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
-from fleettrio.testing.waiting import wait_until
+from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.support.e2e.calls import attach
+from tests.support.e2e.machines import free_port
 from tests.support.user_systemd import user_systemd
 
 pytestmark = pytest.mark.needs_root
@@ -69,8 +70,7 @@ def run(host, *arguments):
 
 
 def up_with_broker(host):
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
+    port = free_port()
     run(host, "up", "--with-broker", "--port", str(port))
     return port
 
@@ -232,6 +232,24 @@ def test_courier_service_takes_over_and_is_removed_with_the_rendezvous(desk, sys
         bridge("init", "--rendezvous", "")
         desk.ok("service", "install")
         assert (states(desk), is_running(courier)) == ({"daemon": "running"}, False)
+
+
+def test_courier_uses_the_login_shells_proxy_and_install_warns_of_any_other(desk, systemd):
+    desk.ok("init")
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        address = f"http://user:secret@127.0.0.1:{proxy.getsockname()[1]}"
+        (profile := systemd.home / ".profile").write_text(f"export HTTPS_PROXY=http://127.0.0.1:{free_port()}\n")
+        subprocess.run([*BRIDGE, "init", "--rendezvous", "https://rendezvous.invalid"], env=desk.env, check=True)
+        desk.env["HTTPS_PROXY"] = address
+        warnings = desk.ok("service", "install").err
+        assert ("HTTPS_PROXY" in warnings, "secret" in warnings) == (True, False)
+
+        profile.write_text(f"export HTTPS_PROXY={address}\n")
+        assert "HTTPS_PROXY" not in desk.ok("service", "install").err
+        proxy.settimeout(BOUND_S)
+        with proxy.accept()[0] as courier:
+            assert courier.recv(100).startswith(b"CONNECT rendezvous.invalid:443 ")
+    assert not any("secret" in file.read_text() for file in systemd.units.glob("*.service"))
 
 
 def test_up_down_and_restart_cover_the_managed_broker(desk):

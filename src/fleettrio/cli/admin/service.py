@@ -24,7 +24,7 @@ from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.services.catalogue import describe_service, log_file, platform_manager
-from fleettrio.deploy.services.courier import has_rendezvous, replaceable_courier
+from fleettrio.deploy.services.courier import has_rendezvous, lost_proxy_variables, replaceable_courier
 from fleettrio.deploy.services.manager import ROLES, Manager, ManagerError, Role, Service, State
 from fleettrio.errors import FAILED
 from fleettrio.identity.private_files import make_private_folder
@@ -63,8 +63,8 @@ def install(yes: bool) -> int:
     """Install and start the services.
 
     They take over from programs that are already running; agents keep running. Run it again after moving fleettrio,
-    changing FLEETTRIO_ variables or configuring a rendezvous. Exits with 8 if a host that was connected to its broker
-    does not connect again.
+    changing FLEETTRIO_ or proxy variables, or configuring a rendezvous. Exits with 8 if a host that was connected to
+    its broker does not connect again.
     """
     config = load_config(os.environ)
     paths, root = config.paths, Root(config.bridge_root)
@@ -78,7 +78,7 @@ def install(yes: bool) -> int:
         )
     wanted = {role: describe_service(role, paths, os.environ) for role in _needed_roles(config)}
     to_restart = [role for role, each in wanted.items() if not (manager.is_current(each) and manager.state(role).pid)]
-    courier_pid = replaceable_courier(root) if "courier" in to_restart else 0
+    courier_pid = replaceable_courier(root) if "courier" in wanted else 0
     link = _broker_link()
     if advice := manager.enable_start_at_boot():
         warn(advice)
@@ -92,7 +92,7 @@ def install(yes: bool) -> int:
         stop_daemon()
     if "broker" in to_restart:
         stop_managed_broker(paths)
-    if "courier" in to_restart:
+    if "courier" in wanted:  # even if its file is current, because the login shell may have changed
         _restart_courier(manager, courier_pid)
     if code := start_host(paths, wait_ready="broker" in wanted or link == "connected"):
         if link == "connected":
@@ -140,6 +140,11 @@ def _restart_courier(manager: Manager, running_pid: int) -> None:
             os.kill(running_pid, signal.SIGTERM)
         wait_for_stop("the courier", running_pid)
     manager.start("courier")
+    if lost := lost_proxy_variables(os.environ):
+        warn(
+            f"the courier does not get this terminal's {', '.join(lost)}; export the proxy variables in your shell's "
+            "start-up file, such as ~/.profile, then run `fleettrio service install` again"
+        )
 
 
 @service.command(epilog="\b\nExample:\n  fleettrio service uninstall")

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import os
 
 import click
 import msgspec
+import structlog
 
+from fleettrio._util.environment import LOGIN_PROBLEM
+from fleettrio._util.login_shell import login_environment
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.apply import Applied
 from fleettrio.bridge.courier.loop import run_courier
@@ -88,12 +92,17 @@ def poll(sources: tuple[str, ...], root: Root, as_json: bool) -> int:
 @allow_source_option
 @root_option
 @click.option("--json", "as_json", is_flag=True, help="Log as JSON lines.")
-def run(sources: tuple[str, ...], root: Root, as_json: bool) -> None:
+@click.option("--login-env", is_flag=True, help="Add the environment of a login shell, such as its proxy variables.")
+def run(sources: tuple[str, ...], root: Root, as_json: bool, login_env: bool) -> None:
     """Push and poll until stopped.
 
     Retries after failures, picks up changed settings and keys, and logs problems to standard error.
     """
     with until_stopped(json_log=as_json):
+        if login_env:
+            os.environ.update(login_environment(os.environ))
+            if problem := os.environ.get(LOGIN_PROBLEM):
+                structlog.get_logger().warning("proxy variables may be missing", problem=problem)
         run_courier(root, sources)
 
 

@@ -18,7 +18,7 @@ __all__ = ("describe_service", "log_file", "platform_manager")
 _COMMANDS: Mapping[Role, tuple[str, ...]] = {
     "broker": ("fleettrio", "broker", "run"),
     "daemon": ("fleettrio", "up", "--foreground", "--login-env"),
-    "courier": ("fleettrio.bridge", "run"),
+    "courier": ("fleettrio.bridge", "run", "--login-env"),
 }
 _CARRIED = (
     *("FLEETTRIO_", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "LC_ALL", "LC_CTYPE", "LANG", "TMUX_TMPDIR"),

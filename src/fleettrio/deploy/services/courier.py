@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 
 from fleettrio._util.locks import lock_holder, lock_path
+from fleettrio._util.login_shell import login_environment
 from fleettrio._util.processes import arguments_of, has_open
 from fleettrio._util.usertext import UnreadableText, parse_toml
 from fleettrio.bridge.amq.root import Root
 from fleettrio.errors import ConfigError, FleetTrioError
 
-__all__ = ("has_rendezvous", "replaceable_courier")
+__all__ = ("has_rendezvous", "lost_proxy_variables", "replaceable_courier")
 
 
 def has_rendezvous(root: Root) -> bool:
@@ -21,6 +23,13 @@ def has_rendezvous(root: Root) -> bool:
         return False
     except UnreadableText as error:
         raise ConfigError([f"bridge.toml: {error}"], hint=f"edit {root.settings_file}") from None
+
+
+def lost_proxy_variables(caller: Mapping[str, str]) -> list[str]:
+    """Return the proxy variables of `caller` that a login shell lacks or sets differently. Blocks."""
+    names = sorted(name for name in caller if name.lower() in ("https_proxy", "all_proxy", "no_proxy") and caller[name])
+    login = login_environment(caller) if names else {}
+    return [name for name in names if login.get(name) != caller[name]]
 
 
 def replaceable_courier(root: Root) -> int:
