@@ -12,7 +12,7 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-__all__ = ("is_in_user_manager", "is_lingering", "scope_prefix")
+__all__ = ("is_in_user_manager", "is_lingering", "logout_kills_sessions", "scope_prefix")
 
 _LIMIT_S = 3.0
 _LITERAL = "--expand-environment=no"
@@ -23,8 +23,17 @@ _SPARE_OTHERS = "--property=OOMPolicy=continue"
 
 def is_lingering(env: Mapping[str, str]) -> bool:
     """Return whether this user's manager runs even while the user is not logged in. Blocks."""
+    return _logind_has(env, "Linger", str(os.getuid()))
+
+
+def logout_kills_sessions(env: Mapping[str, str]) -> bool:
+    """Return whether logind is set to kill the processes that are left in a login session. Blocks."""
+    return _logind_has(env, "KillUserProcesses")
+
+
+def _logind_has(env: Mapping[str, str], setting: str, *user: str) -> bool:
     try:
-        return _run(env, "loginctl", "show-user", str(os.getuid()), "--property=Linger").stdout.strip() == b"Linger=yes"
+        return _run(env, "loginctl", "show-user", *user, f"--property={setting}").stdout == f"{setting}=yes\n".encode()
     except (OSError, subprocess.TimeoutExpired):
         return False
 

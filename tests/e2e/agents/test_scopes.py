@@ -8,6 +8,7 @@ import pytest
 
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.processes import arguments_of, is_running, status_of
+from fleettrio.cli.admin.service_checks import check_logout
 from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 from tests.support.user_systemd import SESSION, commands_run, unit_of, user_systemd
@@ -103,6 +104,21 @@ def test_command_reaches_its_scope_unchanged(desk, systemd, version):
     server, stream = start_agents(desk, systemd)
     assert arguments_of(stream)[2:] == [SCRIPT, str(systemd.home), *TEXT]
     assert len({SESSION, unit_of(server), unit_of(stream)}) == 3
+
+
+def test_missing_lingering_is_reported_if_a_logout_would_stop_the_daemon(desk, systemd):
+    def results():
+        return [(check.reason, check.ok) for check in check_logout(desk.paths, desk.env)]
+
+    desk.ok("up")
+    assert results() == []
+    with commands_run(systemd.in_terminal):
+        desk.ok("restart")
+    assert results() == [("not-lingering", True)]
+    desk.ok("service", "install")
+    assert results() == []
+    systemd.lingering.unlink()
+    assert results() == [("not-lingering", False)]
 
 
 def test_agents_start_without_a_scope_if_the_manager_has_died(desk, systemd):
