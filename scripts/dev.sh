@@ -40,7 +40,8 @@ if [ "${1:-}" = test-tools ]; then
     command -v chromium > /dev/null || missing+=(chromium) # for the dashboard
     command -v promtool > /dev/null || missing+=(prometheus) # for the metrics and alert rules
     if [ -e /etc/debian_version ]; then
-        command -v systemd-analyze > /dev/null || missing+=(systemd) # to verify the units
+        command -v systemd-analyze > /dev/null || missing+=(systemd) # for the services
+        for shell in zsh fish tcsh; do command -v "$shell" > /dev/null || missing+=("$shell"); done # as login shells
         command -v bwrap > /dev/null || missing+=(bubblewrap) # for the example sandbox
         command -v valgrind > /dev/null || missing+=(valgrind) # for `make gate`
     fi
