@@ -426,7 +426,15 @@ class Components:
         )
         self.local_receipts = LocalReceipts(self.outbox, self.loader)
         self.confirms = self._confirm_handler(self.link)
-        self.refusals = Refusals(me, self.links, self.timers, self.roster, self.presence.reannounce, self.offsets)
+        self.refusals = Refusals(
+            me,
+            self.links,
+            self.timers,
+            self.roster,
+            self.presence.reannounce,
+            self.offsets,
+            predates_store=self.inbox.intake.predates_store,
+        )
         self.dead_letters = DeadLetterReporter(me, self.link)
 
     def _build_bridge(self, settings: Settings) -> None:

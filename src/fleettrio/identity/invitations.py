@@ -19,7 +19,7 @@ from fleettrio.identity.owner import add_host, owned_fleet
 from fleettrio.identity.private_files import read_private, write_private
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.enrolment import JoinRequest
-from fleettrio.wire.fleet import DEFAULT_GRANTS, STEERING_GRANTS, HostKey
+from fleettrio.wire.fleet import DEFAULT_GRANTS, STEERING_GRANTS, HostKey, series_of
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
 __all__ = ("InvitationRecord", "admit", "close", "issue", "list_invitations", "prune")
@@ -49,6 +49,8 @@ class InvitationRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The part of the grants with which a release before 0.3.0 could not sign a fleet file."""
     own: bool = False
     """Whether the host and the owner's host also get `OWN_GRANTS`."""
+    new_gen: int = 0
+    """If the invitation replaces the host's keys, the generation of the new one."""
 
     def is_open(self, now: WallMs) -> bool:
         return not (self.is_closed or self.is_replaced or now > self.expires_at)
@@ -62,6 +64,7 @@ def issue(paths: Paths, invitation: Invitation, grants: frozenset[str] | None, *
         grants=None if grants is None else grants - STEERING_GRANTS,
         extra_grants=STEERING_GRANTS.intersection(grants or ()),
         own=own,
+        new_gen=invitation.new_gen,
         expires_at=invitation.expires_at,
         mac_key=invitation.mac_key,
         digest=invitation.digest,
@@ -83,7 +86,7 @@ def list_invitations(paths: Paths) -> Iterator[InvitationRecord]:
 
 
 def admit(paths: Paths, request: JoinRequest, mac: bytes, epochs: dict[HostId, int], now: WallMs) -> InvitationRecord:
-    """Add the requesting host to the fleet file, unless it is listed already. Raise `JoinRefused` to refuse it."""
+    """Add the requesting host to the fleet file, unless it is listed with that key. Raise `JoinRefused` to refuse."""
     with locked(_folder(paths)):
         record = next((each for each in list_invitations(paths) if each.id == request.invitation), None)
         if record is None:
@@ -91,23 +94,28 @@ def admit(paths: Paths, request: JoinRequest, mac: bytes, epochs: dict[HostId, i
         _check(record, request, mac, now)
         key, fleet = HostKey(record.host, request.gen, request.key), owned_fleet(paths)[1]
         listed = fleet.hosts.get(record.host)
-        if fleet.is_revoked(key.host) or (key.host, key.gen) in fleet.revoked:
+        if fleet.is_revoked(key.host):
             raise JoinRefused("revoked", f"host {record.host!r} was revoked")
-        if listed is not None and key not in listed.keys:
-            raise JoinRefused("host-id-taken", f"host {record.host!r} is already in the fleet with a different key")
+        is_new_key = fleet.key(key.host, key.gen) != key.key
+        if listed is not None and is_new_key and series_of(record.new_gen) <= listed.series:
+            way_out = f"to replace that machine, run `fleettrio invite {record.host} --replace` on the owner's host"
+            raise JoinRefused("host-id-taken", f"host {record.host!r} is in the fleet with a different key; {way_out}")
         is_first = not record.used_by
         if is_first:  # first, so that a crash cannot leave the invitation open to a second key
             record = msgspec.structs.replace(record, used_by=request.key, epoch=epochs.get(record.host, 0))
             _write(paths, record)
         current = listed.grants if listed else DEFAULT_GRANTS
         grants = current if record.grants is None else record.grants | record.extra_grants
-        if listed is None or (is_first and (record.own or grants != current)):
-            add_host(paths, key, grants, now, own=record.own)
+        if is_new_key or (is_first and (record.own or grants != current)):
+            add_host(paths, key, grants, now, own=record.own, replace=bool(record.new_gen))
         return record
 
 
 def _check(record: InvitationRecord, request: JoinRequest, mac: bytes, now: WallMs) -> None:
-    if not request.has_mac(mac, record.mac_key) or request.digest != record.digest:
+    is_authentic = request.has_mac(mac, record.mac_key)
+    if is_authentic and record.new_gen not in (0, request.gen):  # earlier releases ignore that field
+        raise JoinRefused("outdated", "this release cannot replace a host; update fleettrio and use the same line")
+    if not is_authentic or request.digest != record.digest:
         raise JoinRefused("altered", "the invitation differs from the one that the owner issued")
     if record.used_by and (record.used_by != request.key or record.is_closed):
         raise JoinRefused("used", "the invitation has already been used")

@@ -16,6 +16,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.identity.host import import_fleet, load_fleet
 from fleettrio.identity.keys import HostKeyFile, make_operator_token, public_key, read_host_key, write_host_key
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
+from fleettrio.ids import Gid
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.fleetfile import read_fleet
 from fleettrio.wire.fleetmerge import is_news
@@ -32,6 +33,8 @@ class JoinProgress(msgspec.Struct, frozen=True):
     key: HostKeyFile | None = None
     password: str = ""
     fleet_file: bytes = b""
+    former_gids: tuple[Gid, ...] = ()
+    """The agents of the machine that this one replaces (`daemon.runtime.adoption`)."""
 
 
 def read_progress(paths: Paths) -> JoinProgress | None:
@@ -57,13 +60,16 @@ def begin_join(paths: Paths, invitation: Invitation, earlier: JoinProgress | Non
         raise JoinRefused("other-fleet", f"this host already belongs to another fleet ({fleet.fleet_id})", hint)
     if fleet is not None and key is not None and key.host != invitation.host:
         raise JoinRefused("other-host", f"the invitation is for {invitation.host}, but this is host {key.host}", hint)
-    if fleet is None and earlier is not None and earlier.key is not None:
+    resumed = earlier if earlier is not None and earlier.invitation == invitation.id else None
+    if earlier is not None and earlier.key is not None and (fleet is None or (resumed and invitation.new_gen)):
         key = earlier.key if key is None else msgspec.structs.replace(earlier.key, solo=key.solo)
     if key is None:
         key = HostKeyFile(invitation.host, 1, secrets.token_hex(32), solo_fleet_id(secrets.token_bytes(16)))
     key = msgspec.structs.replace(key, host=invitation.host)
-    if earlier is not None and earlier.invitation == invitation.id:
-        return msgspec.structs.replace(earlier, key=key)
+    if resumed:
+        return msgspec.structs.replace(resumed, key=key)
+    if invitation.new_gen:
+        key = msgspec.structs.replace(key, gen=invitation.new_gen, seed=secrets.token_bytes(32).hex())
     return JoinProgress(invitation.id, key, secrets.token_urlsafe(32))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import OwnerKeyFile, make_owner_key, public_key, read_host_key, read_owner_key, write_pin
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
 from fleettrio.ids import FleetId, HostId, WallMs
-from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS, Fleet, FleetHost, HostKey
+from fleettrio.wire.fleet import DEFAULT_GRANTS, OWN_GRANTS, SERIES_SIZE, Fleet, FleetHost, HostKey, series_of
 from fleettrio.wire.fleetfile import read_fleet, sign_fleet
 
 __all__ = (
@@ -26,6 +27,7 @@ __all__ = (
     "outrank",
     "owned_fleet",
     "remove_host",
+    "replacing_generation",
     "revising",
     "revoke_host",
 )
@@ -61,26 +63,39 @@ def create_fleet(paths: Paths, fleet_id: FleetId, now: WallMs) -> Fleet:
 
 
 def add_host(
-    paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, coord_id: str | None = None, *, own: bool = False
+    paths: Paths,
+    added: HostKey,
+    grants: frozenset[str],
+    now: WallMs,
+    coord_id: str | None = None,
+    *,
+    own: bool = False,
+    replace: bool = False,
 ) -> Fleet:
     """Add a host or update its grants, and sign the next revision. Raise `ConfigError` without the owner key.
 
     In a coordinator's fleet, `coord_id` names the lead on that host. None keeps the current name. With `own`, both that
-    host and this one also get `OWN_GRANTS`.
+    host and this one also get `OWN_GRANTS`. With `replace`, a key of a higher series replaces the listed ones.
     """
     with revising(paths, now) as (fleet, sign):
         known = fleet.hosts.get(added.host)
         new_id = "the machine needs another host id: run `fleettrio init --host ID` there with a new FLEETTRIO_HOME"
-        if fleet.is_revoked(added.host) or (added.host, added.gen) in fleet.revoked:
+        if fleet.is_revoked(added.host):
             raise ConfigError([f"host {added.host!r} was revoked"], hint=new_id)
-        if known is not None and added not in known.keys:
-            raise ConfigError(
-                [f"host {added.host!r} is already in the fleet with a different key"],
-                hint=new_id,
-            )
+        keys = known.keys if known is not None else (added,)
+        if known is not None and fleet.key(added.host, added.gen) != added.key:
+            is_newer = series_of(added.gen) > known.series
+            if not (replace and is_newer):
+                command = "add --replace" if is_newer else f"run `fleettrio invite {added.host} --replace`"
+                raise ConfigError(
+                    [f"host {added.host!r} is already in the fleet with a different key"],
+                    hint=f"to replace that machine, {command}; otherwise {new_id}",
+                )
+            _refuse_own_host(paths, added.host, "replace")
+            keys += (added,)
         entry = FleetHost(
             host=added.host,
-            keys=known.keys if known is not None else (added,),
+            keys=keys,
             grants=grants,
             not_after=_renewed(known, now),
             coord_id=coord_id if coord_id is not None else known.coord_id if known else "",
@@ -90,8 +105,18 @@ def add_host(
             raise ConfigError(
                 [f"coordId {coord_id!r} already belongs to the lead on {paired}"], hint="fleettrio host list"
             )
-        changed = msgspec.structs.replace(fleet, hosts={**fleet.hosts, added.host: entry})
+        revoked = fleet.revoked | entry.replaced_keys()
+        changed = msgspec.structs.replace(fleet, hosts={**fleet.hosts, added.host: entry}, revoked=revoked)
         return sign(_with_own(paths, changed, added.host, now) if own else changed)
+
+
+def replacing_generation(fleet: Fleet, host: HostId, now: WallMs) -> int:
+    """Return the generation of a key that replaces those of `host`. Raise `ConfigError` if it is not listed.
+
+    The series is the date as YYMMDD, so that it also exceeds any that a restored owner has forgotten.
+    """
+    today = int(time.strftime("%y%m%d", time.gmtime(now // 1000)))
+    return max(today, _entry(fleet, host).series + 1) * SERIES_SIZE + 1
 
 
 def revoke_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
@@ -166,10 +191,14 @@ def _entry(fleet: Fleet, host: HostId) -> FleetHost:
     return fleet.hosts[host]
 
 
-def _revoked(paths: Paths, fleet: Fleet, entry: FleetHost, action: str) -> Fleet:
+def _refuse_own_host(paths: Paths, host: HostId, action: str) -> None:
     own = read_host_key(paths)
-    if own is not None and own.host == entry.host:
-        raise ConfigError([f"cannot {action} {entry.host!r}: it is the owner's host"])
+    if own is not None and own.host == host:
+        raise ConfigError([f"cannot {action} {host!r}: it is the owner's host"])
+
+
+def _revoked(paths: Paths, fleet: Fleet, entry: FleetHost, action: str) -> Fleet:
+    _refuse_own_host(paths, entry.host, action)
     return msgspec.structs.replace(fleet, revoked=fleet.revoked | {(key.host, key.gen) for key in entry.keys})
 
 

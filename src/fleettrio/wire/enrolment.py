@@ -15,9 +15,10 @@ from nacl.bindings import crypto_sign, crypto_sign_seed_keypair
 
 from fleettrio._accel import verify_many
 from fleettrio.errors import ConfigError
+from fleettrio.ids import Gid
+from fleettrio.wire.envelope import MAX_KEY_GEN
 from fleettrio.wire.fields import load, octets
 from fleettrio.wire.plain import dump_plain
-from fleettrio.wire.rotation import MAX_GENERATION
 
 __all__ = (
     "JOIN_KEY",
@@ -43,7 +44,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     invitation: _Token
     digest: bytes
     key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
-    gen: Annotated[int, msgspec.Meta(ge=1, le=MAX_GENERATION)]
+    gen: Annotated[int, msgspec.Meta(ge=1, le=MAX_KEY_GEN)]
     password_hash: Annotated[str, msgspec.Meta(pattern=r"^([A-Za-z0-9+/]{48})?\Z")]
     """The salted hash of the random password that the host chose for a managed broker."""
     nonce: _Token
@@ -64,6 +65,8 @@ class JoinResponse(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     fleet_file: bytes = b""
     reason: str = ""
     detail: str = ""
+    former_gids: tuple[Gid, ...] = ()
+    """The agents of the machine that the host replaces. Only its own login may remove their queues."""
 
 
 _Body = TypeVar("_Body", JoinRequest, JoinResponse)

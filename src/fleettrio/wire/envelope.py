@@ -30,6 +30,7 @@ from fleettrio.wire.kinds import (
 __all__ = (
     "CONTROL_KINDS",
     "MAX_BUDGET",
+    "MAX_KEY_GEN",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
     "RECEIPT_KINDS",
@@ -107,7 +108,7 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
 
 # --- validation rules ---------------------------------------------------------------------------
 
-_MAX_KEY_GEN = 2**31
+MAX_KEY_GEN = 2**31
 _MAX_MS = 253_402_300_799_999
 """The last millisecond of the year 9999."""
 _MSG_ID = "a UUID version 7 in lower case"
@@ -120,7 +121,7 @@ _FIELDS = (
     Field("fromSalt", "sender_salt", Form.BYTES, "16 bytes", minimum=16, maximum=16),
     Field("to", "to", Form.KEY, "a gid, a host, or a broadcast, roster or lead key"),
     Field("host", "host", Form.NAME, "a host id"),
-    Field("keyGen", "key_gen", Form.NUMBER, "a key generation of at least 1", minimum=1, maximum=_MAX_KEY_GEN),
+    Field("keyGen", "key_gen", Form.NUMBER, "a key generation of at least 1", minimum=1, maximum=MAX_KEY_GEN),
     Field("ts", "ts", Form.NUMBER, "ms since the epoch", maximum=_MAX_MS),
     Field("expiresAt", "expires_at", Form.NUMBER, "ms since the epoch", maximum=_MAX_MS),
     Field("re", "re", Form.MSG_ID, _MSG_ID),

@@ -2,6 +2,9 @@
 
 A host may send only the kinds that its grants cover and the kinds that need no grant. See `fleettrio.wire.fleetfile`
 for the file format.
+
+The keys of one machine form a series, in which each rotation adds the next generation. The owner replaces a lost
+machine by starting a higher series, which revokes all keys of the lower ones.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ __all__ = (
     "ALL_GRANTS",
     "DEFAULT_GRANTS",
     "OWN_GRANTS",
+    "SERIES_SIZE",
     "STEERING_GRANTS",
     "Fleet",
     "FleetHost",
@@ -25,6 +29,7 @@ __all__ = (
     "grant_for",
     "is_grant",
     "needs_grant",
+    "series_of",
     "solo_fleet",
 )
 
@@ -35,6 +40,8 @@ ALL_GRANTS = DEFAULT_GRANTS | STEERING_GRANTS | {"stop", "pause", "report"}
 """Every grant but `spawn:<profile>`."""
 OWN_GRANTS = frozenset({"own", "pause", "stop"})
 """The grants that the fleet's owner gives to each of its own machines."""
+SERIES_SIZE = 1000
+"""The distance between the first generations of two consecutive series."""
 
 _UNRESTRICTED_KINDS = RECEIPT_KINDS | {
     Kind.PRESENCE,
@@ -87,6 +94,16 @@ class FleetHost(msgspec.Struct, frozen=True):
     """The expiry time of this entry, or 0 for none. Each change of its grants raises it, which orders the changes."""
     coord_id: str = ""
     """In a coordinator's fleet, the name that addresses this host's lead agent. Empty if the host has no lead."""
+
+    @property
+    def series(self) -> int:
+        """The series of the newest key."""
+        return max(series_of(key.gen) for key in self.keys)
+
+    def replaced_keys(self) -> set[tuple[HostId, int]]:
+        """Return the keys of earlier machines, as `Fleet.revoked` lists them."""
+        series = self.series
+        return {(key.host, key.gen) for key in self.keys if series_of(key.gen) < series}
 
 
 class Fleet(msgspec.Struct, frozen=True):
@@ -168,6 +185,11 @@ class Fleet(msgspec.Struct, frozen=True):
         Expiry only causes a warning; the hosts stay trusted.
         """
         return bool(self.not_after) and now > self.not_after
+
+
+def series_of(gen: int) -> int:
+    """Return the series of a key generation. It is 0 for a host's first machine."""
+    return gen // SERIES_SIZE
 
 
 def grant_for(kind: str) -> str:

@@ -4,7 +4,8 @@ An owner that was restored from a backup signs revisions that do not descend fro
 revision can lack what a lower one has. The files do not name their ancestors; their contents decide.
 
 Invariants:
-1. A revoked key stays revoked, and a revoked host has all its keys revoked, whichever revision lists them.
+1. A revoked key stays revoked, and a revoked host has all its keys revoked, whichever revision lists them. So
+   has a machine that was replaced.
 2. A host that either revision lists stays listed, unless the other removed it.
 3. If both revisions list a host, the entry that was changed last wins, and on a tie that of the higher revision.
 4. Merging a revision with one of its ancestors changes nothing.
@@ -17,7 +18,7 @@ from collections.abc import Iterable
 import msgspec
 
 from fleettrio.ids import HostId
-from fleettrio.wire.fleet import Fleet, FleetHost
+from fleettrio.wire.fleet import Fleet, FleetHost, series_of
 
 __all__ = ("is_news", "merge", "newest_first", "supersedes")
 
@@ -35,6 +36,7 @@ def merge(fleets: Iterable[Fleet]) -> Fleet:
     for entry in entries:
         hosts[entry.host] = _with_keys(hosts.get(entry.host, entry), entry)
     revoked = {key for fleet in fleets for key in fleet.revoked}
+    revoked.update(*(entry.replaced_keys() for entry in hosts.values()))
     for fleet in fleets:
         for host in filter(hosts.__contains__, fleet.revoked_hosts()):
             revoked.update((host, key.gen) for key in hosts[host].keys)
@@ -64,8 +66,10 @@ def is_news(fleet: Fleet, current: Fleet) -> bool:
 
 
 def _with_keys(entry: FleetHost, other: FleetHost) -> FleetHost:
-    """Add the key generations that only `other` lists, unless the entries have different keys for one generation."""
-    keys = {*entry.keys, *other.keys}
-    if len(keys) == len(entry.keys) or len({key.gen for key in keys}) < len(keys):
+    """Add the keys that only `other` lists, except in a series where the two have different keys for one generation."""
+    own = {key.gen: key for key in entry.keys}
+    disputed = {series_of(key.gen) for key in other.keys if own.get(key.gen, key) != key}
+    keys = {*entry.keys, *(key for key in other.keys if series_of(key.gen) not in disputed)}
+    if len(keys) == len(entry.keys):
         return entry
     return msgspec.structs.replace(entry, keys=tuple(sorted(keys, key=lambda key: key.gen)))

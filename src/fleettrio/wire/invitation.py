@@ -59,6 +59,8 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit
     password: str = ""
     allow_plaintext: bool = False
     quorum: bool = False
+    new_gen: int = 0
+    """If the host's keys are to be replaced, the generation of the key that it must create."""
 
     @property
     def id(self) -> str:

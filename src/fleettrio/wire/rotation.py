@@ -16,7 +16,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import HostId
 from fleettrio.wire.base32 import from_base32, to_base32
 from fleettrio.wire.fields import fail, load, number, octets, text
-from fleettrio.wire.fleet import Fleet, HostKey
+from fleettrio.wire.fleet import SERIES_SIZE, Fleet, HostKey
 from fleettrio.wire.plain import dump_plain
 
 __all__ = (
@@ -33,7 +33,7 @@ __all__ = (
 ROTATE_KEY = "fleet.rotate"
 """The routing key of rotation requests on the control exchange."""
 MAX_GENERATION = 256
-"""Keeps one host from filling the fleet file, which lists every generation."""
+"""The length of a series. It keeps one host from filling the fleet file, which lists every generation."""
 
 _WHAT = "rotation request"
 _MAX_REQUEST = 1024
@@ -96,10 +96,13 @@ def apply_request(fleet: Fleet, request: RotationRequest) -> Fleet:
         fail(
             f"generation {key.gen} does not follow the newest key of host {key.host!r} in fleet {fleet.fleet_id} "
             f"(generation {newest.gen})",
-            f"if that host lacks its newest key, revoke it on the owner's host: fleettrio host revoke {key.host}",
+            f"if that host lacks its newest key, run `fleettrio invite {key.host} --replace` on the owner's host",
         )
-    if key.gen > MAX_GENERATION:
-        fail(f"host {key.host!r} has used all {MAX_GENERATION} key generations", "join again with another host id")
+    if key.gen % SERIES_SIZE > MAX_GENERATION:
+        fail(
+            f"host {key.host!r} has used all {MAX_GENERATION} key generations",
+            f"run `fleettrio invite {key.host} --replace` on the owner's host",
+        )
     changed = msgspec.structs.replace(entry, keys=(*entry.keys, key))
     return msgspec.structs.replace(fleet, hosts={**fleet.hosts, key.host: changed})
 

@@ -6,12 +6,15 @@ import trio
 
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.api.admin.hosts import TrustReloader
+from fleettrio.daemon.runtime.adoption import adopt_series
 from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.daemon.runtime.tasks.consume import MAX_BATCH, Consumer
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_identity
+from fleettrio.identity.keys import Rotation, write_host_key, write_rotation
 from fleettrio.wire.rotation import ROTATE_KEY
 from fleettrio.wire.signing import Verifier
+from tests.sim.disk import SyncStore, new_disk
 from tests.sim.host import Host
 from tests.sim.process import Process
 from tests.sim.sessions import BODY_LIMIT, Sessions, _drain
@@ -37,6 +40,16 @@ class Member(Host):
         self.fleet = self.identity.fleet
         self.on_fleet(self)
         return MemberProcess(self, number)
+
+    async def reinstall(self, key, fleet_file):
+        """Replace the stopped machine by one with this key and fleet file, whose empty store is a day old."""
+        write_host_key(self.paths, key)
+        write_rotation(self.paths, Rotation())
+        self.paths.fleet_file.write_bytes(fleet_file)
+        now = self.clock.now().wall
+        self.disk, self.store_number = new_disk(now - 86_400_000), self.store_number + 1
+        store = SyncStore(self.disk, lambda: None, self.record_status)
+        await adopt_series(store, load_identity(self.paths, self.config), self.paths, now)
 
     def settings(self):
         settings, restored = super().settings()

@@ -1,4 +1,4 @@
-"""Run one seed in which the owner revokes hosts and is restored from backups, while hosts rotate their keys.
+"""Run one seed in which the owner revokes and replaces hosts and is restored from backups, while hosts rotate keys.
 
 Invariants:
 R1. A host that has applied a revocation never trusts that key again. Only a restore makes the owner forget.
@@ -6,6 +6,8 @@ R2. In the end the trusted hosts have the same fleet file, with every revocation
     that a restore erased before any of them had it.
 R3. A message is never delivered if, when it was sent, either party's host had applied the revocation of one of them.
     If that was the sender's host, the send fails at once.
+R4. In the end the trusted hosts accept no key of a replaced machine. A message that was reported as possibly delivered
+    by that machine is not refused afterwards. `tests.sim.checker` checks that its outcome is true.
 
 `tests.sim.wiretap` checks that a revoked key opens no later broadcast.
 """
@@ -16,13 +18,17 @@ import math
 import random
 from unittest import mock
 
+import msgspec
+
+from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.errors import ConfigError
 from fleettrio.identity import owner
-from fleettrio.identity.host import import_fleet, load_identity
+from fleettrio.identity.host import import_fleet, load_fleet, load_identity
 from fleettrio.identity.keys import public_key, read_host_key
+from fleettrio.identity.rotation import next_key
 from fleettrio.schema.rotation import Rotate
-from fleettrio.wire.fleet import DEFAULT_GRANTS
-from tests.sim.checker import ACCEPTED
+from fleettrio.wire.fleet import DEFAULT_GRANTS, series_of
+from tests.sim.checker import ACCEPTED, UNDECRYPTABLE
 from tests.sim.fault_plan import schedule_host_faults
 from tests.sim.faults import FILE_FAULTS
 from tests.sim.files.checker import settle
@@ -34,7 +40,7 @@ from tests.support.core.builders import FLEET
 NAMES = (OWNER, "beta", "gamma", "delta")
 BUSY_S = 60.0
 FAULTS = {"crash", "crash-at-a-commit", "link-loss", "delay", "reorder", "duplicate", "restart", "partition", "freeze"}
-CHANGES = ("grant", "grant", "revocation", "rotation", "backup", "restore", "switch-off")
+CHANGES = ("grant", "grant", "revocation", "rotation", "replacement", "backup", "restore", "switch-off")
 CASES = (*CHANGES, "conflict")
 """The situations that the seeds must cover."""
 KEY_REFUSALS = ("refused: revoked", "refused: key-generation")
@@ -99,6 +105,8 @@ class _Fleet:
         """For each host, when it applied the revocation of each host and key."""
         self.revoked, self.erased = set(), set()
         """The hosts whose revocation succeeded after the last restore, and before it."""
+        self.replacements = []
+        """The host and time of each replacement."""
         self.keys = {}
         """Every public key that any revision has listed, by host and generation."""
         world.wiretap.revoked_keys = self._revoked_keys
@@ -132,6 +140,8 @@ class _Fleet:
                 params = Rotate(start=True, force=rng.random() < 0.5, retire=rng.random() < 0.5)
                 self.world.history.has_missing_key |= params.retire
                 await process.enter(lambda: process.rotate(params))
+            case "replacement":
+                await self._replace(self.hosts[rng.choice(NAMES[1:])])
             case "backup":
                 self.backup = self.paths.fleet_file.read_bytes()
             case "restore":
@@ -144,6 +154,23 @@ class _Fleet:
             case "switch-off" if host.process:
                 host.is_off = True
                 host.process.die()
+
+    async def _replace(self, host):
+        """Lose a machine, and join another with an empty store. Each replacement counts as made on another day."""
+        fleet = load_fleet(self.paths)
+        if not fleet.trusts(host.name):
+            return
+        if host.process:
+            host.process.die()
+        self.replacements.append((host.name, self.world.now))
+        gen = owner.replacing_generation(fleet, host.name, START + len(self.replacements) * 86_400_000)
+        key = msgspec.structs.replace(next_key(read_host_key(host.paths)), gen=gen)
+        add = functools.partial(owner.add_host, replace=True)
+        await self._command(add, public_key(key), fleet.grants(host.name))
+        history = self.world.history
+        history.has_missing_key, self.known[host.name] = True, {}
+        history.dropped.update(one.number for one in history.messages.values() if one.sender.host == host.name)
+        await host.reinstall(key, self.paths.fleet_file.read_bytes())
 
     async def _command(self, function, *arguments, revokes=None):
         desk = self.hosts[OWNER]
@@ -163,6 +190,10 @@ class _Fleet:
                 self.violations.append(f"R2 {host.name} has revision {host.fleet.rev}, not the owner's {owners.rev}")
             for name in sorted(filter(host.fleet.trusts, self.revoked | held)):
                 self.violations.append(f"R2 {host.name} trusts {name}, whose revocation succeeded")
+            for (name, gen), key in self.keys.items():
+                is_replaced = series_of(gen) < series_of(read_host_key(self.hosts[name].paths).gen)
+                if is_replaced and host.fleet.key(name, gen) == key:
+                    self.violations.append(f"R4 {host.name} trusts generation {gen} of {name}")
 
     def check_deliveries(self):
         """Check R3, and exempt from the other checks what a revocation or a rotation is allowed to fail."""
@@ -184,7 +215,15 @@ class _Fleet:
                 self.violations.append(f"R3 {message.name} was accepted despite a revocation")
             is_refused = (message.msg_id, message.to.gid) in refused
             has_rotated = read_host_key(self.hosts[message.sender.host].paths).gen > 1
-            if parties & (self.revoked | self.erased) or (is_refused and has_rotated and key not in delivered):
+            is_forgotten = any(name == message.sender.host and message.sent_at <= at for name, at in self.replacements)
+            reasons = [one.reason for one in history.statuses if (one.msg_id, one.gid) == (message.msg_id, key[1])]
+            if LEDGER_LOST in reasons and reasons[-1].startswith(UNDECRYPTABLE) and not message.retries:
+                self.violations.append(f"R4 {message.name} was refused after it was reported as possibly delivered")
+            if (
+                is_forgotten
+                or parties & (self.revoked | self.erased)
+                or (is_refused and has_rotated and key not in delivered)
+            ):
                 del history.messages[key]
         history.injections = [one for one in history.injections if (one.number, one.agent.gid) in history.messages]
         history.pulls = [one for one in history.pulls if (one.number, one.client.gid) in history.messages]

@@ -8,9 +8,9 @@ from tests.sim.membership.run import CASES, run_membership
 
 
 def test_a_revocation_holds_across_a_restore():
-    run = run_membership(2)
+    run = run_membership(0)
     assert not run.violations
-    assert all(run.fault_counts[case] for case in ("revocation", "rotation", "restore", "conflict"))
+    assert all(run.fault_counts[case] for case in ("revocation", "rotation", "replacement", "restore", "conflict"))
 
 
 @pytest.mark.slow

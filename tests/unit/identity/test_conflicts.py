@@ -4,6 +4,7 @@ import itertools
 import random
 
 import cbor2
+import msgspec
 import pytest
 
 from fleettrio.config.paths import Paths
@@ -59,6 +60,13 @@ class Owner:
             accept_request, read_request(sign_request(host, new.gen, new.seed_bytes, previous_seed=old.seed_bytes))
         )
         return self.change(accept_request, read_request(sign_request(host, new.gen, new.seed_bytes, retire=old.gen)))
+
+    def replace(self, host, days_later=0):
+        gen = owner.replacing_generation(load_fleet(self.paths), host, next(self._clock) + days_later * 86_400_000)
+        write_host_key(
+            self.home(host), new := msgspec.structs.replace(next_key(read_host_key(self.home(host))), gen=gen)
+        )
+        return self.change(owner.add_host, public_key(new), DEFAULT_GRANTS, replace=True)
 
     def restore(self):
         self.paths.fleet_file.write_bytes(self.backup)
@@ -180,3 +188,46 @@ def test_hosts_agree_whatever_the_order_in_which_the_files_arrive(desk, seed):
         results.add(data)
     (data,) = results
     assert read_fleet(data, pinned_owner=key).hosts == desk.receive(data).hosts
+
+
+def valid_keys(fleet, host):
+    return [key for key in fleet.hosts[host].keys if (host, key.gen) not in fleet.revoked]
+
+
+@pytest.mark.parametrize("replaced_first", [False, True])
+def test_a_replaced_machine_stays_revoked_although_it_rotated_in_the_other_history(desk, replaced_first):
+    home, files, keys = desk.home("lap"), [], {}
+    first_key = read_host_key(home)
+    for is_replaced in (replaced_first, not replaced_first):
+        desk.restore()
+        write_host_key(home, first_key)
+        desk.rotate("lap")  # the histories disagree about generation 2
+        files.append(desk.replace("lap") if is_replaced else desk.rotate("lap"))
+        files.append(desk.grant("lap", "stop"))
+        keys[is_replaced] = public_key(read_host_key(home))
+    assert valid_keys(load_fleet(desk.member(*files)), "lap") == [keys[True]]
+
+
+def test_a_restored_owners_replacement_outranks_those_that_it_forgot(desk):
+    desk.replace("lap")
+    forgotten = desk.replace("lap", days_later=1)
+    desk.restore()
+    desk.replace("lap", days_later=2)
+    assert valid_keys(desk.receive(forgotten), "lap") == [public_key(read_host_key(desk.home("lap")))]
+
+
+def test_a_restored_owner_cannot_bring_a_removed_host_back_by_replacing_it(desk):
+    removed = desk.change(owner.remove_host, "lap")
+    desk.restore()
+    replaced = desk.replace("lap")
+    assert load_fleet(desk.member(removed, replaced)).is_revoked("lap")
+    assert desk.receive(removed).is_revoked("lap")
+
+
+@pytest.mark.parametrize(
+    ("host", "gen", "replace"), [("lap", 1001, False), ("lap", 1, True), ("lap", 2, True), ("desk", 1001, True)]
+)
+def test_replacing_needs_the_option_a_higher_series_and_another_host(desk, host, gen, replace):
+    with pytest.raises(ConfigError):
+        desk.change(owner.add_host, HostKey(host, gen, bytes(32)), DEFAULT_GRANTS, replace=replace)
+    assert desk.paths.fleet_file.read_bytes() == desk.backup

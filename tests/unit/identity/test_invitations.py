@@ -28,9 +28,15 @@ def paths(home):
     return paths
 
 
-def issue(paths, grants=None, own=False):
+def issue(paths, grants=None, own=False, new_gen=0):
     invitation = Invitation(
-        fleet_id="home", host="laptop", owner=bytes(32), secret=secrets.token_bytes(32), expires_at=EXPIRY, uris=()
+        fleet_id="home",
+        host="laptop",
+        owner=bytes(32),
+        secret=secrets.token_bytes(32),
+        expires_at=EXPIRY,
+        uris=(),
+        new_gen=new_gen,
     )
     invitations.issue(paths, invitation, grants, own=own)
     return invitation
@@ -123,3 +129,19 @@ def test_joined_host_becomes_own_once_and_loses_the_grants_alone(paths):
     removed = owner.change_grants(paths, "laptop", frozenset(), NOW, own=True, remove=True)
     assert (removed.grants("laptop"), removed.grants("desk")) == (DEFAULT_GRANTS, first.grants("desk"))
     assert not removed.may_steer("desk", "laptop", "peek")
+
+
+def test_a_replacing_invitation_admits_one_new_key_and_keeps_the_grants(paths):
+    ask(paths, issue(paths, frozenset({"send", "peek"})))
+    invitation, new = issue(paths, new_gen=1001), b"\2" * 32
+    assert ask(paths, invitation, seed=new) == "outdated"
+    assert [ask(paths, invitation, seed=seed, gen=1001) for seed in (new, new, SEED)] == [
+        "admitted",
+        "admitted",
+        "used",
+    ]
+    fleet = load_fleet(paths)
+    assert (fleet.rev, fleet.revoked, fleet.grants("laptop")) == (3, {("laptop", 1)}, {"send", "peek"})
+    plain = issue(paths)
+    assert [ask(paths, plain), ask(paths, plain, gen=2001)] == ["host-id-taken"] * 2
+    assert ask(paths, plain, seed=new, gen=1001) == "admitted"

@@ -147,14 +147,14 @@ def list_hosts(as_json: bool) -> None:
 @click.argument("line", metavar="LINE", nargs=-1, required=True)
 @click.option(
     "--grants",
-    default=",".join(sorted(DEFAULT_GRANTS)),
-    show_default=True,
-    help="Comma-separated permissions for the host, as listed by `fleettrio host grant --help`.",
+    help="Comma-separated permissions for the host, as listed by `fleettrio host grant --help` "
+    f"(default: {','.join(sorted(DEFAULT_GRANTS))}).",
 )
 @own_option
 @click.option("--coord-id", metavar="ID", help="Id of the host's lead, when adding it to a coordinator's fleet.")
+@click.option("--replace", is_flag=True, help="List the key that the host got from `invite --replace` elsewhere.")
 @click.option("--yes", is_flag=True, help="Skip the prompt; you have already compared the fingerprint phrases.")
-def add(line: tuple[str, ...], grants: str, own: bool, coord_id: str | None, yes: bool) -> None:
+def add(line: tuple[str, ...], grants: str | None, own: bool, coord_id: str | None, replace: bool, yes: bool) -> None:
     """Add a host to the fleet.
 
     Run this on the fleet owner's host. LINE is the public key line that `fleettrio init` printed on the new host. Signs
@@ -168,9 +168,10 @@ def add(line: tuple[str, ...], grants: str, own: bool, coord_id: str | None, yes
     click.echo(f"host {added.host}, key generation {added.gen}:")
     _show_key(added.key)
     _confirm(f"Does this phrase match the one shown on {added.host}?", yes=yes)
-    wanted = parse_grants(grants)
     _, before = owner.owned_fleet(config.paths)
-    fleet = owner.add_host(config.paths, added, wanted, WallClock().wall(), coord_id, own=own)
+    default = before.grants(added.host) if replace and added.host in before.hosts else DEFAULT_GRANTS
+    wanted = default if grants is None else parse_grants(grants)
+    fleet = owner.add_host(config.paths, added, wanted, WallClock().wall(), coord_id, own=own, replace=replace)
     click.echo(f"added host {added.host} to fleet {fleet.fleet_id}, revision {fleet.rev}")
     if own or "own" in wanted:
         _explain_own(fleet, has_all=own)

@@ -30,7 +30,7 @@ from fleettrio.deploy.broker.settings import VHOST, Settings, advertised_name, f
 from fleettrio.errors import BrokerUnavailable, ConfigError
 from fleettrio.identity.invitations import issue
 from fleettrio.identity.keys import read_host_key
-from fleettrio.identity.owner import owned_fleet
+from fleettrio.identity.owner import owned_fleet, replacing_generation
 from fleettrio.ids import HostId, WallMs
 from fleettrio.schema import Empty, Status
 from fleettrio.wire.fleet import STEERING_GRANTS, Fleet
@@ -52,11 +52,12 @@ class InviteResult(msgspec.Struct):
 
 @click.command(
     epilog="\b\nExamples:\n  fleettrio invite laptop --own\n  fleettrio invite ci --grants send,reply\n"
-    "  fleettrio invite laptop --user laptop"
+    "  fleettrio invite laptop --user laptop\n  fleettrio invite laptop --replace"
 )
 @click.argument("host_id", metavar="HOST")
 @click.option("--grants", metavar="LIST", help="Comma-separated permissions (default: ask,broadcast,reply,send).")
 @own_option
+@click.option("--replace", is_flag=True, help="Give the id and grants of HOST to a reinstalled or new machine.")
 @click.option("--user", metavar="NAME", help="The new host's existing login on an external broker.")
 @click.option(
     "--password-file", metavar="FILE", help="Put that login's password in the line. Otherwise `join` asks for it."
@@ -67,6 +68,7 @@ def invite(
     host_id: str,
     grants: str | None,
     own: bool,
+    replace: bool,
     user: str | None,
     password_file: str | None,
     uri: str | None,
@@ -79,6 +81,8 @@ def invite(
 
     With --own, both hosts get their additional grants when HOST joins. `fleettrio host grant --help` explains each
     grant.
+
+    With --replace, the machine that joins gets a new key, and all earlier keys of HOST are revoked at that moment.
     """
     from fleettrio.daemon.broker.login import uri_problems  # loads Trio
 
@@ -88,6 +92,8 @@ def invite(
         raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
     granted = None if grants is None else parse_grants(grants)
     fleet, section = _fleet_to_join(config, HostId(host_id)), config.broker_section
+    now = WallClock().wall()
+    new_gen = replacing_generation(fleet, HostId(host_id), now) if replace else 0
     if uri and (problems := uri_problems(BrokerSettings(uris=(uri,), allow_plaintext=section.allow_plaintext))):
         raise ConfigError([problem.replace("broker.uris[0]", "--broker") for problem in problems])
     managed = find_broker(config.paths)
@@ -110,16 +116,17 @@ def invite(
         host=HostId(host_id),
         owner=fleet.owner_key,
         secret=secrets.token_bytes(32),
-        expires_at=WallMs(WallClock().wall() + INVITATION_LIFE_MS),
+        expires_at=WallMs(now + INVITATION_LIFE_MS),
         uris=tuple(address.without_login for address in addresses),
         ca=_certificates(section.ca_file),
         user=user,
         password=password,
         allow_plaintext=section.allow_plaintext,
         quorum=section.queue_type == "quorum",
+        new_gen=new_gen,
     )
     line = invitation.line()
-    me = _require_daemon(has_new_grants=own or not STEERING_GRANTS.isdisjoint(granted or ()))
+    me = _require_daemon(needs_current=replace or own or not STEERING_GRANTS.isdisjoint(granted or ()))
     issue(config.paths, invitation, granted, own=own)  # first, so that the daemon removes the login in any case
     if managed:
         reconcile_logins(config)  # withdraws the login of an earlier line
@@ -133,7 +140,7 @@ def invite(
         note(f"when {host_id} joins, it and {me} get the grants own, pause and stop")
         for text in describe_own({*own_hosts(fleet), me, host_id}):
             note(f"  {text}")
-        if host_id in fleet.hosts:
+        if host_id in fleet.hosts and not replace:
             note(f"note: `fleettrio host grant {host_id} --own` does the same at once, without joining again")
     _advise(invitation, fleet)
 
@@ -164,15 +171,16 @@ def _check_managed_address(settings: Settings, address: BrokerUri) -> None:
         raise ConfigError([problem], hint=f"run `fleettrio up --with-broker {options}`, then invite the host again")
 
 
-def _require_daemon(*, has_new_grants: bool) -> str:
+def _require_daemon(*, needs_current: bool) -> str:
     """Check that the daemon can admit the new host as invited, and return this host's id."""
     with connect() as client:
         status: Status = client.call("status", Empty())
     if status.broker != "connected":
         message = "this host's daemon answers the new host, but it is not connected to the broker"
         raise BrokerUnavailable(message, hint="fleettrio up --wait-ready")
-    if has_new_grants and not status.build:
-        problem = f"the running daemon is of an earlier release, which lacks {', '.join(sorted(STEERING_GRANTS))}"
+    if needs_current and not status.build:
+        grants = ", ".join(sorted(STEERING_GRANTS))
+        problem = f"the running daemon is of an earlier release, which lacks --replace and the grants {grants}"
         raise ConfigError([problem], hint="fleettrio restart")
     return status.host
 
@@ -196,8 +204,14 @@ def _temporary_permissions(host: str) -> Permissions:
 def _advise(invitation: Invitation, fleet: Fleet) -> None:
     note(f"next: run `fleettrio join LINE` on {invitation.host} within 15 minutes")
     note("Keep the line secret, and this host online until then.")
-    if invitation.host in fleet.hosts:
+    if invitation.new_gen:
+        note(f"note: the current key of {invitation.host} stays valid until the line is used")
+        if invitation.user:
+            note(f"note: if the old machine may still run, first change the broker password of {invitation.user}")
+            note("and close its connections; otherwise it can hold the host's queues")
+    elif invitation.host in fleet.hosts:
         note(f"note: {invitation.host} is already in the fleet; only the machine that has its key can use the line")
+        note(f"If that machine was lost or reinstalled, run `fleettrio invite {invitation.host} --replace`.")
     if all(is_loopback(parse_uri(uri).host) for uri in invitation.uris):
         fix = "pass --broker URI" if invitation.user else "run `fleettrio up --with-broker --advertise NAME`"
         note(f"note: the line has a loopback address; for another machine, {fix} and invite it again")

@@ -35,13 +35,18 @@ from fleettrio.identity.joining import JoinProgress, begin_join, install_identit
 from fleettrio.identity.keys import HostKeyFile, public_key, read_host_key
 from fleettrio.identity.private_files import make_private_folder, read_secret, write_private
 from fleettrio.schema import Empty, Status
-from fleettrio.wire.enrolment import JoinRequest
+from fleettrio.wire.enrolment import JoinRequest, JoinResponse
 from fleettrio.wire.invitation import MAX_PASTE, Invitation, JoinRefused, read_invitation
 from fleettrio.wire.signing import SKEW_FIX, skew_problem
 
 __all__ = ("join", "read_password_file")
 
 _ROSTER_WAIT_S = 12.0
+_REFUSAL_HINTS = {
+    "owner-failed": "run the same command again",
+    "host-id-taken": "join with the new line, or ask for an invitation with another host id",
+    "revoked": "ask for an invitation with another host id",
+}
 
 
 class JoinResult(msgspec.Struct, omit_defaults=True):
@@ -72,6 +77,8 @@ def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int
             invitation = read_invitation(" ".join(line)) if line not in ((), ("-",)) else _read_from_stdin()
             _join(config, invitation, password_file)
             echo(f"joined fleet {invitation.fleet_id} as {invitation.host}")
+            if invitation.new_gen:
+                _report_replacement(config)
             code = restart_daemon(wait_ready=True)
             if code == 0:
                 save_progress(config.paths, JoinProgress(invitation.id))
@@ -83,6 +90,12 @@ def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int
     if as_json:
         print_json(JoinResult(True, invitation.fleet_id, invitation.host))
     return code
+
+
+def _report_replacement(config: Config) -> None:
+    echo("its earlier keys are revoked")
+    if config.coordinator.uris:
+        echo("next: on the coordinator's owner, run `fleettrio host add --replace` with the line from `fleettrio init`")
 
 
 def _wait_for_agents() -> None:
@@ -137,7 +150,8 @@ def _join(config: Config, invitation: Invitation, password_file: str | None) -> 
             progress = msgspec.structs.replace(progress, password=_external_password(invitation, password_file))
         elif password_file:
             raise click.UsageError("--password-file applies only to an invitation for an external broker")
-        progress = msgspec.structs.replace(progress, fleet_file=_enrol(config, invitation, key, progress, earlier))
+        response = _enrol(config, invitation, key, progress, earlier)
+        progress = msgspec.structs.replace(progress, fleet_file=response.fleet_file, former_gids=response.former_gids)
         save_progress(paths, progress)
     failpoint("J2-accepted")
     stop_daemon()
@@ -179,8 +193,8 @@ def read_password_file(file: str) -> str:
 
 def _enrol(
     config: Config, invitation: Invitation, key: HostKeyFile, progress: JoinProgress, earlier: JoinProgress | None
-) -> bytes:
-    """Ask the owner to add this host, and return the fleet file. A refusal leaves the home as it was."""
+) -> JoinResponse:
+    """Ask the owner to add this host, and return its acceptance. A refusal leaves the home as it was."""
     import trio  # with the AMQP libraries, too slow to import for `--help`
 
     from fleettrio.daemon.runtime.join_request import request_join
@@ -207,13 +221,13 @@ def _enrol(
             )
         failpoint("J1-requested")
         if response.reason:
-            again = "run the same command again" if response.reason == "owner-failed" else "ask for a new invitation"
-            raise JoinRefused(response.reason, response.detail, again)
+            hint = _REFUSAL_HINTS.get(response.reason, "ask for a new invitation")
+            raise JoinRefused(response.reason, response.detail, hint)
     except JoinRefused as refusal:
         if refusal.reason not in ("no-answer", "owner-failed"):
             save_progress(config.paths, earlier)
         raise
-    return response.fleet_file
+    return response
 
 
 def _write_login(folder: Path, invitation: Invitation, user: str, password: str) -> dict[str, Any]:

@@ -11,6 +11,8 @@ Invariants:
    host needs names to send to, or it would never discover that the trust is one-way.
 4. The delivery is then rejected to the dead-letter queue. A refusal leaves no ledger row, so the same bytes are
    accepted once trust is fixed.
+5. A message that predates this store, and whose key or recipient is gone, may have been delivered by the machine that
+   this one replaced. It is reported as `unconfirmed(ledger-lost)`, as in the answer to a QUERY.
 """
 
 from __future__ import annotations
@@ -27,10 +29,11 @@ from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer,
 from fleettrio.core.model.envelopes import GatewayIdentity, report
 from fleettrio.core.model.events import RefusedArrival
 from fleettrio.core.model.handlers import TimerHandlers
-from fleettrio.core.model.kinds import NEVER_REPORTED, SHORT_LIVED
+from fleettrio.core.model.kinds import NEVER_REPORTED, RECEIPTED_KINDS, SHORT_LIVED
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.incoming import TRUST_REASONS
+from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.core.state.receipt_queue import MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, Now, Seconds, Tag, TraceId
@@ -46,6 +49,7 @@ MAX_BACKLOG = 32_768
 """Maximum number of waiting reports for all hosts. Beyond it, a sender's QUERY finds its message `absent`."""
 MAX_UNKNOWN_HOSTS = 64
 """Maximum number of peers known only through refusals. Anyone with a broker login can invent host names."""
+_FORMER_MACHINE_REASONS = ("undecryptable", "recipient-gone", "wrong-recipient")
 
 
 class Refusals:
@@ -65,7 +69,9 @@ class Refusals:
         offsets: ClockOffsets | None = None,
         *,
         timer: str = "refusals",
+        predates_store: Callable[[int, HostId], bool] = lambda *_: False,
     ) -> None:
+        self._predates_store = predates_store
         self._on_untrusted_request = on_untrusted_request
         self._offsets = offsets
         self._me = me
@@ -116,6 +122,8 @@ class Refusals:
             return []
         if envelope.host in self._roster.removed_hosts:
             return []
+        if refusal.reason == "revoked" and envelope.host not in self._roster.revoked_hosts:
+            return []  # only an earlier key of that host
         if refusal.reason in TRUST_REASONS:
             known = self._roster.peers.get(envelope.host)
             if known and known.we_refuse == refusal.reason:
@@ -142,6 +150,13 @@ class Refusals:
     def _report(self, tag: Tag, refusal: Refusal, envelope: Envelope, gid: Gid, leaf: Leaf, now: Now) -> list[Action]:
         """Report a refusal now, or add it to the backlog if its origin is unproven and had a report this second."""
         host, is_stale = envelope.host, refusal.reason == STALE_EPOCH
+        is_orphan = refusal.reason in _FORMER_MACHINE_REASONS and envelope.kind in RECEIPTED_KINDS
+        if is_orphan and self._predates_store(envelope.ts, host):
+            lost = OutcomeEntry(
+                msg_id=envelope.msg_id, gid=gid, leaf=leaf, state="unconfirmed", reason=LEDGER_LOST, at=now.wall
+            )
+            receipt = report(self._me, Kind.OUTCOME, host, trace_id=envelope.trace_id, now=now, re=envelope.msg_id)
+            return [self._links.publish(ForControl(), receipt, Outcome(fates=(lost,)).to_bytes())]
         reason = f"{REFUSED}{refusal.reason} at {self._me.host}"[:64]
         is_proven = (refusal.signature_good and not is_stale) or tag.epoch == BRIDGE_EPOCH  # by the bridge's key
         if not is_proven and host in self._backlogs:

@@ -2,6 +2,9 @@
 
 This runs at start-up, before the gateway is built. The files that are named after gids are moved first, and the store
 follows in one transaction. After a crash in between, the next start derives the same changes from the unchanged store.
+
+A machine that replaces another keeps the host id, but does not know what the other delivered. Like a restored store,
+it therefore reports every earlier message as `unconfirmed(ledger-lost)`, and it removes the other machine's inboxes.
 """
 
 from __future__ import annotations
@@ -14,29 +17,52 @@ import trio
 
 from fleettrio._util.files import sync_folder
 from fleettrio._util.observe import get_logger
+from fleettrio._util.wallclock import WallClock
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import default_host_id
 from fleettrio.core.model.actions import CloseInbox, RecordSetting
+from fleettrio.core.model.envelopes import human_of
 from fleettrio.core.model.topology import InboxQueue, inbox_name
+from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.daemon.broker.port import ConsumerLocked, Lanes
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.rekey import INBOXES_SETTING, HostIds
 from fleettrio.daemon.store.store import Store
 from fleettrio.errors import QueueUnavailable, StoreError
 from fleettrio.identity.host import Identity
+from fleettrio.identity.joining import read_progress
 from fleettrio.identity.keys import read_host_key
-from fleettrio.ids import FleetId, Gid
+from fleettrio.ids import FleetId, Gid, WallMs
+from fleettrio.wire.fleet import series_of
 
-__all__ = ("adopt_identity", "remove_former_inboxes")
+__all__ = ("adopt_identity", "adopt_series", "remove_former_inboxes")
 
 _FOLDERS = ("environments", "launches", "output", "streams")
 """The state directories whose entries have names that start with a gid."""
+_SERIES_SETTING = "key-series"
 
 log = get_logger("adoption")
 
 
 async def adopt_identity(store: Store, identity: Identity, paths: Paths) -> None:
-    """Move this host's state to the fleet id and host id of `identity`. May raise `StoreError`."""
+    """Move this host's state to the fleet id, host id and key series of `identity`. May raise `StoreError`."""
+    await _adopt_ids(store, identity, paths)
+    await adopt_series(store, identity, paths, WallClock().wall())
+
+
+async def adopt_series(store: Store, identity: Identity, paths: Paths, now: WallMs) -> None:
+    """Record once that this machine has replaced another."""
+    series = series_of(identity.key_gen)
+    if series <= int(await store.setting(_SERIES_SETTING) or 0):
+        return
+    progress, contents = read_progress(paths), await store.load(now)
+    gids = {*contents.settings.get(INBOXES_SETTING, "").split(), *(progress.former_gids if progress else ())}
+    gids -= {human_of(identity.fleet_id, identity.host), *(entity.gid for entity in contents.entities)}
+    settings = {CREATED_SETTING: str(now), INBOXES_SETTING: " ".join(sorted(gids)), _SERIES_SETTING: str(series)}
+    await store.submit([RecordSetting(*item) for item in settings.items()], now).done()
+
+
+async def _adopt_ids(store: Store, identity: Identity, paths: Paths) -> None:
     key = read_host_key(paths)
     assert key is not None  # `identity` was loaded from it
     plan = await store.plan_rekeying(HostIds(identity.fleet_id, identity.host), FleetId(key.solo), [default_host_id()])
@@ -51,7 +77,7 @@ async def adopt_identity(store: Store, identity: Identity, paths: Paths) -> None
 
 
 async def remove_former_inboxes(executor: Executor, _lanes: Lanes) -> None:
-    """Remove the queues that release 0.1.0 declared under old gids, which would keep collecting broadcasts.
+    """Remove the queues of a replaced machine, or of gids that changed, which would keep collecting broadcasts.
 
     This is a task of each broker session. A queue is forgotten once a session finds it missing, so the next one
     makes up for any failure.

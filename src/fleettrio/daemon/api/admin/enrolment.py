@@ -75,7 +75,7 @@ class Enrolment:
             return
         try:
             async with self._lock:
-                response = JoinResponse(nonce=request.nonce, fleet_file=await self._admit(request, mac))
+                response = await self._admit(request, mac)
         except (FleetTrioError, OSError) as error:
             reason = error.reason if isinstance(error, JoinRefused) else "owner-failed"
             COUNTERS.count("join-refused", reason)
@@ -91,14 +91,21 @@ class Enrolment:
         except CallFailed as error:
             log.warning("join response not sent", invitation=request.invitation, problem=str(error))
 
-    async def _admit(self, request: JoinRequest, mac: bytes) -> bytes:
-        """Add the host, create its login, and return the fleet file."""
+    async def _admit(self, request: JoinRequest, mac: bytes) -> JoinResponse:
+        """Add the host and create its login.
+
+        The new password comes before the publication, or a replaced machine could push the file out of the queues.
+        """
         record = invitations.admit(self._paths, request, mac, self._epochs(), self._executor.clock.now().wall)
-        fleet = await self._trust.reload()
-        if record.login and (broker := find_broker(self._paths)):
-            await _in_thread(lambda: set_host_login(self._paths, broker, record.host, request.password_hash))
+        try:
+            if record.login and (broker := find_broker(self._paths)):
+                await _in_thread(lambda: set_host_login(self._paths, broker, record.host, request.password_hash))
+        finally:
+            fleet = await self._trust.reload()
         log.info("host joined", host=record.host, invitation=record.id, rev=fleet.rev)
-        return self._paths.fleet_file.read_bytes()
+        former = self._executor.gateway.roster.of_host(record.host) if record.new_gen else ()
+        gids = tuple(agent.gid for agent in former)
+        return JoinResponse(nonce=request.nonce, fleet_file=self._paths.fleet_file.read_bytes(), former_gids=gids)
 
     async def _close_finished(self) -> None:
         now = self._executor.clock.now().wall

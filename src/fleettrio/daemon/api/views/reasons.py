@@ -131,7 +131,7 @@ HELD: Mapping[str, str] = {
 UNCONFIRMED: Mapping[str, str] = {
     "crashed": "the daemon stopped during delivery",
     "host-removed": "its host was revoked or removed from the fleet before it reported an outcome",
-    "ledger-lost": "a store was restored or recreated, so the message may have been delivered earlier",
+    "ledger-lost": "a store was restored, or the machine replaced, so the message may have been delivered earlier",
     "mid-turn": "it was typed while the agent was working",
     "not-observed": "the agent was not seen to start a turn",
     "offered": "the client fetched it but did not acknowledge it",
@@ -162,8 +162,8 @@ ENDED: Mapping[str, str] = {
 
 NOT_GRANTED = "not-authorised"
 REVOKED = (
-    "the fleet owner revoked this host's key; to rejoin, ask the owner to invite a new host id"
-    " and run `fleettrio join` in a new FLEETTRIO_HOME"
+    "the fleet owner revoked this host's key; to rejoin, ask the owner for `fleettrio invite HOST --replace`."
+    " If the whole host was revoked, it needs a new host id and a new FLEETTRIO_HOME"
 )
 """The only advice to give a revoked host: importing a fleet file would not help."""
 
