@@ -80,8 +80,18 @@ def test_a_missing_program_is_reported_with_the_path_and_found_after_a_restart(s
     assert "no-program" in failing_reasons(host)
     done = host.cli("spawn", "p")
     assert (done.code, "doctor" in done.err) == (3, True)
-    assert not host.ok("restart").err
+    assert "profile p" not in host.ok("restart").err
     host.ok("spawn", "p")
+
+
+def test_up_names_the_keys_that_only_its_terminal_has(station):
+    configure_tool(station)
+    (station.home / ".profile").write_text("export SAME_API_KEY=s3cret OTHER_API_KEY=old\n")
+    done = station.host.cli("up", env=dict.fromkeys(["SAME_API_KEY", "OTHER_API_KEY", "NEW_API_KEY"], "s3cret"))
+    assert (done.code, re.findall(r"(?:SAME|OTHER|NEW)_API_KEY|s3cret", done.err)) == (
+        0,
+        ["NEW_API_KEY", "OTHER_API_KEY"],
+    )
 
 
 def test_up_and_doctor_name_a_setting_that_no_shell_expands(station):
@@ -107,7 +117,7 @@ def test_an_unreadable_login_shell_is_reported_by_up_doctor_and_the_log(station,
     host.ok("spawn", "p")
     assert "LOGIN_PROBLEM" not in (station.work / "tool.env").read_text()
     profile.write_text('[ -n "$FLEETTRIO_READING_SHELL" ] || exit 1\n')
-    assert not host.ok("restart").err
+    assert "login shell" not in host.ok("restart").err
     assert "login-shell" not in failing_reasons(host)
     assert not as_service or service.wait() == 0
 

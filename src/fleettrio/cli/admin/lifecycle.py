@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import pathlib
+import re
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping
 
-from fleettrio._util.environment import LOGIN_PROBLEM, inheritable
+from fleettrio._util.environment import AUTOSTART, LOGIN_PROBLEM, inheritable
 from fleettrio._util.locks import lock_holder, lock_path, try_lock
 from fleettrio._util.logfile import log_tail
 from fleettrio._util.login_shell import LOGIN_LIMIT_S, login_environment
@@ -46,6 +47,8 @@ START_TIMEOUT_S = 30.0
 POLL_S = 0.05
 _STOP_TIMEOUT_S = 30.0
 _SERVICE_POLL_S = 0.25
+_AGENT_SETTING = re.compile(r"\w+(_API_KEY|AUTH_TOKEN|_BASE_URL)|(?i:https?_proxy|all_proxy)")
+"""Variables that decide whether an agent can reach its model."""
 
 
 def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
@@ -91,7 +94,12 @@ def _login_environment() -> dict[str, str]:
     programs += (profile.command[0] for profile in config.profiles if profile.sandbox)
     with ProgressLine() as line:
         line.show("reading your login shell's environment")
-        return login_environment(os.environ, programs)
+        env = login_environment(os.environ, programs)
+    lost = [name for name, value in os.environ.items() if _AGENT_SETTING.fullmatch(name) and env.get(name, "") != value]
+    if lost and config.profiles and AUTOSTART not in os.environ:
+        warn(f"spawned agents do not get this terminal's {', '.join(sorted(lost))}")
+        note("hint: export such variables in your shell's start-up file, or run `fleettrio restart --keep-env`")
+    return env
 
 
 def _launch(paths: Paths, manager: Manager | None, env: Mapping[str, str]) -> Client:
