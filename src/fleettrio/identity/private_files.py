@@ -2,10 +2,12 @@
 
 A private file has mode 0600 and its folder 0700. Both must belong to this user, and neither may be a symlink. Anything
 looser is refused, with the command that fixes it. Fixing the mode silently would hide that a key may have been exposed.
+A restore or a shared volume can affect every file in the state folder, and then that command covers them all.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import secrets
 import shlex
@@ -13,6 +15,7 @@ import stat
 from pathlib import Path
 
 from fleettrio._util.files import make_folder, sync_folder, write_atomic
+from fleettrio._util.locations import home_folders
 from fleettrio.errors import ConfigError
 
 __all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "read_secret", "write_private")
@@ -37,7 +40,7 @@ def make_private_folder(folder: Path) -> None:
     if mode & 0o002:
         raise ConfigError(
             [f"the folder {folder} is world-writable (mode {stat.S_IMODE(mode):04o})"],
-            hint=f"check its contents, then run: chmod 700 {shlex.quote(str(folder))}",
+            hint=f"check its contents, then run: {_repair(folder, 'chmod 700')}",
         )
 
 
@@ -59,15 +62,29 @@ def private_problem(path: Path) -> tuple[str, str] | None:
 
 
 def _access_problem(path: Path, found: os.stat_result, kind: str, mode: int) -> tuple[str, str] | None:
-    quoted = shlex.quote(str(path))
     if found.st_uid != os.geteuid():
-        return f"the {kind} {path} belongs to another user", f"chown {os.geteuid()} {quoted}"
+        return f"the {kind} {path} belongs to another user", _repair(path, f"chown {os.geteuid()}")
     if found.st_mode & 0o077:
         return (
             f"the {kind} {path} is accessible to other users (mode {stat.S_IMODE(found.st_mode):04o})",
-            f"chmod {mode:o} {quoted}",
+            _repair(path, f"chmod {mode:o}"),
         )
     return None
+
+
+def _repair(path: Path, command: str) -> str:
+    """Return `command` for `path`, or a repair of the whole state folder if files near `path` are affected too."""
+    with contextlib.suppress(OSError):
+        state, real = (Path(os.path.realpath(each)) for each in (home_folders(os.environ)[1], path))
+        if real.is_relative_to(state):
+            nearby = (real if real.is_dir() else real.parent).iterdir()
+            others = [each.lstat() for each in nearby if each != real and not each.is_symlink()]
+            quoted = shlex.quote(str(state))
+            if any(other.st_uid != os.geteuid() for other in others):
+                return f"sudo chown -R {os.geteuid()} {quoted} && chmod -R go-rwx {quoted}"
+            if any(other.st_mode & 0o077 for other in others) and real.lstat().st_uid == os.geteuid():
+                return f"chmod -R go-rwx {quoted}"
+    return f"{command} {shlex.quote(str(path))}"
 
 
 def read_private(path: Path, limit: int = READ_LIMIT) -> bytes | None:
