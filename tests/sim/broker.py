@@ -45,6 +45,8 @@ class Broker(ModelBroker):
         """Recent heartbeats and their times, kept for replay."""
         self.forger: Forger | None = None
         """Sees routed messages and may inject its own."""
+        self.created_at = 0
+        """The wall time of the latest rebuild."""
 
     def connect(self, name: str = "") -> ModelConnection:
         connection = SlowConnection(self, name)

@@ -174,7 +174,7 @@ class Sessions:
             return
         if self.world.faults.fires("full-queue-at-reconnect"):
             self.broker.fill_random_queue(self.world.rng.uniform(1.0, 15.0))
-        await self.realm.handle(ev.SessionOpened(session.epoch))
+        await self.realm.handle(ev.SessionOpened(session.epoch, self.broker.created_at))
         if not self.is_coordinator:
             self.schedule(HEARTBEAT_S, lambda: self._heartbeat(session))
 

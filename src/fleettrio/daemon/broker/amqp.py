@@ -191,6 +191,10 @@ class _Link:
         return ("stock" if self._fallback_reason else "fast"), self._fallback_reason
 
     @property
+    def cluster_name(self) -> str:
+        return "" if self.is_closed else str(self._connection.server_properties.get("cluster_name", ""))
+
+    @property
     def is_closed(self) -> bool:
         return self._pika is None or self._pika.transport is None or self._pika.transport.connection.is_closed
 

@@ -89,6 +89,10 @@ class Link(Protocol):
     def io_path(self) -> tuple[str, str]:
         """See `BrokerSession.io_path`."""
 
+    @property
+    def cluster_name(self) -> str:
+        """See `BrokerSession.cluster_name`."""
+
     def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
         """Register the connection's callbacks.
 

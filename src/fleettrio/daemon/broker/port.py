@@ -167,6 +167,10 @@ class BrokerSession(Protocol):
         """The implementation in use (`fast`, `stock` or `model`), and the reason if it is not the fast path."""
 
     @property
+    def cluster_name(self) -> str:
+        """The name that the broker gave in the handshake, if any."""
+
+    @property
     def last_received(self) -> Seconds:
         """Monotonic time at which data was last received on the publishing connection."""
 

@@ -121,6 +121,10 @@ class AmqpSession:
         return self._publishing.io_path
 
     @property
+    def cluster_name(self) -> str:
+        return self._publishing.cluster_name
+
+    @property
     def last_received(self) -> Seconds:
         return self._publishing.last_received
 

@@ -30,6 +30,7 @@ from fleettrio.core.model.topology import (
     QueueOwner,
     RosterQueue,
     control_queue,
+    creation_time_in,
     roster_queue,
     shared_queues,
 )
@@ -178,7 +179,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                     realm.stall_detector.renew()
                 realm.set_session(ports)
                 await _consume_own(session, lanes.control, list(owners), control_send)
-                await realm.handle(ev.SessionOpened(epoch))
+                await realm.handle(ev.SessionOpened(epoch, creation_time_in(lanes.control.cluster_name)))
                 await intake.start(run_dead_letters, lanes.data, realm, session.verifier, session.body_limit)
                 for task in (*session.tasks, *(session.distributor.tasks if session.distributor else ())):
                     intake.start_soon(task, lanes)

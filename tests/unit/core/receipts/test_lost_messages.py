@@ -6,6 +6,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.errors import FAILED
+from fleettrio.wire.signing import SKEW_MS
 from tests.support.core.builders import pair
 from tests.support.core.views import view
 
@@ -81,3 +82,42 @@ def test_absent_broadcast_can_be_retried():
     alpha.run(ask.BroadcastRetryRequested(alpha.call(), tuple(alpha.outbox.values()), b"hear"))
     world.settle()
     assert beta.state(msg_id, "worker") == "waiting"
+
+
+def reconnect_to_a_broker_created(world, at):
+    for host in world.hosts:
+        host.run(ev.SessionOpened(1, at), ev.HeartbeatDue())
+    world.settle()
+
+
+def test_message_from_before_a_rebuild_fails_is_reported_and_can_be_retried():
+    world, alpha, beta = pair()
+    msg_id, _ = send_and_withhold(alpha)
+    sent_at = alpha.sent(msg_id).at
+    alpha.wait(5)
+    reconnect_to_a_broker_created(world, sent_at + SKEW_MS + 1)
+    assert alpha.sent_state(msg_id) == "failed(broker-rebuilt)"
+    assert [row.msg_id for row in alpha.gateway.unreported_failures(alpha.gid("human"))] == [msg_id]
+
+    assert retry(alpha, msg_id) == "retried"
+    world.settle()
+    beta.inject(msg_id, "worker")
+    world.settle()
+    assert alpha.sent_state(msg_id) == "injected"
+
+
+@pytest.mark.parametrize("later_ms", [-1, SKEW_MS, 10 * SKEW_MS], ids=["before", "within-skew", "in-the-future"])
+def test_message_that_the_rebuilt_broker_may_have_stays_open(later_ms):
+    world, alpha, _ = pair()
+    msg_id, _ = send_and_withhold(alpha)
+    reconnect_to_a_broker_created(world, alpha.sent(msg_id).at + later_ms)
+    assert (view(alpha, msg_id).state, view(alpha, msg_id).reason) == ("waiting", "absent")
+
+
+def test_message_that_arrived_before_a_rebuild_stays_open():
+    world, alpha, beta = pair()
+    msg_id, original = send_and_withhold(alpha)
+    beta.receive(original)
+    alpha.wait(5)
+    reconnect_to_a_broker_created(world, alpha.sent(msg_id).at + SKEW_MS + 1)
+    assert (view(alpha, msg_id).state, view(alpha, msg_id).reason) == ("waiting", "")
