@@ -167,6 +167,12 @@ def test_unusual_home_path_keeps_the_disk_alarm_working(paths):
     assert "true" in evaluate(paths, "is_integer(rabbit_disk_monitor:get_disk_free()).")
 
 
+def test_version_is_recorded_and_stable_feature_flags_are_enabled(paths):
+    files = files_of(paths)
+    assert f'"{(files.data_folder / "version").read_text()}"' in evaluate(paths, "rabbit_misc:version().")
+    assert "[]" in evaluate(paths, "maps:keys(rabbit_feature_flags:list(disabled, stable)).")
+
+
 def test_doctor_finds_no_problem(paths):
     checks = {check.name: check.ok for check in offline_checks(os.environ)}
     assert checks["managed broker"]

@@ -16,6 +16,7 @@ from urllib.parse import quote, urlsplit
 import click
 import msgspec
 
+from fleettrio.cli.admin.broker_rebuild import rebuild
 from fleettrio.cli.admin.managed_broker import run
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
@@ -152,6 +153,7 @@ def broker() -> None:
 
 
 broker.add_command(run)
+broker.add_command(rebuild)
 
 
 @broker.command(

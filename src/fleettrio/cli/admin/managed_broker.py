@@ -19,16 +19,26 @@ from fleettrio._util.environment import inheritable
 from fleettrio._util.files import locked
 from fleettrio._util.logfile import log_tail
 from fleettrio._util.processes import wait_for_exit
+from fleettrio._util.systemd import scope_prefix
 from fleettrio.cli.common.output import ProgressLine, echo, note
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.deploy.broker import running
-from fleettrio.deploy.broker.installation import find_installation
+from fleettrio.deploy.broker.data_folder import check_version
+from fleettrio.deploy.broker.installation import BrokerNodeError, find_installation, installed_version, server_folder
 from fleettrio.deploy.broker.settings import BrokerFiles, Settings, advertised_name, files_of
 from fleettrio.errors import BrokerUnavailable, ConfigError, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder, read_private, write_private
 
-__all__ = ("broker_pid", "run", "set_up_broker", "start_broker", "stop_broker", "wait_for_broker", "write_section")
+__all__ = (
+    "broker_pid",
+    "check_data",
+    "run",
+    "set_up_broker",
+    "start_broker",
+    "stop_broker",
+    "wait_for_broker",
+)
 
 _START_LIMIT_S = 180.0
 _LAUNCH_LIMIT_S = 20.0
@@ -37,7 +47,8 @@ _POLL_S = 0.05
 
 
 @click.command(epilog="\b\nExample:\n  fleettrio broker run")
-def run() -> int:
+@click.option("--restart", is_flag=True, help="Restart RabbitMQ when it fails after a successful start.")
+def run(restart: bool) -> int:
     """Run the managed broker in the foreground (for service managers).
 
     Set it up first with `fleettrio up --with-broker`. Stops cleanly on SIGTERM or Ctrl-C, and exits with 3 if RabbitMQ
@@ -53,7 +64,7 @@ def run() -> int:
     for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(signum) != signal.SIG_IGN:
             signal.signal(signum, lambda *_: supervisor.stop())
-    supervisor.run()
+    supervisor.run(restarts=restart)
     return 0
 
 
@@ -91,7 +102,7 @@ def set_up_broker(
         if not read_private(files.password_file):
             write_private(files.password_file, f"{secrets.token_urlsafe(32)}\n".encode(), replace=True)
         ensure_certificates(files, settings.certificate_names, dt.datetime.now(dt.UTC))
-        write_section(paths, files, settings)
+        _write_section(paths, files, settings)
         _found_fleet(paths, settings.user)
         files.write_settings(settings)
     if before is not None and before.advertise:
@@ -182,7 +193,7 @@ def _choose_settings(
     )
 
 
-def write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None:
+def _write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None:
     """Point `[broker]` at the managed broker, and keep the section's other settings."""
     from fleettrio.config.editing import edit_toml, subtable
 
@@ -220,8 +231,7 @@ def broker_pid(paths: Paths) -> int:
 def start_broker(paths: Paths) -> None:
     """Start `fleettrio broker run` in the background unless it is running, and wait until the broker is ready."""
     files = files_of(paths)
-    if files.read_settings() is None:
-        raise ConfigError(["this host has no managed broker"], hint="fleettrio up --with-broker")
+    files.require_settings()
     if broker_pid(paths):
         _wait(files, lambda: not broker_pid(paths))
         return
@@ -229,7 +239,7 @@ def start_broker(paths: Paths) -> None:
         offset = output.tell()
         # -P prevents imports from the current directory.
         child = subprocess.Popen(
-            [sys.executable, "-P", "-m", "fleettrio", "broker", "run"],
+            [*scope_prefix(os.environ), sys.executable, "-P", "-m", "fleettrio", "broker", "run", "--restart"],
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
@@ -242,6 +252,14 @@ def start_broker(paths: Paths) -> None:
         child.terminate()
         child.wait()
     child.returncode = child.returncode or 0  # it outlives this process, which is no reason for a ResourceWarning
+
+
+def check_data(files: BrokerFiles) -> None:
+    """Raise `BrokerUnavailable` if the installed RabbitMQ is known to be unable to open the broker's data."""
+    try:
+        check_version(files, installed_version(server_folder(files.require_settings().server_folder)))
+    except BrokerNodeError as error:
+        raise BrokerUnavailable(str(error), hint=error.hint) from None
 
 
 def wait_for_broker(paths: Paths) -> None:
@@ -257,6 +275,7 @@ def _wait(files: BrokerFiles, has_exited: Callable[[], bool], log_offset: int | 
             waited = time.monotonic() - started
             if has_exited():
                 line.clear()
+                check_data(files)
                 if log_offset is None:
                     raise BrokerUnavailable(
                         "the managed broker is not running", hint="run `fleettrio broker run` to see why"
@@ -264,6 +283,8 @@ def _wait(files: BrokerFiles, has_exited: Callable[[], bool], log_offset: int | 
                 print(log_tail(files.log_file, offset=log_offset), file=sys.stderr)
                 raise BrokerUnavailable("the managed broker did not start", hint=f"see the logs in {files.folder}")
             if waited > _START_LIMIT_S:
+                line.clear()
+                print(log_tail(files.log_file, offset=log_offset or 0), file=sys.stderr)
                 raise BrokerUnavailable(
                     f"the managed broker was not ready within {_START_LIMIT_S:.0f} s",
                     hint=f"see the logs in {files.folder}",

@@ -18,11 +18,12 @@ from fleettrio.config.paths import Paths
 from fleettrio.core.model.topology import Permissions, fleet_file_queues, permissions_of
 from fleettrio.deploy.broker.definitions import password_hash, permission_definitions, user_definitions
 from fleettrio.deploy.broker.installation import BrokerNodeError
-from fleettrio.deploy.broker.logins_file import read_logins, write_logins
+from fleettrio.deploy.broker.logins_file import read_logins, read_queues, write_logins
 from fleettrio.deploy.broker.node import Node, binary
 from fleettrio.deploy.broker.running import live_processes, read_record
 from fleettrio.deploy.broker.settings import VHOST, BrokerFiles, Settings, files_of
 from fleettrio.errors import BrokerUnavailable
+from fleettrio.identity.private_files import write_private
 from fleettrio.ids import HostId
 
 __all__ = ("ManagedBroker", "find_broker", "password_hash")
@@ -107,9 +108,17 @@ class ManagedBroker:
             write_logins(self._files, self._query("export the logins", "rabbit_definitions:all_definitions()"))
 
     def restore_policies(self) -> None:
-        """Import the policies from the logins file."""
-        if policies := read_logins(self._files).get("policies"):
-            self._execute("restore the policies", _import({"policies": policies}))
+        """Import the saved policies."""
+        self._import_file("restore the policies", {"policies": read_logins(self._files).get("policies", [])})
+
+    def restore_queues(self) -> None:
+        """Create the hosts' saved queues and bindings."""
+        self._import_file("restore the queues", read_queues(self._files))
+
+    def enable_feature_flags(self) -> None:
+        """Enable the stable feature flags, without which a later RabbitMQ refuses the database."""
+        flags = "maps:keys(rabbit_feature_flags:list(disabled, stable))"
+        self._execute("enable the feature flags", f"[ok = rabbit_feature_flags:enable(Flag) || Flag <- {flags}]")
 
     def wait_for_fetch(self, *hosts: HostId) -> None:
         """Wait up to three seconds until those of `hosts` that are connected have installed their fleet files."""
@@ -130,10 +139,21 @@ class ManagedBroker:
             f"[rabbit_amqqueue:delete(Q, false, false, {_ACTOR}) || Q <- rabbit_amqqueue:list({binary(VHOST)}),"
             f" re:run(element(4, amqqueue:get_name(Q)), {pattern}) =/= nomatch]",
         )
+        self.save_logins()
 
     def reload_certificate(self) -> None:
         """Present the certificate on disk to new connections. Open connections are not affected."""
         self._execute("load the renewed certificate", "ssl:clear_pem_cache()")
+
+    def _import_file(self, action: str, definitions: dict[str, Any]) -> None:
+        if not any(definitions.values()):
+            return
+        file = self.folder / f"import-{secrets.token_hex(6)}.json"  # too large for an expression
+        write_private(file, msgspec.json.encode(definitions), replace=True)
+        try:
+            self._execute(action, f'ok = rabbit_definitions:import_raw(element(2, file:read_file("{file.name}")))')
+        finally:
+            file.unlink()
 
     def _query(self, action: str, expression: str) -> Any:
         # The result goes through a file, because the two programs that evaluate it print terms differently.

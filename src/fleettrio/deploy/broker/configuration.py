@@ -11,13 +11,12 @@ from __future__ import annotations
 import errno
 import hashlib
 import secrets
-import shutil
 import socket
-from pathlib import Path
 
 import msgspec
 
-from fleettrio.core.model.topology import permissions_of
+from fleettrio.core.model.topology import cluster_name_for, permissions_of
+from fleettrio.deploy.broker.data_folder import has_database, imported_login, prepare_database
 from fleettrio.deploy.broker.definitions import (
     merge_definitions,
     password_hash,
@@ -25,28 +24,35 @@ from fleettrio.deploy.broker.definitions import (
     topology_definitions,
     user_definitions,
 )
+from fleettrio.deploy.broker.logins import is_for_relay
 from fleettrio.deploy.broker.logins_file import read_logins
 from fleettrio.deploy.broker.node import Node
 from fleettrio.deploy.broker.settings import VHOST, BrokerFiles, Settings
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import read_private, write_private
+from fleettrio.ids import WallMs
 from fleettrio.wire.relay import Packet
 
-__all__ = ("check_port", "configure", "has_database", "mark_imported")
+__all__ = ("check_port", "configure", "has_database")
 
 
-def configure(files: BrokerFiles, settings: Settings, node: Node, ended_logins: set[str]) -> str:
-    """Write the node's files. Return a digest of this host's login, for `mark_imported`."""
+def configure(files: BrokerFiles, settings: Settings, node: Node, ended_logins: set[str], now: WallMs) -> str:
+    """Write the node's files. Return a digest of this host's login, for `mark_started`."""
     password = (read_private(files.password_file) or b"").decode(errors="replace").rstrip("\r\n")
     if not password:
         raise ConfigError([f"{files.password_file} is missing or empty"], hint="fleettrio up --with-broker")
     digest = hashlib.sha256(f"{settings.user}:{password}".encode()).hexdigest()
-    saved = {} if has_database(files) else read_logins(files)
-    saved.pop("policies", None)  # imported later, because RabbitMQ does not start if it rejects one
-    _prepare_database(files)
+    saved, first_lines = {}, []
+    if not has_database(files):
+        saved = read_logins(files)
+        saved.pop("policies", None)  # imported later, because RabbitMQ does not start if it rejects one
+        prepare_database(files)
+        # The database keeps this name. Behind a relay, an older message may be safe on another region's broker.
+        if not any(is_for_relay(row.get("write", "")) for row in saved.get("permissions", ())):
+            first_lines.append(f"cluster_name = {cluster_name_for(now)}")
     definitions = topology_definitions(VHOST)
     passwords = {user: secrets.token_hex(32) for user in ended_logins - {settings.user}}
-    if read_private(_marker(files)) != digest.encode():
+    if imported_login(files) != digest:
         passwords[settings.user] = password
         definitions |= permission_definitions(VHOST, {settings.user: permissions_of(settings.user, is_reporter=True)})
     users = user_definitions({user: password_hash(secret) for user, secret in passwords.items()})
@@ -67,44 +73,14 @@ def configure(files: BrokerFiles, settings: Settings, node: Node, ended_logins: 
         "ssl_options.versions.2 = tlsv1.2",
         "load_definitions = definitions.json",
         f"max_message_size = {Packet.max_size}",  # the largest message that a host sends
+        "vhost_restart_strategy = stop_node",  # by default, the node keeps running without a failed message store
         "log.file.level = info",
         "log.file.rotation.size = 10485760",
         "log.file.rotation.count = 2",
     ]
-    node.write_files("\n".join([*lines, ""]))
+    (files.folder / ".erlang.cookie").unlink(missing_ok=True)  # others may have read it, and then Erlang refuses it
+    node.write_files("\n".join([*lines, *first_lines, ""]))
     return digest
-
-
-def mark_imported(files: BrokerFiles, digest: str) -> None:
-    """Record that the node has started with the login for which `configure` returned `digest`."""
-    _first_start_file(files).unlink(missing_ok=True)
-    write_private(_marker(files), digest.encode(), replace=True)  # also makes the deletion durable
-
-
-def has_database(files: BrokerFiles) -> bool:
-    """Return whether the node has a database whose first start has finished."""
-    return bool(_database_folders(files)) and not _first_start_file(files).exists()
-
-
-def _database_folders(files: BrokerFiles) -> list[Path]:
-    return [entry for entry in files.data_folder.glob("*") if entry.is_dir()]
-
-
-def _prepare_database(files: BrokerFiles) -> None:
-    """Discard a database whose first start did not finish. It has only saved logins, and RabbitMQ may not open it."""
-    if not has_database(files):
-        write_private(_first_start_file(files), b"", replace=True)
-        _marker(files).unlink(missing_ok=True)
-        for folder in _database_folders(files):
-            shutil.rmtree(folder)
-
-
-def _first_start_file(files: BrokerFiles) -> Path:
-    return files.data_folder / "first-start"
-
-
-def _marker(files: BrokerFiles) -> Path:
-    return files.data_folder / "imported-login"  # deleted together with the database
 
 
 def check_port(settings: Settings) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from fleettrio.deploy.broker.admin import ManagedBroker
-from fleettrio.deploy.broker.configuration import has_database
+from fleettrio.deploy.broker.data_folder import has_database
 from fleettrio.deploy.broker.installation import BrokerNodeError, find_installation
 from fleettrio.deploy.broker.logins_file import read_mnesia, write_logins
 from fleettrio.deploy.broker.node import Node

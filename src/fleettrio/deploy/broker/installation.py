@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("BrokerNodeError", "find_installation", "install_command", "server_folder")
+__all__ = ("BrokerNodeError", "find_installation", "install_command", "installed_version", "server_folder")
 
 _SERVER_FOLDERS = ("/usr/lib/rabbitmq/bin", "/usr/local/sbin", "/opt/homebrew/sbin")
 _INSTALL_COMMANDS = {
@@ -19,7 +21,9 @@ _INSTALL_COMMANDS = {
     "zypper": "sudo zypper install rabbitmq-server",
     "pacman": "sudo pacman -S rabbitmq",
 }
-_ERLANG_LIMIT_S = 60.0
+_OWN_PREFIX = "~/.local/share/fleettrio/rabbitmq"
+_WITHOUT_ROOT = f"micromamba create --yes --prefix {_OWN_PREFIX} --channel conda-forge rabbitmq-server"
+_PROGRAM_LIMIT_S = 60.0
 
 
 class BrokerNodeError(FleetTrioError):
@@ -30,7 +34,7 @@ def server_folder(preferred: str = "") -> str:
     """Find the directory of the real `rabbitmq-server`. Raise `BrokerNodeError` if there is none.
 
     The environment variable `RABBITMQ_SBIN` selects an installation. Otherwise `preferred` is tried first and PATH
-    last, because Debian's wrapper there switches user and runs the system's node.
+    late, because Debian's wrapper there switches user and runs the system's node.
     """
     if chosen := os.environ.get("RABBITMQ_SBIN"):
         if not _has_server(chosen):
@@ -39,7 +43,7 @@ def server_folder(preferred: str = "") -> str:
                 hint=f"correct or unset that variable; to install RabbitMQ: {install_command()}",
             )
         return os.path.abspath(chosen)
-    for folder in (preferred, *_SERVER_FOLDERS):
+    for folder in (preferred, os.path.expanduser(f"{_OWN_PREFIX}/lib/rabbitmq/sbin"), *_SERVER_FOLDERS):
         if folder and _has_server(folder):
             return folder
     found = shutil.which("rabbitmq-server")
@@ -53,7 +57,7 @@ def find_installation(server: str, erlang: str) -> tuple[str, str]:
 
     May raise `BrokerNodeError`. The remembered Erlang is dropped if it is gone or belongs to another RabbitMQ.
     """
-    found = server_folder(server)
+    found = _behind_shim(server_folder(server))
     lib = Path(found).parent.parent
     if (lib.parent / "conda-meta").is_dir() and (lib / "erlang" / "bin" / "erl").exists():
         return found, str(lib / "erlang" / "bin")  # a conda environment has the Erlang that its RabbitMQ needs
@@ -61,32 +65,59 @@ def find_installation(server: str, erlang: str) -> tuple[str, str]:
     return found, _erlang_folder(os.path.abspath(program)) if program else ""
 
 
+def installed_version(server: str) -> str:
+    """Return the version of the RabbitMQ whose scripts are in `server`, or an empty string if it cannot be told."""
+    home = Path(server, "rabbitmq-server").resolve().parent.parent
+    found = (re.fullmatch(r"rabbit-([0-9].*?)(\.ez)?", entry.name) for entry in home.glob("plugins/rabbit-*"))
+    versions = {each[1] for each in found if each}
+    return versions.pop() if len(versions) == 1 else ""
+
+
+def _behind_shim(server: str) -> str:
+    """Return the directory of the real scripts. A version manager's shims would not work with the node's HOME."""
+    program = os.path.join(server, "rabbitmqctl")
+    if installed_version(server) or not os.access(program, os.X_OK):
+        return server
+    with tempfile.NamedTemporaryFile() as settings:  # RabbitMQ's scripts source this file before they do anything
+        settings.write(b'printf "\\n%s" "$RABBITMQ_HOME/sbin"; exit 0\n')
+        settings.flush()
+        found = _last_line([program, "version"], RABBITMQ_CONF_ENV_FILE=settings.name)
+    return found if _has_server(found) else server
+
+
 def _erlang_folder(program: str) -> str:
-    """Return the directory of the Erlang that `program` runs. A shim would not work in the node's environment."""
+    """Return the directory of the Erlang that `program`, which may be a shim, runs."""
     if Path(program).resolve().with_name("start_clean.boot").exists():
         return os.path.dirname(program)  # not resolved: a link outlasts an upgrade
     command = [program, "-noshell", "-eval", 'io:format("~n~s", [code:root_dir()]), halt().']
-    env = {**os.environ, "ERL_AFLAGS": f"+fnl {os.environ.get('ERL_AFLAGS', '')}"}  # print the path's own bytes
-    hint = "make `erl` work in this terminal, then run `fleettrio up --with-broker`"
+    flags = f"+fnl {os.environ.get('ERL_AFLAGS', '')}"  # print the path's own bytes
+    return os.path.join(_last_line(command, ERL_AFLAGS=flags), "bin")
+
+
+def _last_line(command: list[str], **variables: str) -> str:
+    """Run a program in the caller's environment, and return the last line of its output."""
+    program, env = command[0], {**os.environ, **variables}
+    hint = f"make `{os.path.basename(program)}` work in this terminal, then run `fleettrio up --with-broker`"
     try:
         result = subprocess.run(
-            command, stdin=subprocess.DEVNULL, capture_output=True, env=env, timeout=_ERLANG_LIMIT_S, check=False
+            command, stdin=subprocess.DEVNULL, capture_output=True, env=env, timeout=_PROGRAM_LIMIT_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise BrokerNodeError(f"cannot run {program}: {error}", hint=hint) from error
     if result.returncode:
         output = (result.stderr or result.stdout).decode(errors="replace").strip()[:300]
         raise BrokerNodeError(f"{program} exited with code {result.returncode}: {output}", hint=hint)
-    return os.path.join(os.fsdecode(result.stdout.rpartition(b"\n")[2]), "bin")
+    return os.fsdecode(result.stdout.rpartition(b"\n")[2])
 
 
 def install_command() -> str:
-    """Return the command that installs RabbitMQ on this platform."""
+    """Return the commands that install RabbitMQ on this platform, with and without root."""
     if sys.platform == "darwin":
         return "brew install rabbitmq"
     else:
         known = (command for manager, command in _INSTALL_COMMANDS.items() if shutil.which(manager))
-        return next(known, "install RabbitMQ 3.10 or newer: https://www.rabbitmq.com/docs/download")
+        system = next(known, "install RabbitMQ 3.10 or newer: https://www.rabbitmq.com/docs/download")
+        return f"{system}  # or, without root: {_WITHOUT_ROOT}"
 
 
 def _has_server(folder: str) -> bool:

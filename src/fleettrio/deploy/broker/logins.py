@@ -28,7 +28,7 @@ from fleettrio.identity.invitations import list_invitations
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Mismatches", "ended_logins", "reconcile", "set_host_login")
+__all__ = ("Mismatches", "ended_logins", "is_for_relay", "reconcile", "set_host_login")
 
 _TEMPORARY_PREFIX = "invitation."
 """No host id contains a dot."""
@@ -56,7 +56,7 @@ def reconcile(paths: Paths, broker: ManagedBroker, now: WallMs) -> Mismatches:
         if fleet is None:
             return Mismatches()
         trusted = {str(host) for host in fleet.hosts if fleet.trusts(host)}
-        relays = {user for user, rights in logins.items() if "report" in fleet.grants(user) and _is_for_relay(rights)}
+        relays = {user for user in logins if "report" in fleet.grants(user) and is_for_relay(logins[user].write)}
         for host in sorted((trusted & logins.keys()) - relays):
             if logins[host] != (wanted := _permissions(fleet, host)):
                 # The broker checks permissions only when a consumer starts, so losing one must end the connections.
@@ -88,6 +88,6 @@ def _permissions(fleet: Fleet, host: str) -> Permissions:
     return permissions_of(host, is_reporter="report" in fleet.grants(host))
 
 
-def _is_for_relay(rights: Permissions) -> bool:
-    """Return whether the operator has set up the login for a relay or a link, which the fleet file does not record."""
-    return r"fleet\.relay" in rights.write
+def is_for_relay(write_pattern: str) -> bool:
+    """Return whether a login with this permission is for a relay or a link, which the fleet file does not record."""
+    return r"fleet\.relay" in write_pattern

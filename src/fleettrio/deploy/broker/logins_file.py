@@ -2,7 +2,8 @@
 
 The file is in RabbitMQ's definitions format. It holds what hosts cannot create again by themselves: users with their
 password hashes, permissions, virtual hosts, policies, exchanges and shared queues. While a database exists, that is
-the authority, and the file follows it.
+the authority, and the file follows it. A second file has the hosts' own queues, so that a rebuilt node accepts messages
+for hosts that have not reconnected yet.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from fleettrio.deploy.broker.settings import BrokerFiles
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import read_private, write_private
 
-__all__ = ("read_logins", "read_mnesia", "write_logins")
+__all__ = ("read_logins", "read_mnesia", "read_queues", "write_logins")
 
 _SIZE_LIMIT = 64 * 1024 * 1024
 _SHARED_PREFIX = "fleet."
@@ -49,27 +50,43 @@ _MNESIA_FIELDS = {
 
 def read_logins(files: BrokerFiles) -> Definitions:
     """Return the saved definitions, which are empty if there is no file. May raise `ConfigError`."""
-    data = read_private(files.logins_file, _SIZE_LIMIT)
-    try:
-        return {} if data is None else msgspec.json.decode(data, type=Definitions)
-    except msgspec.DecodeError as error:
-        raise ConfigError(
-            [f"{files.logins_file} is damaged: {error}"],
-            hint="restore it from a backup; or delete it, run `fleettrio up` and invite every host again",
-        ) from None
+    hint = "restore it from a backup; or delete it, run `fleettrio up` and invite every host again"
+    return _read(files.logins_file, hint)
+
+
+def read_queues(files: BrokerFiles) -> Definitions:
+    """Return the definitions of the hosts' queues, which are empty if there is no file. May raise `ConfigError`."""
+    return _read(files.queues_file, "")
 
 
 def write_logins(files: BrokerFiles, exported: dict[str, Any]) -> None:
-    """Save the relevant part of a node's exported definitions, unless the file has it already."""
+    """Save the relevant parts of a node's exported definitions."""
     kept = {kind: exported.get(kind, []) for kind in ("users", "permissions", "topic_permissions", "policies")}
     kept["vhosts"] = [{"name": row["name"]} for row in exported["vhosts"]]  # their metadata differs between versions
     kept["exchanges"] = [row for row in exported.get("exchanges", ()) if not row["name"].startswith("amq.")]
+    durable = {(row["vhost"], row["name"]) for row in exported.get("queues", ()) if row["durable"]}
+    of_hosts = {}
     for kind, key in (("queues", "name"), ("bindings", "destination")):
-        kept[kind] = [row for row in exported.get(kind, ()) if row[key].startswith(_SHARED_PREFIX)]
+        rows = [row for row in exported.get(kind, ()) if (row["vhost"], row[key]) in durable]
+        kept[kind] = [row for row in rows if row[key].startswith(_SHARED_PREFIX)]
+        of_hosts[kind] = [row for row in rows if not row[key].startswith(_SHARED_PREFIX)]
+    _write(files.logins_file, kept)
+    _write(files.queues_file, of_hosts)
+
+
+def _read(file: Path, hint: str) -> Definitions:
+    data = read_private(file, _SIZE_LIMIT)
+    try:
+        return {} if data is None else msgspec.json.decode(data, type=Definitions)
+    except msgspec.DecodeError as error:
+        raise ConfigError([f"{file} is damaged: {error}"], hint=hint) from None
+
+
+def _write(file: Path, definitions: Definitions) -> None:
     encode = msgspec.json.Encoder(order="sorted").encode
-    data = encode({kind: sorted(rows, key=encode) for kind, rows in kept.items()})
-    if data != read_private(files.logins_file, _SIZE_LIMIT):
-        write_private(files.logins_file, data, replace=True)
+    data = encode({kind: sorted(rows, key=encode) for kind, rows in definitions.items()})
+    if data != read_private(file, _SIZE_LIMIT):
+        write_private(file, data, replace=True)
 
 
 def read_mnesia(files: BrokerFiles, node: Node) -> Definitions:

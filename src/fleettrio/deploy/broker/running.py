@@ -50,6 +50,8 @@ class Record(msgspec.Struct, frozen=True):
     processes: tuple[int, ...] = ()
     """The pids of the port mapper and the server, in the order in which they started."""
     is_ready: bool = False
+    open_files: int = 0
+    """The node's limit, or 0 if an earlier release started it."""
 
 
 def _record_file(files: BrokerFiles) -> Path:

@@ -85,6 +85,11 @@ class BrokerFiles(msgspec.Struct, frozen=True):
         return self.folder / "logins.json"
 
     @property
+    def queues_file(self) -> Path:
+        """The hosts' queues and bindings, without messages. They change too often to be worth a backup."""
+        return self.folder / "queues.json"
+
+    @property
     def data_folder(self) -> Path:
         """RabbitMQ's database and queued messages."""
         return self.folder / "data"
@@ -110,6 +115,12 @@ class BrokerFiles(msgspec.Struct, frozen=True):
                 [f"{self.settings_file} is damaged: {error}"],
                 hint="delete it, then run `fleettrio up --with-broker` with the same options as before",
             ) from None
+
+    def require_settings(self) -> Settings:
+        """Return the settings. Raise `ConfigError` if this home has no managed broker."""
+        if (settings := self.read_settings()) is None:
+            raise ConfigError(["this host has no managed broker"], hint="fleettrio up --with-broker")
+        return settings
 
     def write_settings(self, settings: Settings) -> None:
         write_private(self.settings_file, msgspec.json.encode(settings), replace=True)

@@ -1,14 +1,15 @@
 """Run the managed node in the foreground.
 
 The supervisor renews the server certificate, and restarts the node when its settings change. It reconciles the logins
-at each start and when an invitation expires, because the daemon may be stopped. It does not restart a node that has
-died: it exits with an error, and leaves that to the service manager.
+at each start and when an invitation expires, because the daemon may be stopped. When the node dies, it either exits
+with an error and leaves the restart to a service manager, or restarts the node itself with backoff.
 """
 
 from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import math
 import os
 import ssl
 import subprocess
@@ -23,11 +24,13 @@ from fleettrio._util.logfile import log_tail
 from fleettrio.config.paths import Paths
 from fleettrio.deploy.broker.admin import ManagedBroker
 from fleettrio.deploy.broker.certificates import ensure_certificates
-from fleettrio.deploy.broker.configuration import check_port, configure, has_database, mark_imported
+from fleettrio.deploy.broker.configuration import check_port, configure
+from fleettrio.deploy.broker.data_folder import DataRefused, check_version, has_database, mark_started, note_refusal
 from fleettrio.deploy.broker.database import describe_node
-from fleettrio.deploy.broker.installation import BrokerNodeError
+from fleettrio.deploy.broker.installation import BrokerNodeError, installed_version
 from fleettrio.deploy.broker.logins import ended_logins, reconcile
 from fleettrio.deploy.broker.node import answers_amqp
+from fleettrio.deploy.broker.open_files import raise_limit
 from fleettrio.deploy.broker.ports import held_port
 from fleettrio.deploy.broker.running import Record, hold_lock, stop_node, write_record
 from fleettrio.deploy.broker.settings import Settings, files_of
@@ -42,6 +45,9 @@ _START_POLL_S = 0.05
 _POLL_S = 0.5
 _RETRY_S = 10.0
 _SAVE_INTERVAL_S = 30.0
+_FIRST_RESTART_S, _MAX_RESTART_S = 1.0, 30.0
+_STEADY_S = 60.0
+"""A node that has run for this long resets the backoff."""
 _RENEWAL_INTERVAL = dt.timedelta(hours=1)
 
 
@@ -67,26 +73,39 @@ class Supervisor:
         """Make `run` stop the node and return. Safe to call from a signal handler or another thread."""
         self._is_stopping = True
 
-    def run(self) -> None:
-        """Run the node until `stop` is called. Raise `FleetTrioError` if it cannot start, or dies."""
-        self._settings()
+    def run(self, *, restarts: bool = False) -> None:
+        """Run the node until `stop` is called. Raise `FleetTrioError` if it cannot start, or dies.
+
+        With `restarts`, a node that has once started with the current settings is started again after any failure.
+        """
+        self._files.require_settings()
         with hold_lock(self._files):
             if stop_node(self._files):
                 self._log("stopped the processes that an earlier run left behind")
+            proven, delay_s = None, _FIRST_RESTART_S
             while not self._is_stopping:
-                settings = self._settings()
+                settings, ready_at = self._files.require_settings(), math.inf
                 try:
-                    self._start(settings)
-                    self._watch(settings)
-                finally:
-                    self._stop_children()
-                self._log("stopped")
+                    try:
+                        self._start(settings)
+                        proven, ready_at = settings, time.monotonic()
+                        self._watch(settings)
+                    finally:
+                        self._stop_children()
+                    self._log("stopped")
+                except (FleetTrioError, OSError) as error:
+                    if not restarts or settings != proven or isinstance(error, DataRefused):
+                        raise
+                    if time.monotonic() - ready_at > _STEADY_S:
+                        delay_s = _FIRST_RESTART_S
+                    self._log(f"{error}; restarting in {delay_s:.0f} s")
+                    self._pause(delay_s, settings)
+                    delay_s = min(2 * delay_s, _MAX_RESTART_S)
 
-    def _settings(self) -> Settings:
-        settings = self._files.read_settings()
-        if settings is None:
-            raise ConfigError(["this host has no managed broker"], hint="fleettrio up --with-broker")
-        return settings
+    def _pause(self, delay_s: float, settings: Settings) -> None:
+        deadline = time.monotonic() + delay_s
+        while not self._is_stopping and self._files.require_settings() == settings and time.monotonic() < deadline:
+            time.sleep(_POLL_S)
 
     def _start(self, settings: Settings) -> None:
         files = self._files
@@ -100,31 +119,35 @@ class Supervisor:
             ended: set[str] = set()
             with contextlib.suppress(ConfigError, OSError):  # `_reconcile` logs it
                 ended = ended_logins(self._paths, self._wall())
-            is_new = not has_database(files)
-            login = configure(files, settings, node, ended)
+            is_new, version = not has_database(files), installed_version(node.server_folder)
+            check_version(files, version)
+            login = configure(files, settings, node, ended, self._wall())
             (files.folder / "console.log").unlink(missing_ok=True)
-            record = Record(os.getpid(), settings, node)
+            record = Record(os.getpid(), settings, node, open_files=raise_limit())
             for name, start in (("epmd", node.start_epmd), ("RabbitMQ", node.start_server)):
                 self._children[name] = start()
                 record = msgspec.structs.replace(record, processes=(*record.processes, self._children[name].pid))
                 write_record(files, record)
-            if not self._wait_ready(settings.port):
+            if not self._wait_ready(settings.port, version):
                 return
-        mark_imported(files, login)
+        mark_started(files, login, version)
         self._expired, self._retry_at = None, 0.0
         broker = ManagedBroker(files, settings, node)
         if is_new:
             self._attempt(broker.restore_policies)
+            self._attempt(broker.restore_queues)
         self._reconcile(broker)
         self._attempt(broker.save_logins)
+        self._attempt(broker.enable_feature_flags)
         write_record(files, msgspec.structs.replace(record, is_ready=True))
-        self._log(f"listening on port {settings.port} of {'every interface' if settings.is_exposed else 'loopback'}")
+        where = "every interface" if settings.is_exposed else "loopback"
+        self._log(f"{f'RabbitMQ {version}'.strip()} is listening on port {settings.port} of {where}")
 
-    def _wait_ready(self, port: int) -> bool:
+    def _wait_ready(self, port: int, version: str) -> bool:
         """Wait until the node accepts connections. Return False if `stop` is called first."""
         tls = ssl.create_default_context(cafile=self._files.ca_file)
         deadline = time.monotonic() + _START_LIMIT_S
-        while self._should_run():
+        while self._should_run(starting=version):
             if answers_amqp(port, tls):
                 return True
             if time.monotonic() > deadline:
@@ -135,7 +158,7 @@ class Supervisor:
     def _watch(self, settings: Settings) -> None:
         """Return when `stop` is called or the settings change."""
         broker, checked, saved = ManagedBroker(self._files, settings), self._now(), time.monotonic()
-        while self._should_run() and self._settings() == settings:
+        while self._should_run() and self._files.require_settings() == settings:
             if abs(self._now() - checked) > _RENEWAL_INTERVAL:  # wall time, which also passes during a suspend
                 checked = self._now()
                 try:
@@ -176,15 +199,20 @@ class Supervisor:
 
     def _renew(self) -> bool:
         with locked(self._files.folder):
-            is_new = ensure_certificates(self._files, self._settings().certificate_names, self._now())
+            is_new = ensure_certificates(self._files, self._files.require_settings().certificate_names, self._now())
         if is_new:
             self._log("issued a new server certificate")
         return is_new
 
-    def _should_run(self) -> bool:
-        """Return False once `stop` has been called. Until then, raise `BrokerNodeError` if a child has exited."""
+    def _should_run(self, *, starting: str | None = None) -> bool:
+        """Return False once `stop` has been called. Until then, raise `BrokerNodeError` if a child has exited.
+
+        `starting` is the version of a node that has not opened its port yet.
+        """
         for name, child in self._children.items():
             if child.poll() is not None and not self._is_stopping:
+                if starting is not None:
+                    note_refusal(self._files, starting)
                 code = child.returncode
                 how = f"exited with code {code}" if code >= 0 else f"was killed by signal {-code}"
                 raise self._failure(f"{name} {how}")
@@ -193,7 +221,10 @@ class Supervisor:
     def _failure(self, problem: str) -> BrokerNodeError:
         if output := log_tail(self._files.folder / "console.log"):
             self._log(f"RabbitMQ's last output:\n{output}")
-        return BrokerNodeError(f"the managed broker failed: {problem}", hint=f"see {self._files.folder / 'broker.log'}")
+        hint = f"see broker.log and console.log in {self._files.folder}"
+        if has_database(self._files):
+            hint += "; if they show that RabbitMQ cannot read its data, run `fleettrio broker rebuild`"
+        return BrokerNodeError(f"the managed broker failed: {problem}", hint=hint)
 
     def _stop_children(self) -> None:
         try:

@@ -3,6 +3,7 @@
 import os
 import socket
 import sys
+from pathlib import Path
 
 import click
 import pytest
@@ -178,6 +179,23 @@ def test_missing_rabbitmq_names_the_install_command(paths, port, monkeypatch, pl
     with monkeypatch.context() as patch:
         patch.setattr(sys, "platform", platform)
         assert command in installation.install_command()
+
+
+def test_installation_without_root_is_found_where_the_hint_puts_it(paths, port, monkeypatch):
+    monkeypatch.delenv("RABBITMQ_SBIN")
+    monkeypatch.setenv("HOME", str(paths.config_dir))
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "platform", "linux")
+        words = installation.install_command().split()
+    prefix = Path(words[words.index("--prefix") + 1]).expanduser()
+    (prefix / "conda-meta").mkdir(parents=True)
+    programs = prefix / "lib/rabbitmq/sbin/rabbitmq-server", prefix / "lib/erlang/bin/erl"
+    for program in programs:
+        program.parent.mkdir(parents=True)
+        program.touch(0o700)
+    set_up_broker(None, port)
+    settings = files_of(paths).read_settings()
+    assert [settings.server_folder, settings.erlang_folder] == [str(program.parent) for program in programs]
 
 
 @pytest.mark.parametrize(
