@@ -136,6 +136,9 @@ class Outbox:
         self._callbacks = callbacks
         self._roster = roster
 
+    def session_opened(self, broker_created_at: WallMs) -> None:
+        self.broker_created_at = broker_created_at
+
     def get(self, key: Key) -> SentRow | None:
         """Return an open or recently finished row, which may be newer than the stored one."""
         return self.rows.get(key) or self._recent.get(key)
