@@ -42,8 +42,8 @@ def backup(file: pathlib.Path, force: bool, store_only: bool) -> int:
     """Save this host's keys, settings and store to FILE.
 
     The daemon can keep running. `fleettrio restore` rebuilds the host from FILE on any machine, including its managed
-    broker. Attached files are left out. FILE is not encrypted, and whoever can read it can act as this host, so keep it
-    private.
+    broker. Attached files are left out. FILE is not encrypted, and anyone who can read it can act as this host, so
+    keep it private.
     """
     paths, key = _this_host()
     target = file.resolve()
@@ -60,7 +60,7 @@ def backup(file: pathlib.Path, force: bool, store_only: bool) -> int:
     echo(f"backed up {what} of {key.host} to {target} ({found.st_size / 2**20:.1f} MiB)")
     if collected:
         power = f"act as {key.host}" + (" and change the fleet" if paths.owner_key_file.exists() else "")
-        echo(f"  keep it private (mode 0600): it is not encrypted, and whoever can read it can {power}", indent="  ")
+        echo(f"  keep it private (mode 0600): it is not encrypted, and a reader can {power}", indent="  ")
         echo("  attached files are not included")
         for warning in collected.warnings:
             warn(warning)
@@ -108,7 +108,7 @@ def restore(file: pathlib.Path) -> int:
 
 
 def _print_files(paths: Paths, restorer: Restorer, source: pathlib.Path) -> None:
-    """Report what became of the keys and settings, and what a rebuilt owner must check."""
+    """Report the restored keys and settings, and what a rebuilt owner must check."""
     host, details = restorer.key.host, []
     if restorer.is_rebuild:
         echo(f"rebuilt host {host} from {source}")
@@ -122,11 +122,11 @@ def _print_files(paths: Paths, restorer: Restorer, source: pathlib.Path) -> None
     if restorer.is_rebuild and paths.owner_key_file.exists() and (fleet := load_fleet(paths)):
         if (broker := find_broker(paths)) and broker.is_advertised:
             details.append(f"other hosts must be able to reach this machine as {broker.public_uri}")
-        members = ", ".join(sorted(filter(fleet.trusts, fleet.hosts.keys() - {host}))) or "no other host"
-        details.append(
-            f"the backup trusts {members}. If you have removed a host since, import a member's fleet file before you "
-            "start (`fleettrio host export`, `fleettrio host import`), or run `fleettrio host revoke HOST`"
-        )
+        if members := ", ".join(sorted(filter(fleet.trusts, fleet.hosts.keys() - {host}))):
+            details.append(
+                f"the backup trusts {members}. If you have removed one since, import a member's fleet file before you "
+                "start (`fleettrio host export`, `fleettrio host import`), or run `fleettrio host revoke HOST`"
+            )
         details.append("a host that joined after the backup needs `fleettrio invite HOST` again")
     for detail in details:
         echo(f"  {detail}", indent="  ")

@@ -10,7 +10,6 @@ Invariants:
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import os
 import secrets
@@ -41,8 +40,7 @@ from fleettrio.deploy.backup.contents import (
     resolve,
     strings_in,
 )
-from fleettrio.deploy.broker.configuration import has_database
-from fleettrio.deploy.broker.settings import Settings, files_of
+from fleettrio.deploy.broker.settings import files_of
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.host import load_fleet, update_fleet
 from fleettrio.identity.keys import HostKeyFile, OwnerPin, read_host_key, read_owner_key, read_pin, read_rotation
@@ -66,6 +64,7 @@ class Restorer:
         """The settings and bridge key that were kept although the backup has others."""
         self.replaced_folder = paths.keys_dir / f"replaced-{time.strftime('%Y%m%d-%H%M%S')}-{secrets.token_hex(2)}"
         self._paths = paths
+        self._areas = areas_of(paths, Root(paths.default_bridge_root))
         self._source = source
         self._files = dict(contents.files)
         self._references = contents.references
@@ -111,47 +110,57 @@ class Restorer:
         """Write the files. The caller holds the store's lock. May raise `FleetTrioError` or `OSError`."""
         paths = self._paths
         self._read(paths.owner_key_file, lambda: read_owner_key(paths))
-        self._read(paths.keys_dir / "rotation.json", lambda: read_rotation(paths, self.key))
-        takes_settings = SETTINGS in self._files and (self.is_rebuild or not os.path.lexists(paths.config_file))
-        self._areas = areas_of(paths, Root(paths.default_bridge_root))
-        self._relocate(SETTINGS, is_used=takes_settings)
-        settings = _parse(self._files[SETTINGS]) if takes_settings else written_settings(paths.config_file) or {}
-        root = Root(bridge_root(paths, settings))
-        self._areas = areas_of(paths, root)
-        takes_bridge = _BRIDGE_KEY in self._files and not os.path.lexists(root.identity_file)
-        self._relocate(BRIDGE_SETTINGS, is_used=takes_bridge)
-        self.differing = [
-            self._path(name)
-            for name, is_taken in ((SETTINGS, takes_settings), (_BRIDGE_KEY, takes_bridge))
-            if name in self._files and not is_taken and not _holds(self._path(name), self._files[name])
+        self._read(self._path(ROTATION), lambda: read_rotation(paths, self.key))
+        root = Root(bridge_root(paths, self._select_settings()))
+        self._select_bridge(root)
+        fleet_files = [
+            (each, self._files.pop(f"state/{each.fleet_file.name}", b"")) for each in (paths, paths.of_coordinator)
         ]
-        if not takes_bridge:
-            self._drop("bridge/")
-        if not (takes_settings or self.is_rebuild):
-            self._drop("config/harness/")
-        if not takes_settings and files_of(paths).ca_file not in _paths_in(settings, paths.config_dir):
-            self._drop("state/broker/")  # the host has moved to another broker
-        if has_database(files_of(paths)):
-            self._drop("state/broker/logins.json")
-        self._forget_installation()
-        fleet_files = [(each, self._files.pop(f"state/{each.fleet_file.name}", b"")) for each in _fleets(paths)]
-        replaced = {SETTINGS} if takes_settings else set()
-        replaced |= {HOST_KEY, ROTATION} if self._replaces_key else set()
+        replaced = {SETTINGS, HOST_KEY, ROTATION} if self._replaces_key else {SETTINGS}
         for name in (*sorted(self._files.keys() - set(_LAST)), *filter(self._files.__contains__, _LAST)):
             self._put(self._path(name), self._files[name], replace=name in replaced)
         for each, data in fleet_files:
             self._merge_fleet(each, data)
-        if takes_bridge:
+        if _BRIDGE_KEY in self._files:
             for handle in load_settings(root).receive:
                 make_mailbox(root, handle)
             write_wrapper(root)
+
+    def _select_settings(self) -> dict[str, Any]:
+        """Choose between the home's settings and the backup's, and return the chosen ones."""
+        paths, broker = self._paths, files_of(self._paths)
+        is_taken = self.is_rebuild or not os.path.lexists(paths.config_file)
+        self._relocate(SETTINGS, is_used=is_taken)
+        if broker.data_folder.exists():  # the broker's database has newer logins
+            self._drop(f"state/broker/{broker.logins_file.name}")
+        if is_taken and SETTINGS in self._files:
+            return _parse(self._files[SETTINGS])
+        settings = written_settings(paths.config_file) or {}
+        if not self.is_rebuild:
+            self._keep_own(SETTINGS, SETTINGS, "config/harness/")
+        if broker.ca_file not in _paths_in(settings, paths.config_dir):  # the host has moved to another broker
+            self._drop("state/broker/")
+        return settings
+
+    def _select_bridge(self, root: Root) -> None:
+        self._areas = areas_of(self._paths, root)
+        is_taken = _BRIDGE_KEY in self._files and not os.path.lexists(root.identity_file)
+        self._relocate(BRIDGE_SETTINGS, is_used=is_taken)
+        if not is_taken:
+            self._keep_own(_BRIDGE_KEY, "bridge/")
+
+    def _keep_own(self, name: str, *prefixes: str) -> None:
+        """Leave out the files under `prefixes`, because the home has its own `name`."""
+        if name in self._files and not _holds(self._path(name), self._files[name]):
+            self.differing.append(self._path(name))
+        self._drop(*prefixes)
 
     def _path(self, name: str) -> Path:
         area, _, rest = name.partition("/")
         return self._areas[area] / rest
 
-    def _drop(self, prefix: str) -> None:
-        self._files = {name: data for name, data in self._files.items() if not name.startswith(prefix)}
+    def _drop(self, *prefixes: str) -> None:
+        self._files = {name: data for name, data in self._files.items() if not name.startswith(prefixes)}
 
     def _relocate(self, name: str, *, is_used: bool) -> None:
         """Point the paths in a settings file at this home. An external file that this machine has stays in use."""
@@ -171,14 +180,6 @@ class Restorer:
                 table[index] = ""
         if document.as_string() != before:
             self._files[name] = document.as_string().encode()
-
-    def _forget_installation(self) -> None:
-        """Have the managed broker use this machine's RabbitMQ."""
-        if _BROKER_SETTINGS in self._files:
-            with contextlib.suppress(FleetTrioError):  # `up` reports it, with a remedy
-                settings = self._decode(_BROKER_SETTINGS, Settings)
-                portable = msgspec.structs.replace(settings, server_folder="", erlang_folder="")
-                self._files[_BROKER_SETTINGS] = msgspec.json.encode(portable)
 
     def _merge_fleet(self, paths: Paths, data: bytes) -> None:
         saved_pin = self._files.get(f"state/keys/{paths.owner_pin_file.name}", b"")
@@ -202,10 +203,6 @@ class Restorer:
 
 def _describe(host: str, pin: OwnerPin | None) -> str:
     return f"host {host} of fleet {pin.fleet}" if pin else f"host {host}"
-
-
-def _fleets(paths: Paths) -> tuple[Paths, Paths]:
-    return paths, paths.of_coordinator
 
 
 def _holds(path: Path, data: bytes) -> bool:
