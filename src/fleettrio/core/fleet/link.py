@@ -184,6 +184,12 @@ class BrokerLink:
         self._last_activity = now.mono
         self._pending = {publish_id: entry for publish_id, entry in self._pending.items() if not entry.session_ended}
 
+    def ending(self, detail: str) -> None:
+        """Record that the session takes no more publishes, so that none is retried at once. `closed` follows."""
+        if self.is_open:
+            self.state = LinkState.DOWN
+            self.explain(detail)
+
     def closed(self, reason: str, cause: CloseCause, fix: str = "") -> list[tuple[Purpose, bool]]:
         """End the session and return `(purpose, was_written)` for each publish that has no result.
 

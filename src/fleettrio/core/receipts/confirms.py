@@ -57,6 +57,8 @@ class ConfirmHandler:
 
     def on_not_written(self, event: PublishNotWritten, now: Now) -> list[Action]:
         """Fail a publish that was never written to the broker connection."""
+        if event.reason == "broker-unreachable":
+            self._link.ending(event.detail)
         return self.not_written(self._link.complete(event.id), event.reason, event.detail, now)
 
     def not_written(self, purpose: Purpose | None, reason: str, detail: str, now: Now) -> list[Action]:

@@ -59,6 +59,22 @@ def test_reply_is_stored_before_its_sender_learns_that_the_link_broke(was_writte
     assert alpha.drain("lead") == [reply]
 
 
+@pytest.mark.parametrize("kind", [Kind.SEND, Kind.REPLY])
+def test_nothing_is_published_again_to_a_session_that_is_ending(kind) -> None:
+    """The publisher stops before the session is reported closed. Each further attempt would fail at once, for ever."""
+    world, alpha, beta = pair()
+    task = start_task(world, alpha, beta)
+    msg_id = beta.reply(task, "worker") if kind == Kind.REPLY else beta.send("lead@alpha", queue=True)
+    (publish,) = published(beta, kind)
+    beta.run(ev.PublishNotWritten(publish.id, "broker-unreachable", "the session ended"))
+    later = beta.send("lead@alpha", queue=True)
+    assert not beta.pop_publishes()
+    beta.run(LOST)
+    beta.open()
+    world.settle()
+    assert alpha.drain("lead") == [msg_id, later]
+
+
 def test_reply_that_the_broker_refuses_at_once_fails() -> None:
     world, alpha, beta = pair()
     reply = beta.reply(start_task(world, alpha, beta), "worker")
