@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import datetime as dt
 import pathlib
 import re
 import shutil
@@ -16,6 +15,8 @@ from fleettrio._util import tcp
 from fleettrio._util.locations import SocketAddress
 from fleettrio._util.locks import lock_holder
 from fleettrio.cli.admin.config import broker_config_problems
+from fleettrio.cli.admin.managed_checks import check_managed_broker
+from fleettrio.cli.admin.service_checks import check_logout
 from fleettrio.cli.admin.setup import display_path
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
@@ -23,10 +24,7 @@ from fleettrio.config.uris import parse_uri
 from fleettrio.daemon.api.admin.store_checks import disk_problems, incident_problems, store_problem
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.integrity import check_store
-from fleettrio.deploy.broker import running
-from fleettrio.deploy.broker.installation import server_folder
-from fleettrio.deploy.broker.settings import BrokerFiles, files_of
-from fleettrio.errors import ConfigError, FleetTrioError, StoreError
+from fleettrio.errors import ConfigError, StoreError
 from fleettrio.identity.private_files import private_problem
 from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.harnesses.programs import can_run, hook_argv, mcp_command
@@ -59,9 +57,10 @@ def offline_checks(env: Mapping[str, str]) -> list[Check]:
     ]
     checks += _check_secrets(config, paths)
     checks += _check_harnesses(env, paths)
-    checks += _check_managed_broker(paths)
+    checks += check_managed_broker(paths)
     checks += _check_brokers(config)
     checks.append(_check_lock(paths))
+    checks += check_logout(paths, env)
     checks += _check_store(paths)
     return checks
 
@@ -167,37 +166,6 @@ def _check_programs(env: Mapping[str, str]) -> Iterator[Check]:
         fix = "" if ok else "reinstall fleettrio, then run `fleettrio doctor --fix setup`"
         detail = program if ok else f"{program} cannot start: it or its Python is missing"
         yield Check(name, ok=ok, detail=detail, fix=fix)
-
-
-def _check_managed_broker(paths: Paths) -> Iterator[Check]:
-    files, name = files_of(paths), "managed broker"
-    try:
-        settings = files.read_settings()
-        if settings is None:
-            return
-        server_folder(settings.server_folder)
-        if running.is_ready(files):
-            reach = f"advertised as {', '.join(settings.advertise)}" if settings.advertise else "not advertised"
-            yield Check(name, ok=True, detail=f"running on port {settings.port}, {reach}")
-        elif running.supervisor_pid(files):
-            fix = f"wait, or see the logs in {files.folder}"
-            yield Check(name, ok=False, detail="starting", fix=fix, reason="broker-starting")
-        else:
-            yield Check(name, ok=False, detail="not running", fix="fleettrio up", reason="broker-stopped")
-        yield _check_broker_certificate(files)
-    except FleetTrioError as problem:
-        yield Check(name, ok=False, detail=str(problem), fix=problem.hint)
-
-
-def _check_broker_certificate(files: BrokerFiles) -> Check:
-    from fleettrio.deploy.broker.certificates import RENEW_BEFORE, server_expiry  # slow to import
-
-    name, expiry = "broker certificate", server_expiry(files)
-    if expiry is not None and expiry - dt.datetime.now(dt.UTC) > RENEW_BEFORE / 2:
-        return Check(name, ok=True, detail=f"valid until {expiry:%Y-%m-%d}, and renewed automatically")
-    detail = "is missing or damaged" if expiry is None else f"has not been renewed; it is valid until {expiry:%Y-%m-%d}"
-    fix = "fleettrio up --with-broker"
-    return Check(name, ok=False, detail=f"{files.server_file} {detail}", fix=fix, reason="broker-certificate")
 
 
 def _check_brokers(config: Config) -> list[Check]:
