@@ -85,7 +85,7 @@ def test_agent_started_from_the_command_line_outlives_a_logout(desk, systemd):
     assert is_running(pid)
 
 
-@pytest.mark.parametrize("start", ["service"])
+@pytest.mark.parametrize("start", ["service", "terminal"])
 def test_no_unit_stops_when_one_of_its_processes_runs_out_of_memory(desk, systemd, start):
     if start == "service":
         desk.ok("service", "install")
