@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 __all__ = (
     "Status",
     "arguments_of",
+    "control_groups_of",
     "descendants_of",
     "environment_of",
     "has_open",
@@ -115,6 +116,11 @@ def environment_of(pid: int) -> dict[str, str]:
         return {name: value for name, equals, value in entries if name and equals}
     else:
         return _ask_psutil(pid, lambda process: process.environ(), {})
+
+
+def control_groups_of(pid: int) -> list[str]:
+    """Return the paths of a process's control groups, which only Linux has."""
+    return [line.split(":", 2)[-1] for line in os.fsdecode(_read_proc(pid, "cgroup")).splitlines()]
 
 
 def user_of(pid: int) -> int | None:

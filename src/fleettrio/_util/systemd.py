@@ -10,7 +10,8 @@ import os
 import shutil
 import subprocess
 from collections.abc import Mapping
-from pathlib import Path
+
+from fleettrio._util.processes import control_groups_of
 
 __all__ = ("is_in_user_manager", "is_lingering", "logout_kills_sessions", "scope_prefix")
 
@@ -40,10 +41,7 @@ def _logind_has(env: Mapping[str, str], setting: str, *user: str) -> bool:
 
 def is_in_user_manager(pid: int) -> bool:
     """Return whether a process belongs to a unit of this user's manager, as services and desktop terminals do."""
-    try:
-        return b"/user@%d.service/" % os.getuid() in Path(f"/proc/{pid}/cgroup").read_bytes()
-    except OSError:
-        return False
+    return any(f"/user@{os.getuid()}.service/" in path for path in control_groups_of(pid))
 
 
 def scope_prefix(env: Mapping[str, str]) -> tuple[str, ...]:
