@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from fleettrio._util.locks import lock_holder, lock_path
 from fleettrio._util.login_shell import login_environment
 from fleettrio._util.processes import arguments_of, has_open
-from fleettrio._util.usertext import UnreadableText, parse_toml
+from fleettrio._util.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.bridge.amq.root import Root
 from fleettrio.errors import ConfigError, FleetTrioError
 
@@ -18,7 +18,7 @@ __all__ = ("has_rendezvous", "lost_proxy_variables", "replaceable_courier")
 def has_rendezvous(root: Root) -> bool:
     """Return whether the bridge is configured to use a courier. Raise `ConfigError` if its settings are unreadable."""
     try:
-        return bool(parse_toml(root.settings_file.read_text("utf-8-sig", "replace")).get("rendezvous"))
+        return bool(parse_toml(decode_text(root.settings_file.read_bytes())).get("rendezvous"))
     except FileNotFoundError:
         return False
     except UnreadableText as error:

@@ -12,9 +12,11 @@ import msgspec
 import pytest
 
 from fleettrio._util.processes import arguments_of, environment_of
+from fleettrio.bridge.amq.root import Root
 from fleettrio.config.paths import resolve_paths
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.deploy.services.catalogue import describe_service
+from fleettrio.deploy.services.courier import has_rendezvous
 from fleettrio.deploy.services.launchd import Launchd
 from fleettrio.deploy.services.manager import ROLES, ManagerError, State
 from fleettrio.deploy.services.systemd import Systemd
@@ -174,3 +176,11 @@ def test_service_life_cycle(env, request, tmp_path, kind):
     assert manager.state("daemon") == State("stopped")
     manager.remove("daemon")
     assert (manager.installed(), list(tmp_path.glob(".config/**/*.service"))) == ([], [])
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_rendezvous_is_found_in_every_encoding_that_the_bridge_reads(tmp_path, encoding):
+    root = Root(tmp_path)
+    root.settings_file.parent.mkdir(exist_ok=True)
+    root.settings_file.write_text('rendezvous = "https://rendezvous.example"\n', encoding)
+    assert has_rendezvous(root)
