@@ -92,7 +92,8 @@ class KeyRotator:
         """Record the operator's request, and advance the rotation as far as possible. May raise `ConfigError`."""
         async with self._lock:
             key, before = self._read()
-            if params.start and self._is_owner() and is_replaced(key, before, self._executor.gateway.fleet):
+            reissues = params.start and self._is_owner() and is_replaced(key, before, self._executor.gateway.fleet)
+            if reissues:
                 await trio.to_thread.run_sync(reissue_key, self._paths, key, before, self._executor.clock.now().wall)
                 await self._reload()
                 key, before = self._read()
@@ -113,7 +114,10 @@ class KeyRotator:
             if rotation != before:
                 write_rotation(self._paths, rotation)
                 self._woken.set()
-            return await self._advance()
+            status = await self._advance()
+            if reissues:
+                await self._reload()  # clears what the previous reload found wrong with the old key
+            return status
 
     async def serve_owner(self, lanes: Lanes) -> None:
         """Grant other hosts' requests until cancelled. Returns at once unless this is the owner's host."""
