@@ -1,4 +1,4 @@
-"""Diagnose what a restore from an older backup can cause: conflicting fleet files and a replaced key."""
+"""Diagnose what a restore from an older backup can cause: conflicting or outdated fleet files, and a replaced key."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _TO_OWNER = "`fleettrio host export > fleet.cbor` on {}, then `fleettrio host im
 
 
 def fleet_file_problems(gateway: Gateway, *, is_owner: bool) -> list[Check]:
-    """Report the conflicts that the owner has not merged yet."""
+    """Report the conflicts that the owner has not merged yet, and a member that lacks the newest revision."""
     fleet, roster, problems = gateway.fleet, gateway.roster, []
     if fleet.conflicts:
         revisions = " and ".join(map(str, fleet.conflicts))
@@ -35,7 +35,22 @@ def fleet_file_problems(gateway: Gateway, *, is_owner: bool) -> list[Check]:
             continue
         fix = f"wait until {host} and the owner are both online, or run " + _TO_OWNER.format(host)
         problems.append(Check(f"{_NAME} {host}", False, detail, fix, _REASON))
-    return problems
+    return problems if problems or is_owner else _outdated_problems(gateway)
+
+
+def _outdated_problems(gateway: Gateway) -> list[Check]:
+    """Report a missing revision. Peers send none to a host whose key it revokes, because they refuse its heartbeats."""
+    fleet = gateway.fleet
+    peers = (peer for peer in gateway.roster.peers.values() if fleet.trusts(peer.host))
+    newest = max(peers, key=lambda peer: peer.trust_rev, default=None)
+    if newest is None or newest.trust_rev <= fleet.rev or not fleet.trusts(gateway.settings.me.host):
+        return []
+    detail = f"{newest.host} has revision {newest.trust_rev}, but this host has only revision {fleet.rev}"
+    fix = (
+        "if it does not arrive within a minute, this host's key may have been replaced: run `fleettrio host export > "
+        f"fleet.cbor` on {newest.host}, then `fleettrio host import fleet.cbor` and `fleettrio doctor` here"
+    )
+    return [Check(_NAME, False, detail, fix, "fleet-file-outdated")]
 
 
 def replaced_key_problems(paths: Paths, fleet: Fleet) -> list[Check]:
