@@ -82,6 +82,11 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit
         """A hash of all fields, by which the owner detects an altered invitation."""
         return self._derive(b"digest", self._encode())
 
+    @property
+    def command(self) -> str:
+        """The owner's command for another invitation of the same kind."""
+        return f"fleettrio invite {self.host}" + (" --replace" if self.new_gen else "")
+
     def line(self) -> str:
         """Return the line to hand over. Raises `ConfigError` if the fields exceed `MAX_INVITATION`."""
         body = self._encode()

@@ -199,6 +199,17 @@ def test_external_broker_uses_an_existing_login(broker, laptop):
             assert refusal(alpha, other, line, "--password-file", str(file)) == (FAILED, "used")
 
 
+def test_invite_reads_a_ca_file_with_comments_in_another_encoding(broker):
+    with Fleet(broker, "alpha") as fleet:
+        alpha, file, pem = fleet["alpha"], fleet.folder / "ca.pem", trustme.CA().cert_pem.bytes()
+        file.write_bytes("# Autorité\n".encode("cp1252") + pem)
+        alpha.configure(fleet.uri(), *fleet.logins["alpha"], more=f'ca_file = "{file}"')
+        line = invite(alpha, "laptop", "--user", "laptop")
+        assert read_invitation(line).ca == (ssl.PEM_cert_to_DER_cert(pem.decode()),)
+        file.write_bytes(pem.replace(b"\n", b"\n\xe9", 1))
+        assert alpha.cli("invite", "laptop", "--user", "laptop").code == FAILED
+
+
 def test_owner_enforces_the_expiry_whatever_the_new_hosts_clock_says(broker, laptop):
     with Fleet(broker, "alpha", later=("laptop",)) as fleet:
         alpha, (user, password) = fleet["alpha"], fleet.logins["laptop"]

@@ -7,6 +7,7 @@ from fleettrio.errors import FAILED
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import read_host_key
 from fleettrio.testing.waiting import wait_until
+from fleettrio.wire.hostline import host_line
 from tests.support.e2e.calls import attach, failing_checks, outcome, send, take_texts, wait_state
 from tests.support.e2e.machines import free_port, invite, kill_services, machine
 
@@ -83,3 +84,15 @@ def test_only_a_trusted_member_can_be_replaced(desk):
         desk.ok("host", "remove", "gone", "--yes")
         assert new.cli("join", line, "--json").json()["reason"] == "revoked"
     assert [desk.cli("invite", name, "--replace").code for name in ("gone", "desk", "unknown")] == [FAILED] * 3
+
+
+def test_a_coordinators_fleet_follows_the_replacement():
+    with machine("leads") as leads:
+        leads.ok("init", "--host", "leads", "--new-fleet", "leads")
+        old, new = host_line("laptop", 1, b"1" * 32), host_line("laptop", 1001, b"2" * 32)
+        leads.ok("host", "add", old, "--coord-id", "lead", "--grants", "send", "--yes")
+        assert leads.cli("host", "add", new, "--yes").code == FAILED
+        leads.ok("host", "add", new, "--replace", "--yes")
+        assert leads.cli("host", "add", old, "--replace", "--yes").code == FAILED
+        fleet = load_fleet(leads.paths)
+    assert (fleet.revoked, fleet.grants("laptop"), fleet.coord_id("laptop")) == ({("laptop", 1)}, {"send"}, "lead")

@@ -150,7 +150,8 @@ def _fleet_to_join(config: Config, host: HostId) -> Fleet:
         raise ConfigError(["this host has no broker to invite hosts to"], hint="fleettrio up --with-broker --help")
     fleet, own = owned_fleet(config.paths)[1], read_host_key(config.paths)
     if own is not None and own.host == host:
-        raise ConfigError([f"{host!r} is this host"], hint="choose another id for the new host")
+        hint = "choose another id for the new host; to move the owner, use `fleettrio backup` and `fleettrio restore`"
+        raise ConfigError([f"{host!r} is this host"], hint=hint)
     if fleet.is_revoked(host):
         raise ConfigError([f"host {host!r} was revoked, and its id cannot be used again"], hint="choose another id")
     return fleet

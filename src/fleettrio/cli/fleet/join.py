@@ -144,7 +144,7 @@ def _join(config: Config, invitation: Invitation, password_file: str | None) -> 
     _check_settings(config, invitation)
     if not progress.fleet_file:
         if WallClock().wall() > invitation.expires_at:
-            hint = f"run `fleettrio invite {invitation.host}` on the owner's host, or correct this machine's clock"
+            hint = f"run `{invitation.command}` on the owner's host, or correct this machine's clock"
             raise JoinRefused("expired", "the invitation has expired: it is valid for 15 minutes", hint)
         if invitation.user:
             progress = msgspec.structs.replace(progress, password=_external_password(invitation, password_file))

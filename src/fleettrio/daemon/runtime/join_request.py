@@ -78,7 +78,7 @@ def _explain(error: BaseException, invitation: Invitation, is_sent: bool) -> Bas
         return JoinRefused(
             "used",
             "the invitation has already been used, or a newer one has replaced it",
-            f"run `fleettrio invite {invitation.host}` on the owner's host",
+            f"run `{invitation.command}` on the owner's host",
         )
     if is_login_refused(error) or isinstance(error, ConsumerLocked):
         hint = f"check the password, and the permissions that `fleettrio broker permissions {invitation.host}` prints"
