@@ -355,7 +355,7 @@ class Gateway:
         if self.components.epochs.clone_error:
             return self.components.presence.disconnect_if_cloned()
         self.link.opened(now)
-        self.outbox.broker_created_at = WallMs(event.broker_created_at)
+        self.outbox.session_opened(WallMs(event.broker_created_at))
         self.components.backlog.session_opened()
         self.inbox_state.clear()
         inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]
