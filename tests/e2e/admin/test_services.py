@@ -21,7 +21,7 @@ from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.support.e2e.calls import attach
 from tests.support.e2e.machines import free_port
-from tests.support.user_systemd import user_systemd
+from tests.support.user_systemd import unit_of, user_systemd
 
 pytestmark = pytest.mark.needs_root
 
@@ -252,9 +252,11 @@ def test_courier_uses_the_login_shells_proxy_and_install_warns_of_any_other(desk
     assert not any("secret" in file.read_text() for file in systemd.units.glob("*.service"))
 
 
-def test_up_down_and_restart_cover_the_managed_broker(desk):
+def test_up_down_and_restart_cover_the_managed_broker(desk, systemd):
+    systemd.lingering.touch()
     desk.ok("up")
     up_with_broker(desk)
+    assert systemd.show(unit_of(broker_pid(desk.paths)), "OOMPolicy") == "continue"
     assert is_connected(desk)
     daemon, broker = daemon_pid(desk), broker_pid(desk.paths)
     run(desk, "up", "--with-broker")

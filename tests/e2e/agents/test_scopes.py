@@ -8,7 +8,6 @@ import pytest
 
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.processes import arguments_of, is_running, status_of
-from fleettrio.cli.admin.service_checks import check_logout
 from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 from tests.support.user_systemd import SESSION, commands_run, unit_of, user_systemd
@@ -108,7 +107,8 @@ def test_command_reaches_its_scope_unchanged(desk, systemd, version):
 
 def test_missing_lingering_is_reported_if_a_logout_would_stop_the_daemon(desk, systemd):
     def results():
-        return [(check.reason, check.ok) for check in check_logout(desk.paths, desk.env)]
+        checks = desk.cli("doctor", "--json").json()["checks"]
+        return [(check["reason"], check["ok"]) for check in checks if check["name"] == "logout"]
 
     desk.ok("up")
     assert results() == []
