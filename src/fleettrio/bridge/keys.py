@@ -50,6 +50,11 @@ class PublicKey(msgspec.Struct, frozen=True):
     def line(self) -> str:
         return f"host={self.host} generation={self.generation} public={self.public}"
 
+    @property
+    def record(self) -> str:
+        """The contents of `trusted/<host>`, in the only form that `amq-bridge` 0.68 reads."""
+        return f"generation {self.generation}\npublic {self.public}\n"
+
 
 class Identity(msgspec.Struct, frozen=True):
     """This host's signing key."""
@@ -141,7 +146,7 @@ def read_trusted(root: Root, host: str) -> PublicKey | None:
 
 
 def write_trusted(root: Root, key: PublicKey) -> None:
-    _write_key(root.trusted / key.host, f"generation {key.generation}\npublic {key.public}\n".encode(), replace=True)
+    _write_key(root.trusted / key.host, key.record.encode(), replace=True)
 
 
 def _write_key(path: Path, data: bytes, *, replace: bool) -> None:

@@ -250,3 +250,10 @@ def test_status_warnings(home, monkeypatch, filesystem, expected):
     (near.root.trusted / "far").unlink()
     near.spool(destination="third/a")
     assert {each["reason"] for each in near.json("status")["warnings"]} == {*expected, "identity", "peer", "no-peer"}
+
+
+def test_public_key_for_amq_is_the_two_line_trust_file(home):
+    near, far = pair(home)
+    record = near("identity", "public", "--amq").out
+    assert record == f"generation 1\npublic {near.line.rpartition('=')[2]}\n".encode()
+    assert record == (far.root.trusted / "near").read_bytes()

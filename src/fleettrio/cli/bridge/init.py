@@ -138,9 +138,14 @@ def init_identity(replace: bool, generation: int | None, root: Root, as_json: bo
     _print_key(root, key, as_json, "trust add --replace" if replace else "trust add")
 
 
-@identity.command(epilog=examples("identity public > near.pub"))
+@identity.command(epilog=examples("identity public > near.pub", "identity public --amq > near.trusted"))
+@click.option("--amq", is_flag=True, help="Print the two lines of the file that an AMQ host keeps in bridge/trusted.")
 @root_option
 @json_option
-def public(root: Root, as_json: bool) -> None:
+def public(amq: bool, root: Root, as_json: bool) -> None:
     """Print the public line that peers pass to `trust add`."""
-    _print_key(root, read_identity(root).public_key, as_json)
+    key = read_identity(root).public_key
+    if amq and not as_json:
+        print(key.record, end="")
+    else:
+        _print_key(root, key, as_json)
