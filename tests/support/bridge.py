@@ -8,11 +8,13 @@ import subprocess
 import sys
 from unittest import mock
 
+from msgspec.structs import replace
+
 from fleettrio._util.files import list_messages
 from fleettrio.bridge.amq.message import Header, format_message, parse_message
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.amq.spool import enqueue
-from fleettrio.bridge.envelope import encode, sign
+from fleettrio.bridge.envelope import encode, sign, signed_bytes
 from fleettrio.bridge.keys import read_identity
 from fleettrio.bridge.settings import open_bridge
 from fleettrio.cli.bridge.main import run
@@ -63,10 +65,15 @@ class Host:
     def line(self):
         return read_identity(self.root).public_key.line
 
-    def envelope(self, body=b"hello\n", *, destination="far/claude", wire=2, **fields):
+    def envelope(self, body=b"hello\n", *, destination="far/claude", wire=2, transfer_id=None, **fields):
         """Return a signed envelope without spooling it."""
         header, data = message(body, **fields)
-        return encode(sign(read_identity(self.root), wire, header.sender, destination, header, data))
+        identity = read_identity(self.root)
+        envelope = sign(identity, wire, header.sender, destination, header, data)
+        if transfer_id:
+            envelope = replace(envelope, transfer_id=transfer_id)
+            envelope = replace(envelope, signature=identity.key.sign(signed_bytes(envelope)).signature.hex())
+        return encode(envelope)
 
     def spool(self, body=b"hello\n", *, destination="far/claude", **fields):
         """Spool a message and return its path."""

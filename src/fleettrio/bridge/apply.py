@@ -10,6 +10,9 @@ the state after a crash does not depend on what the consumer has done with the m
 
 The `seen` record, the `uncertain` marker and the receipt are hard links to one file. With the payload, that makes two
 fsyncs per envelope. A batch issues them together, and shares those of the folders.
+
+Files are named by the derived transfer id. An id that the sender chose could imitate the file names of another host, so
+it appears only inside receipts.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from fleettrio._util.files import list_names, locked, make_folder, publish, sync
 from fleettrio._util.observe import failpoint
 from fleettrio.bridge import quarantine
 from fleettrio.bridge.amq.message import MAX_MESSAGE_BYTES
-from fleettrio.bridge.amq.names import is_chunk
+from fleettrio.bridge.amq.names import is_chunk, source_host_of
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.amq.spool import WIRES
 from fleettrio.bridge.envelope import Envelope, parse, verify
@@ -90,7 +93,7 @@ def forget_chunks(root: Root, *applied: Applied) -> None:
     with locked(root.staged):
         for each in applied:
             if is_chunk(each.dest_alias.partition("/")[2], each.receipt.source_message_id):
-                transfer_id = Path(each.receipt.committed_path).stem.removeprefix(f"xfer-{each.source_host}-")
+                transfer_id = _derived_id(each)
                 root.receipt(transfer_id, COMMITTED).unlink(missing_ok=True)
                 root.seen(each.source_host, transfer_id).unlink(missing_ok=True)
 
@@ -101,16 +104,20 @@ def unconfirmed(bridge: Bridge, handle: str) -> list[Applied]:
     for name in list_names(root.uncertain):
         with contextlib.suppress(FileNotFoundError, ValueError):
             receipt = msgspec.json.decode((root.uncertain / name).read_bytes(), type=Receipt)
-            is_committed = root.receipt(receipt.transfer_id, COMMITTED).exists()  # the last step of a commit
+            applied = Applied(source_host_of(f"{name}.md"), f"{bridge.host}/{handle}", receipt)
+            is_committed = root.receipt(_derived_id(applied), COMMITTED).exists()  # the last step of a commit
             if is_committed and Path(receipt.committed_path).is_relative_to(root.inbox(handle)):
-                source = name.removeprefix("xfer-").removesuffix(f"-{receipt.transfer_id}")
-                found.append(Applied(source, f"{bridge.host}/{handle}", receipt))
+                found.append(applied)
     return found
 
 
 def make_mailbox(root: Root, handle: str) -> None:
     for part in ("tmp", "new", "cur"):
         make_folder(root.inbox(handle) / part)
+
+
+def _derived_id(applied: Applied) -> str:
+    return Path(applied.receipt.committed_path).stem.removeprefix(f"xfer-{applied.source_host}-")
 
 
 def _authenticate(bridge: Bridge, envelope: Envelope) -> Envelope:
@@ -135,7 +142,7 @@ def _authenticate(bridge: Bridge, envelope: Envelope) -> Envelope:
 def _stage(root: Root, envelope: Envelope, batch: dict[str, _Transfer]) -> Applied:
     """Add a transfer to `batch`, and write its payload unless it is a replay."""
     known_id = _known_id(root, envelope, batch)
-    transfer_id = known_id or envelope.transfer_id
+    transfer_id = known_id or envelope.id_on(envelope.version)
     name, inbox = f"xfer-{envelope.source_host}-{transfer_id}", root.inbox(envelope.dest_handle)
     transfer = _Transfer(
         digest=envelope.payload_sha256,
@@ -145,11 +152,10 @@ def _stage(root: Root, envelope: Envelope, batch: dict[str, _Transfer]) -> Appli
         seen=root.seen(envelope.source_host, transfer_id),
         target=inbox / f"new/{name}.md",
     )
-    is_delivered = (
-        _is_in_maildir(inbox, transfer.target.name, envelope)
-        if not known_id
-        else (transfer_id in batch or not transfer.staged.exists())
-    )
+    if known_id:
+        is_delivered = transfer_id in batch or not transfer.staged.exists()
+    else:
+        is_delivered = any(_is_in_maildir(inbox, each, envelope) for each in {transfer_id, envelope.transfer_id})
     receipt = receipt_for(envelope, COMMITTED, committed_path=str(transfer.target), replayed=is_delivered)
     if not known_id:
         transfer.staged.unlink(missing_ok=True)
@@ -163,12 +169,13 @@ def _stage(root: Root, envelope: Envelope, batch: dict[str, _Transfer]) -> Appli
 
 def _known_id(root: Root, envelope: Envelope, batch: dict[str, _Transfer]) -> str:
     """Return the id under which this message was accepted, if it was. The sender may have changed wires since."""
-    for transfer_id in map(envelope.id_on, WIRES):
+    for wire in WIRES:
+        transfer_id = envelope.id_on(wire)
         earlier = batch.get(transfer_id)
         digest = earlier.digest if earlier else _recorded_digest(root.seen(envelope.source_host, transfer_id))
         if digest == envelope.payload_sha256:
             return transfer_id
-        if digest and transfer_id == envelope.transfer_id:
+        if digest and wire == envelope.version:
             raise _conflict(envelope)
     return ""
 
@@ -182,8 +189,9 @@ def _recorded_digest(seen: Path) -> str:
         raise Refused("conflict", f"the transfer was seen before, but its record {seen} is damaged") from None
 
 
-def _is_in_maildir(inbox: Path, name: str, envelope: Envelope) -> bool:
+def _is_in_maildir(inbox: Path, transfer_id: str, envelope: Envelope) -> bool:
     """Look for a message that has no `seen` record, such as one that `amq-bridge` committed."""
+    name = f"xfer-{envelope.source_host}-{transfer_id}.md"
     for part in ("new", "cur"):  # the order in which a consumer moves it
         with contextlib.suppress(FileNotFoundError):
             if read_item(inbox.joinpath(part, name), MAX_MESSAGE_BYTES) != envelope.payload:

@@ -62,12 +62,13 @@ class Envelope(_Fields, frozen=True):
         return self.dest_alias.partition("/")[2]
 
     def id_on(self, wire: int) -> str:
-        """Return the transfer id that this message has on `wire`."""
+        """Return the transfer id that is derived for this message on `wire`."""
         return transfer_id(wire, self.source_host, self.source_handle, self.source_message_id, self.dest_alias)
 
 
 def _grammar(name: str, generation: str, text: str, digit: str) -> dict[str, re.Pattern[str]]:
     patterns = {
+        "transfer_id": "[a-z0-9_][a-z0-9_-]{0,127}",
         "source_host": name,
         "source_handle": name,
         "dest_alias": f"{name}/{name}",
@@ -105,8 +106,7 @@ def parse(data: bytes) -> Envelope:
     values = {field: getattr(fields, field) for field in _Fields.__struct_fields__}
     envelope = Envelope(**values, payload=_decode_payload(wire, text))
     _check_fields(envelope)
-    # Only derived ids are accepted. They cannot escape a folder, or collide with the file names of another host.
-    if envelope.transfer_id != envelope.id_on(wire):
+    if wire != 1 and envelope.transfer_id != envelope.id_on(wire):  # on wire 1, the sender may choose the id
         raise Refused("malformed", "transfer_id does not match the source, message id and destination")
     digest = hashlib.sha256(envelope.payload).hexdigest()
     if digest != envelope.payload_sha256.lower():

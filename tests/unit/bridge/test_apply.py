@@ -9,6 +9,7 @@ import pytest
 
 from fleettrio.bridge import quarantine
 from fleettrio.bridge.apply import apply, confirm, unconfirmed
+from fleettrio.bridge.envelope import parse
 from fleettrio.bridge.retention import RETENTION_S, prune
 from tests.support.bridge import Host, pair
 
@@ -53,6 +54,29 @@ def test_maildir_file_without_a_record_is_not_replaced(home, drained):
         far.json("drain", "claude")
     assert results(far, near.envelope(b"other", id="a"), near.envelope(id="a")) == ["conflict", "replayed"]
     assert far.bodies() == ([] if drained else [b"hello\n"])
+
+
+@pytest.mark.parametrize("chosen", ["xfer-probe-" + "0" * 32, "_", "a" * 128, "b-xfer-" + "0" * 32], ids=len)
+def test_chosen_transfer_id_is_acknowledged_but_names_no_file(home, chosen):
+    near, far = pair(home)
+    envelope = near.envelope(id="a", wire=1, transfer_id=chosen)
+    [applied] = apply(far.bridge, [("item", envelope)])
+    assert applied.receipt.transfer_id == chosen
+    assert unconfirmed(far.bridge, "claude") == [applied]
+    confirm(far.root, applied)
+    assert far.json("status")["uncertain"] == []
+    assert far.json("drain", "claude")["source_host"] == "near"  # never `near-b`
+    replays = [envelope, near.envelope(id="a", wire=1, transfer_id="other"), near.envelope(id="a")]
+    assert results(far, *replays) == ["replayed"] * 3
+    assert results(far, near.envelope(b"other", id="a", wire=1, transfer_id=chosen)) == ["conflict"]
+    assert far.bodies() == []
+
+
+def test_message_that_amq_committed_under_a_chosen_id_is_a_replay(home):
+    near, far = pair(home)
+    envelope = near.envelope(wire=1, transfer_id="probe")
+    (far.root.inbox("claude") / "cur/xfer-near-probe.md").write_bytes(parse(envelope).payload)
+    assert (results(far, envelope), far.bodies()) == (["replayed"], [])
 
 
 def test_transfer_is_uncertain_until_confirmed(home):

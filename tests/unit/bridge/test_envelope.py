@@ -99,7 +99,10 @@ def test_unknown_fields_are_refused(wire):
     "changes",
     [
         {"transfer_id": "../../x"},
-        {"transfer_id": "b-xfer-" + "0" * 32},  # the Maildir name would be one of host `near-b`
+        {"transfer_id": ".."},
+        {"transfer_id": ""},
+        {"transfer_id": "a\nsource_host=b"},
+        {"transfer_id": "a" * 129},
         {"source_host": "../near"},
         {"dest_alias": "far/../claude"},
         {"source_handle": "Bot"},
@@ -113,6 +116,12 @@ def test_valid_signature_does_not_excuse_an_invalid_field(wire, changes):
     envelope = msgspec.structs.replace(envelope, **{"transfer_id": envelope.id_on(wire)} | changes)
     signature = IDENTITY.key.sign(signed_bytes(envelope)).signature.hex()
     assert outcome(encode(msgspec.structs.replace(envelope, signature=signature))) == "malformed"
+
+
+def test_only_wire_1_lets_the_sender_choose_the_transfer_id(wire):
+    envelope = msgspec.structs.replace(signed(wire), transfer_id="a" * 52)
+    envelope = msgspec.structs.replace(envelope, signature=IDENTITY.key.sign(signed_bytes(envelope)).signature.hex())
+    assert outcome(encode(envelope)) == (envelope if wire == 1 else "malformed")
 
 
 def test_base64_must_be_canonical(wire):

@@ -39,7 +39,7 @@ def read_destination(message: Path) -> str:
 
 
 def transfer_id(wire: int, source_host: str, source_handle: str, message_id: str, destination: str) -> str:
-    """Derive the id under which a message is transferred, deduplicated and acknowledged."""
+    """Derive the id under which a message is sent and deduplicated."""
     if wire == 1:
         return "xfer-" + _digest(source_host, message_id, destination)[:16].hex()
     digest = _digest("amq-xfer-v2", source_host, source_handle, message_id, destination)
