@@ -4,11 +4,14 @@ import shutil
 
 import pytest
 
+from fleettrio.errors import FAILED
 from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, root_of
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import ReleasedFleet, restart_with
+from tests.support.bridge import pair
 from tests.support.e2e.calls import send, take_texts, view, wait_state
+from tests.support.rendezvous import SMALL_STORE, rendezvous_with
 
 pytestmark = pytest.mark.slow
 
@@ -56,3 +59,33 @@ def test_parcels_at_every_stage_survive_an_upgrade_and_reach_a_released_peer(rel
             wait_state(alpha, sent["pushed"], "answered")
             wait_state(beta, spooled, "drained")
         assert (alpha.status().refused, beta.status().refused) == ({}, {})
+
+
+def test_released_courier_keeps_what_the_quota_refuses(release_0_2, tmp_path):
+    def released(host, command):
+        process = host.start(command, env={"PYTHONPATH": str(release_0_2)})
+        process.communicate(timeout=120)
+        return process.returncode
+
+    with RendezvousProcess(tmp_path / "rendezvous", program=rendezvous_with(SMALL_STORE)) as rendezvous:
+        near, far = pair(tmp_path, "--rendezvous", rendezvous.url, "--ca-file", rendezvous.ca_file)
+        bodies = [b"%d" % number * 180_000 + b"\n" for number in range(5)]
+        for body in bodies:
+            near.spool(body)
+        assert [released(near, "push"), released(far, "poll")] == [FAILED, 0]
+        assert (far.bodies(), "quota" in rendezvous.log.read_text()) == (bodies[:3], True)
+        assert [released(near, "push"), released(far, "poll")] == [0, 0]
+        assert far.bodies() == bodies
+
+
+def test_courier_works_with_a_released_rendezvous_which_cannot_purge(release_0_2, tmp_path):
+    with RendezvousProcess(
+        tmp_path / "rendezvous", program=["env", f"PYTHONPATH={release_0_2}", *BRIDGE]
+    ) as rendezvous:
+        near, far = pair(tmp_path, "--rendezvous", rendezvous.url, "--ca-file", rendezvous.ca_file)
+        for _ in range(3):
+            near.spool()
+        near.json("push")
+        assert near("purge", "far/claude", "--yes").code == FAILED
+        far.json("poll")
+        assert far.bodies() == [b"hello\n"] * 3

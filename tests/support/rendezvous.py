@@ -5,9 +5,19 @@ import hashlib
 import http.server
 import json
 import ssl
+import sys
 import threading
 
 DIGEST = hashlib.sha256(b"payload").hexdigest()
+SMALL_STORE = (
+    "from fleettrio.bridge.rendezvous.store import open_store; "
+    "open_store.__wrapped__.__kwdefaults__['capacity'] = 1_000_000"
+)
+
+
+def rendezvous_with(setup):
+    """Return a `program` for `RendezvousProcess` that first runs the statements in `setup`."""
+    return [sys.executable, "-c", f"{setup}; import runpy; runpy.run_module('fleettrio.bridge', run_name='__main__')"]
 
 
 def item(transfer_id, alias="far/claude", **fields):

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
-import ssl
 
 import uvicorn
 from starlette.types import ASGIApp
@@ -11,9 +11,9 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("HttpConnection", "listen", "serve")
+__all__ = ("MAX_CONNECTIONS", "HttpConnection", "listen", "serve")
 
-_MAX_CONNECTIONS = 512
+MAX_CONNECTIONS = 512
 _KEEP_ALIVE_S = 15
 """Longer than couriers keep an idle connection, so that they do not reuse one that is being closed."""
 
@@ -36,25 +36,19 @@ def listen(host: str, port: int, *, hint: str) -> socket.socket:
     return listener
 
 
-def serve(
-    app: ASGIApp,
-    listener: socket.socket,
-    tls: ssl.SSLContext | None = None,
-    connection: type[HttpConnection] = HttpConnection,
-) -> None:
+def serve(app: ASGIApp, listener: socket.socket, connection: type[asyncio.Protocol] = HttpConnection) -> None:
     """Serve until SIGINT or SIGTERM, which is raised again after the shutdown."""
     config = uvicorn.Config(
         app,
-        loop="asyncio",  # not uvloop, even if installed: it keeps reading from a TLS connection that it has closed
+        loop="asyncio",  # not uvloop, even if installed: the rendezvous relies on the transports of asyncio
         http=connection,
         ws="none",
         lifespan="off",
-        ssl_context_factory=None if tls is None else lambda _config, _default: tls,
         access_log=False,  # paths may contain a secret
         log_level="error",  # any client can cause warnings
         proxy_headers=False,
         server_header=False,
-        limit_concurrency=_MAX_CONNECTIONS,
+        limit_concurrency=MAX_CONNECTIONS,
         timeout_keep_alive=_KEEP_ALIVE_S,
     )
     uvicorn.Server(config).run([listener])

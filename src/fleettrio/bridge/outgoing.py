@@ -45,7 +45,7 @@ def outgoing(
     """Yield the unexpired messages for `host`, or for the courier's hosts, in id order for each handle.
 
     Chunks come last. Messages are read one at a time. `again` includes those already sent. A message that cannot be
-    sent yields a refusal and stays in the spool. The paths in `skip` are not read.
+    sent yields a refusal and stays in the spool. The paths and destinations in `skip` are left out.
     """
     identity = read_identity(bridge.root)
     parts = ("sent", "new") if again else ("new",)
@@ -54,7 +54,7 @@ def outgoing(
             if str(path) in skip:
                 continue
             try:
-                envelope = _wrap(bridge, identity, handle, path, host)
+                envelope = _wrap(bridge, identity, handle, path, host, skip)
             except FileNotFoundError:
                 continue
             except Refused as error:
@@ -92,7 +92,9 @@ def _list_without_gaps(folder: Path) -> list[str]:
     return [name for name in list_messages(folder) if name <= last] if last else []
 
 
-def _wrap(bridge: Bridge, identity: Identity, handle: str, path: Path, only_host: str) -> Envelope | None:
+def _wrap(
+    bridge: Bridge, identity: Identity, handle: str, path: Path, only_host: str, skip: Container[str]
+) -> Envelope | None:
     try:
         destination = read_destination(path)
     except OSError as error:
@@ -100,7 +102,7 @@ def _wrap(bridge: Bridge, identity: Identity, handle: str, path: Path, only_host
     host, _, recipient = destination.partition("/")
     if not (is_name(host) and is_name(recipient)):
         raise Refused("malformed", f"the destination {destination!r} is not HOST/HANDLE")
-    if only_host and host != only_host:
+    if (only_host and host != only_host) or destination in skip:
         return None
     if (handle == FLEET_HANDLE) != (recipient == FLEET_HANDLE):
         raise Refused("malformed", f"the handle {FLEET_HANDLE} is reserved for messages between daemons")

@@ -29,6 +29,7 @@ HINTS = {
     "signature": "compare `fleettrio-bridge trust list` with `fleettrio-bridge identity public` on the sender",
     "conflict": "send the changed message under a new id",
     "rejected": "check the limits of the rendezvous and its proxy, or carry the message with `fleettrio-bridge export`",
+    "quota": "start the destination's courier; if it no longer exists, run `fleettrio-bridge purge HOST/HANDLE`",
 }
 """Every reason code, and what the operator can do about it."""
 _READ_REASONS: dict[int | None, str] = {errno.EINVAL: "not-a-file", errno.ENXIO: "not-a-file", errno.EFBIG: "too-large"}

@@ -12,13 +12,17 @@ import ssl
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
+from http import HTTPStatus
 
 import httpx2
+import msgspec
 
 from fleettrio import __version__
 from fleettrio.bridge.amq.root import TRANSPORT_ACCEPTED
+from fleettrio.bridge.courier.transport import open_transport
 from fleettrio.bridge.envelope import Envelope, encode
 from fleettrio.bridge.receipts import Receipt
+from fleettrio.bridge.refusals import HINTS
 from fleettrio.bridge.rendezvous import protocol
 from fleettrio.config.addresses import is_loopback
 from fleettrio.config.uris import standard_uri
@@ -31,6 +35,8 @@ _STATUS_REASONS = {
     **dict.fromkeys(range(300, 400), "redirect"),
     **dict.fromkeys((400, 409, 413, 422), "rejected"),
     404: "not-found",
+    405: "unsupported",
+    503: "busy",
     507: "store-full",
 }
 _HINTS = {
@@ -41,14 +47,17 @@ _HINTS = {
     "redirect": "redirects are not followed; set `rendezvous` in bridge.toml to the final URL",
     "not-found": "check `rendezvous` in bridge.toml, including its secret prefix",
     "rejected": "check the limits of the rendezvous and of any proxy in front of it",
-    "store-full": "free disk space on the rendezvous, or let the destinations poll",
+    "unsupported": "upgrade the rendezvous, and check that any proxy in front of it allows the request's method",
+    "busy": "try again later; if it persists, check the rendezvous and any proxy in front of it",
+    "store-full": "free disk space on the rendezvous, let the destinations poll, or run `fleettrio-bridge purge`",
+    "quota": HINTS["quota"],
     "status": "check the log of the rendezvous",
     "bad-response": "check that `rendezvous` in bridge.toml is the URL of a rendezvous",
 }
 
 
 class RendezvousError(FleetTrioError):
-    """A request failed, possibly after taking effect. The reason `rejected` concerns only that request."""
+    """A request failed, possibly after taking effect. `rejected` and `quota` concern only its envelopes."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message, hint=_HINTS[reason])
@@ -93,7 +102,7 @@ class Client:
         """Report the fingerprints of the `refused` items of the last batch, and return the next batch unchecked."""
         url = self._endpoint("").copy_merge_params({"dest_alias": alias, "limit": protocol.MAX_BATCH})
         headers = {protocol.COURIER_HEADER: courier, protocol.REFUSED_HEADER: " ".join(refused)}
-        body = self._request(url, headers, None, protocol.MAX_BODY_BYTES)
+        body = self._request("GET", url, headers, None, protocol.MAX_BODY_BYTES)
         try:
             return protocol.split_batch(body)
         except ValueError as error:
@@ -104,13 +113,21 @@ class Client:
         path = f"/{urllib.parse.quote(receipts[0].transfer_id, safe='')}/ack"
         self._post(path, b"\n".join(map(protocol.format_receipt, receipts)), receipts)
 
+    def purge(self, alias: str) -> protocol.Purged:
+        url = self._endpoint("").copy_merge_params({"dest_alias": alias})
+        body = self._request("DELETE", url, {}, None, protocol.MAX_RECEIPT_BYTES)
+        try:
+            return msgspec.json.decode(body, type=protocol.Purged)
+        except (ValueError, RecursionError):
+            raise self._error("bad-response", "the response is not the result of a purge") from None
+
     def _post(self, path: str, content: bytes, expected: list[protocol.Receipt]) -> None:
         is_batch = len(expected) > 1
         headers = {
             "Content-Type": protocol.JSON_LINES if is_batch else protocol.JSON,
             "Content-Length": str(len(content)),
         }
-        body = self._request(self._endpoint(path), headers, content, protocol.MAX_RECEIPT_BYTES)
+        body = self._request("POST", self._endpoint(path), headers, content, protocol.MAX_RECEIPT_BYTES)
         try:
             receipts = [protocol.parse_receipt(line) for line in (body.splitlines() if is_batch else [body])]
         except ValueError:
@@ -124,11 +141,13 @@ class Client:
         prefix = self._url.raw_path.decode().partition("?")[0].rstrip("/")
         return self._url.copy_with(path=prefix + protocol.TRANSFERS + path)
 
-    def _request(self, url: httpx2.URL, headers: Mapping[str, str], content: bytes | None, limit: int) -> bytearray:
-        method, stream = ("GET", None) if content is None else ("POST", self._upload(content))
+    def _request(
+        self, method: str, url: httpx2.URL, headers: Mapping[str, str], content: bytes | None, limit: int
+    ) -> bytearray:
+        stream = None if content is None else self._upload(content)
         request = httpx2.Request(method, url, headers={**_HEADERS, **headers}, content=stream)
         if self._transport is None:
-            self._transport = httpx2.HTTPTransport(verify=self._tls, proxy=self._proxy)
+            self._transport = open_transport(self._tls, self._proxy, self._timeout_s)
         try:
             with self._deadline(), contextlib.closing(self._transport.handle_request(request)) as response:
                 takes_batches = protocol.JSON_LINES in response.headers.get("Accept-Post", "")
@@ -147,7 +166,8 @@ class Client:
         if not response.is_success:
             status = response.status_code
             description = f"HTTP {status} {http.client.responses.get(status, '')}".strip()
-            raise self._error(_STATUS_REASONS.get(status, "status"), description)
+            is_quota = status == HTTPStatus.INSUFFICIENT_STORAGE and protocol.QUOTA_HEADER in response.headers
+            raise self._error("quota" if is_quota else _STATUS_REASONS.get(status, "status"), description)
         if response.headers.get("Content-Encoding", "identity").lower() != "identity":
             raise self._error("bad-response", "the response is compressed")
         body = bytearray()

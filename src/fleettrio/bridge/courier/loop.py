@@ -33,6 +33,7 @@ _SETTINGS_CHECK_S = 0.5
 _PUSH_TURN_S = 0.5
 _MIN_BACKOFF_S, _MAX_BACKOFF_S = 1.0, 60.0
 _RETRY_REFUSED_S = 600
+_RETRY_QUOTA_S = 30
 _MTIME_RESOLUTION_S = 2
 
 
@@ -129,19 +130,21 @@ class _Pusher:
         self._log = log
         self._pass: Iterator[Receipt | Refusal] | None = None
         self._listed: list[float] | None = None
-        self._refused: set[str] = set()
-        self._retry_at = 0.0
+        self._relist_at = 0.0
+        self._retry_at: dict[str, float] = {}
+        """The refused paths and destinations. Each is left out of the passes that start before its time."""
 
     def turn(self) -> float:
         if self._pass is None:
             if not self._needs_pass():
                 return _SPOOL_CHECK_S
-            self._pass = push_spools(self._bridge, self._client, skip=self._refused)
+            self._pass = push_spools(self._bridge, self._client, skip=set(self._retry_at))
         until = time.monotonic() + _PUSH_TURN_S
         try:
             for count, result in enumerate(self._pass, 1):
                 if isinstance(result, Refusal):
-                    self._refused.add(result.item)
+                    delay_s = _RETRY_QUOTA_S if result.reason == "quota" else _RETRY_REFUSED_S
+                    self._retry_at[result.item] = time.monotonic() + delay_s
                     _log_refusal(self._log, result)
                 if count == MAX_BATCH or time.monotonic() > until:
                     return 0
@@ -152,9 +155,10 @@ class _Pusher:
         return _SPOOL_CHECK_S
 
     def _needs_pass(self) -> bool:
-        if time.monotonic() >= self._retry_at:
-            self._retry_at, self._listed = time.monotonic() + _RETRY_REFUSED_S, None
-            self._refused.clear()
+        now = time.monotonic()
+        if now >= min([self._relist_at, *self._retry_at.values()]):
+            self._retry_at = {item: at for item, at in self._retry_at.items() if at > now}
+            self._relist_at, self._listed = now + _RETRY_REFUSED_S, None
         root, mtimes = self._bridge.root, []
         for handle in spool_handles(root):
             with contextlib.suppress(FileNotFoundError):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import socket
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 from fleettrio._util.files import list_names
@@ -24,7 +24,7 @@ __all__ = ("Poller", "connect", "courier_id", "push_spools")
 
 _BATCH_BYTES = 256 * 1024
 """A push takes no more messages once it has this much payload."""
-_BATCH_ERRORS = ("rejected", "status")
+_BATCH_ERRORS = ("rejected", "quota", "busy", "unsupported", "status")
 """Failures after which a batch is sent singly: one item may be the cause, or a proxy may not allow batches."""
 
 
@@ -53,9 +53,13 @@ def courier_id(bridge: Bridge) -> str:
 
 
 def push_spools(
-    bridge: Bridge, client: Client, *, again: bool = False, skip: Container[str] = ()
+    bridge: Bridge, client: Client, *, again: bool = False, skip: set[str] | None = None
 ) -> Iterator[Receipt | Refusal]:
-    """Push the spooled messages in order. An error that may be temporary is raised, so that no message overtakes."""
+    """Push the spooled messages in order. An error that may be temporary is raised, so that no message overtakes.
+
+    `skip` has the paths and destinations to leave out. A destination that is over its quota is added to it.
+    """
+    skip = set() if skip is None else skip
     batch: list[Outgoing] = []
     for item in outgoing(bridge, again=again, skip=skip):
         if isinstance(item, Refusal):
@@ -63,21 +67,25 @@ def push_spools(
             continue
         batch.append(item)
         if len(batch) >= client.batch_size or sum(len(each.envelope.payload) for each in batch) >= _BATCH_BYTES:
-            yield from _push(bridge, client, batch)
+            yield from _push(bridge, client, batch, skip)
             batch.clear()
     if batch:
-        yield from _push(bridge, client, batch)
+        yield from _push(bridge, client, batch, skip)
 
 
-def _push(bridge: Bridge, client: Client, batch: list[Outgoing]) -> Iterator[Receipt | Refusal]:
+def _push(bridge: Bridge, client: Client, batch: list[Outgoing], skip: set[str]) -> Iterator[Receipt | Refusal]:
     try:
         client.push([item.envelope for item in batch])
     except RendezvousError as error:
         if len(batch) == 1 and error.reason == "rejected":
             yield Refused("rejected", str(error)).of(batch[0].path)
+        elif len(batch) == 1 and error.reason == "quota":
+            skip.add(alias := batch[0].envelope.dest_alias)
+            yield Refused("quota", f"it has used up its quota on {client.address}; its messages stay spooled").of(alias)
         elif len(batch) > 1 and error.reason in _BATCH_ERRORS:
             for item in batch:
-                yield from _push(bridge, client, [item])
+                if item.envelope.dest_alias not in skip:
+                    yield from _push(bridge, client, [item], skip)
         else:
             raise
         return

@@ -22,10 +22,12 @@ __all__ = (
     "MAX_ITEM_BYTES",
     "MAX_RECEIPT_BYTES",
     "PROGRESS_BYTES",
+    "QUOTA_HEADER",
     "REFUSED_HEADER",
     "TIMEOUT_S",
     "TRANSFERS",
     "Label",
+    "Purged",
     "Receipt",
     "fingerprint",
     "format_batch",
@@ -43,6 +45,8 @@ COURIER_HEADER = "Fleettrio-Courier"
 """Identifies a polling courier that reports its refusals."""
 REFUSED_HEADER = "Fleettrio-Refused"
 """The space-separated fingerprints of the items that the courier refused in its previous batch."""
+QUOTA_HEADER = "Fleettrio-Quota"
+"""Marks a 507 that concerns only a destination of the refused push."""
 
 MAX_BATCH = 20
 MAX_BODY_BYTES = 16 * 1024 * 1024
@@ -78,6 +82,12 @@ class Receipt(msgspec.Struct, frozen=True):
     stage: str
     transfer_id: _Name
     payload_sha256: _Digest
+
+
+class Purged(msgspec.Struct, frozen=True):
+    """The number of items that a purge has deleted."""
+
+    deleted: int
 
 
 class _ReceiptBody(msgspec.Struct, frozen=True):

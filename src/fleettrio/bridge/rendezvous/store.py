@@ -4,11 +4,13 @@ Every change is committed with fsync before it is reported. Leases are kept in m
 replay, which the destination detects.
 
 Chunks of attachments have a second queue per alias, which is served last and gives up its space when the store is full.
+An alias's other items may take twice the space that is still free, so that an alias that nobody polls leaves room.
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import shutil
 import sqlite3
@@ -19,10 +21,11 @@ from typing import NamedTuple
 
 from fleettrio._util.files import SQLITE_DURABILITY
 from fleettrio.bridge.amq.names import is_chunk
+from fleettrio.bridge.rendezvous.budget import Busy
 from fleettrio.bridge.rendezvous.protocol import MAX_ITEM_BYTES, Label, Receipt, fingerprint
 from fleettrio.errors import StoreError
 
-__all__ = ("DEFER_S", "LEASE_S", "RETENTION_S", "Store", "open_store")
+__all__ = ("DEFER_S", "LEASE_S", "RETENTION_S", "OverQuota", "Store", "open_store")
 
 LEASE_S = 10
 DEFER_S = 3600
@@ -54,12 +57,37 @@ CREATE INDEX item_transfer ON item(transfer_id);
 CREATE INDEX item_age ON item(stored_at);
 COMMIT;
 """
+_ROW_BYTES = 4096
+"""Charged for each item besides its body: index entries and the unused rest of a page."""
+_USAGE = f"""
+CREATE TEMP TABLE usage(alias TEXT PRIMARY KEY, bytes INTEGER NOT NULL);
+INSERT INTO usage SELECT alias, sum(length(body) + {_ROW_BYTES}) FROM item GROUP BY alias;
+CREATE TEMP TRIGGER item_added AFTER INSERT ON item BEGIN
+    INSERT INTO usage VALUES (new.alias, length(new.body) + {_ROW_BYTES})
+    ON CONFLICT(alias) DO UPDATE SET bytes = bytes + excluded.bytes;
+END;
+CREATE TEMP TRIGGER item_deleted AFTER DELETE ON item BEGIN
+    UPDATE usage SET bytes = bytes - length(old.body) - {_ROW_BYTES} WHERE alias = old.alias;
+    DELETE FROM usage WHERE alias = old.alias AND bytes = 0;
+END;
+"""  # noqa: S608 - only a constant is inserted
+"""The size of each queue. It is not part of the file, and is rolled back with the items."""
+
+
+class OverQuota(StoreError):
+    """One alias has used up its share of the store."""
 
 
 class _Lease(NamedTuple):
     courier: str
     started_at: float
     unacknowledged: set[str]
+
+
+class _Due(NamedTuple):
+    seq: int
+    size: int
+    attempts: int
 
 
 class Store:
@@ -80,25 +108,39 @@ class Store:
             for label, item in items:
                 key, digest = fingerprint(item), label.payload_sha256.lower()
                 if not self._db.execute(renew, (now, key)).rowcount:
+                    self._check_quota(queue := _queue_of(label))
                     self._make_space(len(item))
-                    self._db.execute(insert, (now, key, _queue_of(label), label.transfer_id, digest, item))
+                    self._db.execute(insert, (now, key, queue, label.transfer_id, digest, item))
 
-    def lease(self, alias: str, limit: int, courier: str = "", refused: Sequence[str] = ()) -> list[bytes]:
+    def lease(
+        self, alias: str, limit: int, courier: str = "", refused: Sequence[str] = (), room: int = MAX_ITEM_BYTES
+    ) -> list[bytes]:
         """Lease the oldest items of `alias` that are due, or none while another courier holds its lease.
 
         A named courier ends its own lease by polling again, and only the items that it has `refused` are deferred. An
-        anonymous courier reports nothing, so each of its leases counts as a failed attempt until the ACK arrives.
+        anonymous courier reports nothing, so each of its leases counts as a failed attempt until the ACK arrives. It
+        may drop a whole batch for one bad item, so it gets each failed item alone, and need not wait for that lease.
+
+        The items fit into `room` bytes. Raises `Busy` if not even the first does.
         """
         with self._transaction() as now:
             self._defer(refused, courier, now)
             held = self._leases.get(alias)
             if held and 0 <= now - held.started_at < LEASE_S and not (courier and courier == held.courier):
                 return []
-            batch = dict(self._due(alias, limit, courier, now))
+            due = self._due(alias, limit, courier, now)
+            is_retry = not courier and bool(due) and due[0].attempts > 0
+            if not courier:
+                due = due[:1] if is_retry else list(itertools.takewhile(lambda each: not each.attempts, due))
+            batch = dict(self._read(due, min(room, MAX_ITEM_BYTES)))
+            if due and not batch:
+                raise Busy
             if not courier:
                 self._defer(list(batch), courier, now)
-        self._leases.pop(alias, None)
-        if batch:
+        self._leases = {
+            other: lease for other, lease in self._leases.items() if other != alias and now - lease.started_at < LEASE_S
+        }
+        if batch and not is_retry:
             self._leases[alias] = _Lease(courier, now, set(batch))
         return list(batch.values())
 
@@ -116,20 +158,32 @@ class Store:
                 if not lease.unacknowledged:
                     del self._leases[alias]
 
-    def _due(self, alias: str, limit: int, courier: str, now: float) -> Iterator[tuple[str, bytes]]:
-        rows: list[tuple[int, int]] = []
-        for queue in (alias, alias + _CHUNK_QUEUE):
-            rows += self._db.execute(
-                "SELECT seq, length(body) FROM item WHERE alias = ? AND (deferred_until <= ? OR deferred_for != ?) "
-                "ORDER BY seq LIMIT ?",
-                (queue, now, courier, limit - len(rows)),
-            )
-        total = 0
-        for seq, size in rows:
-            total += size
-            if total > MAX_ITEM_BYTES:
+    def purge(self, alias: str) -> int:
+        """Delete all items of `alias`, and return their number."""
+        with self._transaction():
+            deleted = self._db.execute("DELETE FROM item WHERE alias IN (?, ?)", (alias, alias + _CHUNK_QUEUE)).rowcount
+        self._leases.pop(alias, None)
+        return deleted
+
+    def _due(self, alias: str, limit: int, courier: str, now: float) -> list[_Due]:
+        """Return the next items. Those that an anonymous courier has failed twice come last, as each costs a poll."""
+        rows: list[_Due] = []
+        for is_last in (False,) if courier else (False, True):
+            for queue in (alias, alias + _CHUNK_QUEUE):
+                found = self._db.execute(
+                    "SELECT seq, length(body), attempts FROM item WHERE alias = ? "
+                    "AND (deferred_until <= ? OR deferred_for != ?) AND (? AND attempts > 1) = ? ORDER BY seq LIMIT ?",
+                    (queue, now, courier, not courier, is_last, limit - len(rows)),
+                )
+                rows += map(_Due._make, found)
+        return rows
+
+    def _read(self, due: Sequence[_Due], room: int) -> Iterator[tuple[str, bytes]]:
+        for each in due:
+            room -= each.size
+            if room < 0:
                 return
-            yield self._db.execute("SELECT fingerprint, body FROM item WHERE seq = ?", (seq,)).fetchone()
+            yield self._db.execute("SELECT fingerprint, body FROM item WHERE seq = ?", (each.seq,)).fetchone()
 
     def _defer(self, keys: Sequence[str], courier: str, now: float) -> None:
         self._db.executemany(
@@ -142,9 +196,21 @@ class Store:
         pages, free, page_size = (_pragma(self._db, name) for name in ("page_count", "freelist_count", "page_size"))
         return (pages - free) * page_size
 
+    def _check_quota(self, queue: str) -> None:
+        """Raise `OverQuota` if a queue of messages has twice the space that is free or taken by chunks."""
+        total = "SELECT total(bytes) FROM usage WHERE alias {} ?"
+        used = self._db.execute(total.format("="), (queue,)).fetchone()[0]
+        if queue.endswith(_CHUNK_QUEUE) or used <= 2 * (free := max(self._capacity - self._used_bytes(), 0)):
+            return
+        if used > 2 * (free + self._db.execute(total.format("GLOB"), (f"*{_CHUNK_QUEUE}",)).fetchone()[0]):
+            raise OverQuota(f"{queue!r} has used up its quota", reason="backlog")
+
     def _make_space(self, size: int) -> None:
-        """Delete the oldest chunks until `size` bytes fit. Their destinations request them again."""
-        evict = "DELETE FROM item WHERE seq = (SELECT min(seq) FROM item INDEXED BY item_queue WHERE alias GLOB ?)"
+        """Delete the oldest chunks of the largest queues until `size` bytes fit. They will be requested again."""
+        evict = (
+            "DELETE FROM item WHERE seq = (SELECT min(seq) FROM item WHERE alias = "
+            "(SELECT alias FROM usage WHERE alias GLOB ? ORDER BY bytes DESC LIMIT 1))"
+        )
         while self._used_bytes() + size > self._capacity:
             if not self._db.execute(evict, (f"*{_CHUNK_QUEUE}",)).rowcount:
                 raise StoreError(f"the store has reached its limit of {self._capacity} bytes", reason="backlog")
@@ -181,6 +247,7 @@ def open_store(
                 raise StoreError(f"{path} is not a rendezvous store", reason="foreign", hint="choose another file")
             # Some builds default to overwriting deleted pages, which would make an ACK as large as its item.
             db.executescript(";".join(("PRAGMA journal_mode = WAL", *SQLITE_DURABILITY, "PRAGMA secure_delete = FAST")))
+            db.executescript(_USAGE)
         except (sqlite3.Error, OSError) as error:
             hint = "choose a writable file that no other rendezvous is using"
             raise StoreError(f"cannot open the store {path}: {error}", hint=hint) from error

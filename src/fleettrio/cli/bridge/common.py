@@ -14,7 +14,16 @@ from fleettrio.bridge.refusals import HINTS, Refusal
 from fleettrio.cli.common.output import note, print_error
 from fleettrio.errors import FAILED
 
-__all__ = ("RESTART", "allow_source_option", "examples", "name_list", "one_name", "report_refusals", "root_option")
+__all__ = (
+    "RESTART",
+    "allow_source_option",
+    "destination_argument",
+    "examples",
+    "name_list",
+    "one_name",
+    "report_refusals",
+    "root_option",
+)
 
 RESTART = "updated fleettrio.toml; if the daemon runs, restart it: fleettrio restart"
 _SHOWN_PER_REASON = 5
@@ -37,6 +46,13 @@ def name_list(ctx: click.Context, param: click.Parameter, values: Sequence[str])
     return tuple(one_name(ctx, param, name.strip()) for value in values for name in value.split(","))
 
 
+def _destination(_ctx: click.Context, _param: click.Parameter, value: str) -> str:
+    host, _, handle = value.partition("/")
+    if not (is_name(host) and is_name(handle)):
+        raise click.UsageError(f"{value[:80]!r} is not HOST/HANDLE (each {NAME_RULE})")
+    return value
+
+
 def _root(_ctx: click.Context, _param: click.Parameter, value: str | None) -> Root:
     if value is None:
         from fleettrio.config.settings import load_config
@@ -50,6 +66,7 @@ def _root(_ctx: click.Context, _param: click.Parameter, value: str | None) -> Ro
     return Root(Path(path))
 
 
+destination_argument = click.argument("destination", metavar="HOST/HANDLE", callback=_destination)
 root_option = click.option("--root", metavar="FOLDER", callback=_root, help="Bridge root. Default: the daemon's.")
 allow_source_option = click.option(
     "--allow-source-host",

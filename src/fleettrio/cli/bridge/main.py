@@ -19,7 +19,7 @@ COMMANDS = {
     "Setup": {"init": "init", "identity": "init", "trust": "trust", "status": "status"},
     "Plain AMQ messages": {"send": "messages", "drain": "messages"},
     "Files": {"export": "carry", "apply-file": "carry"},
-    "Courier": {"push": "courier", "poll": "courier", "run": "courier", "rendezvous": "rendezvous"},
+    "Courier": {"push": "courier", "poll": "courier", "run": "courier", "rendezvous": "rendezvous", "purge": "purge"},
 }
 """The headings of `--help`, each with its commands and the modules that define them."""
 _MODULES = {name: module for section in COMMANDS.values() for name, module in section.items()}

@@ -8,12 +8,12 @@ import sys
 import click
 import msgspec
 
-from fleettrio.bridge.amq.names import NAME_RULE, is_name
+from fleettrio.bridge.amq.names import is_name
 from fleettrio.bridge.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.bot import check_destination, spool_message
 from fleettrio.bridge.drain import Drained, drain_inbox
 from fleettrio.bridge.settings import open_bridge
-from fleettrio.cli.bridge.common import examples, one_name, report_refusals, root_option
+from fleettrio.cli.bridge.common import destination_argument, examples, one_name, report_refusals, root_option
 from fleettrio.cli.common.body import flush, quote_body, read_body
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, note, print_json
@@ -38,7 +38,7 @@ def _short_text(_ctx: click.Context, _param: click.Parameter, value: str) -> str
 
 
 @click.command(epilog=examples("send mac/claude --subject 'Review' < notes.md"))
-@click.argument("destination", metavar="HOST/HANDLE")
+@destination_argument
 @click.option("--subject", default="", callback=_short_text, help="Subject of the message.")
 @click.option("--thread", default="", callback=_short_text, help="Thread id. Default: one for each pair of handles.")
 @root_option
@@ -50,8 +50,6 @@ def send(destination: str, subject: str, thread: str, root: Root, as_json: bool)
     `fleettrio send` instead.
     """
     host, _, handle = destination.partition("/")
-    if not (is_name(host) and is_name(handle)):
-        raise click.UsageError(f"{destination[:80]!r} is not HOST/HANDLE (each {NAME_RULE})")
     bridge = open_bridge(root)
     check_destination(bridge, host, handle)
     body = b"" if sys.stdin.isatty() else read_body("-", None)

@@ -70,7 +70,7 @@ def rendezvous(address: tuple[str, int], store: Path, prefix: str, cert: Path | 
         raise click.UsageError("--cert and --key must be used together")
     from fleettrio._util.httpserver import listen, serve
     from fleettrio.bridge.rendezvous.app import make_app
-    from fleettrio.bridge.rendezvous.server import BoundedConnection, load_certificate
+    from fleettrio.bridge.rendezvous.server import bounded_connections, load_certificate
     from fleettrio.bridge.rendezvous.store import open_store
 
     host, port = address
@@ -83,4 +83,4 @@ def rendezvous(address: tuple[str, int], store: Path, prefix: str, cert: Path | 
             note(f"warning: anyone who can connect can fetch and discard messages; set {_PREFIX_VARIABLE}")
         name = f"[{host}]" if ":" in host else host
         print(f"listening on {'https' if tls else 'http'}://{name}:{listener.getsockname()[1]}", flush=True)
-        serve(make_app(queues, prefix), listener, tls, BoundedConnection)
+        serve(make_app(queues, prefix), listener, bounded_connections(tls))

@@ -17,6 +17,7 @@ from fleettrio.bridge.rendezvous.protocol import PROGRESS_BYTES, format_batch
 from fleettrio.errors import ConfigError
 from fleettrio.testing.certificates import make_certificates
 from fleettrio.testing.rendezvous import RendezvousProcess
+from tests.support.addresses import NAME, dropping_port, resolve_to
 from tests.support.rendezvous import DIGEST, item, receipt, response, scripted_server
 
 SECRET = "s3cr3t"
@@ -64,6 +65,9 @@ BAD_RESPONSES = {
     "path in the body": ("not-found", lambda request: [response(request.path.encode(), 404)]),
     "path in the status line": ("unreachable", lambda request: [request.path.encode() + b"\r\n\r\n"]),
     "server error": ("status", lambda _: [response(b"", 599)]),
+    "busy": ("busy", lambda _: [response(b"", 503)]),
+    "full": ("store-full", lambda _: [response(b"", 507)]),
+    "quota": ("quota", lambda _: [response(b"", 507, "Fleettrio-Quota: exceeded\r\n")]),
     "nothing": ("unreachable", lambda _: []),
     "truncated": ("unreachable", lambda _: [response(b"{}")[:-1]]),
     "web page": ("bad-response", lambda _: [response(b"<html>")]),
@@ -116,6 +120,29 @@ def test_nothing_is_sent_to_an_untrusted_server(client_of, options):
     requests = []
     assert failure(client_of(requests.append, **options)) == "certificate"
     assert requests == []
+
+
+def test_address_that_drops_packets_is_passed_over(tmp_path, monkeypatch):
+    make_certificates(tmp_path, NAME)
+    with dropping_port() as dropping, scripted_server(lambda _: [response(format_batch([]))], tmp_path) as port:
+        resolve_to(monkeypatch, dropping, port)
+        with contextlib.closing(Client(f"https://{NAME}", str(tmp_path / "ca.pem"))) as client:
+            assert CALLS["poll"](client) == []
+        resolve_to(monkeypatch, dropping, dropping)
+        assert failure(Client(f"https://{NAME}", timeout_s=0.1)) == "timeout"
+
+
+def test_proxy_address_that_drops_packets_is_passed_over(monkeypatch):
+    targets = []
+    monkeypatch.setenv("HTTPS_PROXY", f"http://{NAME}:3128")
+    with dropping_port() as dropping, scripted_server(lambda each: targets.append(each.path) or []) as port:
+        resolve_to(monkeypatch, dropping, port)
+        failure(Client("https://relay.localhost"))
+    assert targets == ["relay.localhost:443"]
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        resolve_to(monkeypatch, closed.getsockname()[1])
+        assert failure(Client("https://relay.localhost")) == "proxy"
 
 
 def test_requests_are_tunnelled_through_https_proxy(tmp_path, monkeypatch):

@@ -5,7 +5,6 @@ import signal
 import socket
 import ssl
 import subprocess
-import sys
 import time
 import uuid
 
@@ -14,7 +13,7 @@ import pytest
 from fleettrio.bridge.rendezvous.protocol import MAX_BODY_BYTES, MAX_ITEM_BYTES
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
-from tests.support.rendezvous import item, receipt
+from tests.support.rendezvous import item, receipt, rendezvous_with
 
 COMMITTED = "destination_maildir_committed"
 TRANSFERS = "/v1/transfers"
@@ -114,6 +113,7 @@ def test_invalid_item_is_refused_and_the_next_is_served(http, alias, kind):
     [
         ("GET", "", {}, 400),
         ("GET", "?dest_alias=a/b&limit=-1", {}, 400),
+        ("DELETE", "", {}, 400),
         ("GET", "/", {}, 404),
         ("HEAD", "?dest_alias=a/b", {}, 405),
         ("POST", "", {"content": gzip.compress(item("a")), "headers": {"Content-Encoding": "gzip"}}, 415),
@@ -145,11 +145,9 @@ def test_endless_request_is_cut_off(server, header):
 
 @pytest.mark.slow
 def test_an_installed_uvloop_is_not_used(tmp_path):
-    unusable = (
-        "import runpy, sys; sys.modules['uvloop'] = object(); runpy.run_module('fleettrio.bridge', run_name='__main__')"
-    )
+    unusable = "import sys; sys.modules['uvloop'] = object()"
     with (
-        RendezvousProcess(tmp_path, program=[sys.executable, "-c", unusable]) as server,
+        RendezvousProcess(tmp_path, program=rendezvous_with(unusable)) as server,
         connect(server, "Content-Length: 99999999999\r\n\r\n") as connection,
     ):
         assert connection.recv(12) == b"HTTP/1.1 413"
@@ -158,13 +156,15 @@ def test_an_installed_uvloop_is_not_used(tmp_path):
 
 @pytest.mark.slow
 def test_silent_and_trickling_clients_are_cut_off(tmp_path):
-    impatient = (
-        "import runpy, fleettrio.bridge.rendezvous.server as server; server.TIMEOUT_S = 0.3; "
-        "runpy.run_module('fleettrio.bridge', run_name='__main__')"
-    )
-    with RendezvousProcess(tmp_path, program=[sys.executable, "-c", impatient]) as server:
+    impatient = "import fleettrio.bridge.rendezvous.server as server; server.TIMEOUT_S = 0.3"
+    with RendezvousProcess(tmp_path, program=rendezvous_with(impatient)) as server:
         with connect(server) as silent, contextlib.suppress(ConnectionResetError):
             assert silent.recv(1) == b""
+        with (
+            socket.create_connection(("127.0.0.1", server.port), 30) as plain,
+            contextlib.suppress(ConnectionResetError),
+        ):
+            assert plain.recv(1) == b""
         for header in ("Slow: ", "Content-Length: 5000\r\n\r\n"):
             with connect(server, header) as connection:
                 assert is_cut_off(connection, b"x", pause_s=0.02)
