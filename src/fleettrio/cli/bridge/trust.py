@@ -9,7 +9,7 @@ import click
 import msgspec
 
 from fleettrio._util.files import list_names, locked, sync_folder
-from fleettrio._util.usertext import UnreadableText, decode_text
+from fleettrio._util.usertext import decode_lenient
 from fleettrio.bridge.amq.names import is_name
 from fleettrio.bridge.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.keys import PublicKey, parse_public_line, read_host_id, read_trusted, write_trusted
@@ -164,11 +164,7 @@ def remove(host: str, root: Root, as_json: bool) -> None:
 
 
 def _read_input() -> str:
-    data = sys.stdin.buffer.read(READ_LIMIT)
-    try:
-        return decode_text(data)
-    except UnreadableText:  # the line itself is ASCII
-        return data.decode("latin-1")
+    return decode_lenient(sys.stdin.buffer.read(READ_LIMIT))
 
 
 def _check_replacement(root: Root, key: PublicKey, replace: bool) -> None:
