@@ -2,10 +2,14 @@
 
 The wheel is built from an sdist of the working tree; the git URL installs the last commit. Both are installed in a
 temporary directory. uv, the interpreters and RabbitMQ 4.2 are cached in `.matrix/`. RabbitMQ 3.10 is the system's.
+
+The last cells upgrade a managed broker from 3.10 to 4.2. `matrix.py upgrade` runs only those, with the fleettrio of
+this interpreter.
 """
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import dataclasses
 import json
@@ -20,13 +24,17 @@ import tomllib
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
 from fleettrio.config.paths import resolve_paths
-from fleettrio.errors import FleetTrioError
+from fleettrio.deploy.broker.settings import files_of
+from fleettrio.errors import FAILED, NO_BROKER, UNKNOWN, WAITING, FleetTrioError
 from fleettrio.testing.broker_node import BrokerNode
+from fleettrio.testing.ports import held_port
 from fleettrio.testing.stopping import stopped_by_signals
 from fleettrio.testing.waiting import wait_until
+from fleettrio.wire.signing import SKEW_MS
 
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = ROOT / ".matrix"
@@ -74,8 +82,8 @@ class Installation:
     details: str
 
 
-def run(*command: object, cwd: Path, stdin: bytes = b"", **variables: str) -> bytes:
-    """Run a command without the caller's Python and fleettrio settings, and return its output."""
+def run(*command: object, cwd: Path, stdin: bytes = b"", codes: tuple[int, ...] = (0,), **variables: str) -> bytes:
+    """Run a command without the caller's Python and fleettrio settings, check its exit code and return its output."""
     env = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "FLEETTRIO_"))}
     env |= {"UV_CACHE_DIR": str(CACHE / "uv-cache"), "UV_LINK_MODE": "copy", **variables}
     words = list(map(str, command))
@@ -83,7 +91,7 @@ def run(*command: object, cwd: Path, stdin: bytes = b"", **variables: str) -> by
         done = subprocess.run(words, cwd=cwd, env=env, input=stdin, capture_output=True, timeout=LIMIT_S, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Failed(str(error)) from error
-    if done.returncode:
+    if done.returncode not in codes:
         output = (done.stdout + done.stderr).decode(errors="replace").splitlines()[-30:]
         raise Failed("\n".join([f"{' '.join(words)[:200]}: exit {done.returncode}", *output]))
     return done.stdout
@@ -197,6 +205,84 @@ def send_between_two_hosts(program: Path, node: BrokerNode, work: Path) -> None:
             raise Failed(f"sent {BODY!r}, but received {body!r}")
 
 
+def expect(what: str, found: object, wanted: object) -> None:
+    if found != wanted:
+        raise Failed(f"{what}: expected {wanted!r}, but found {found!r}")
+
+
+def upgrade_managed_broker(program: Path, prefix: Path, work: Path, is_saved: bool) -> None:
+    """Let RabbitMQ 4.2 refuse the data of 3.10, rebuild the broker, and exchange messages between two joined hosts.
+
+    Unless `is_saved`, the folder has neither saved logins nor a version, like one from release 0.2.0.
+    """
+    folder = Path(tempfile.mkdtemp(dir=work))
+    homes = {host: resolve_paths({"FLEETTRIO_HOME": str(folder / host)}) for host in ("desk", "box", "pi")}
+    files, newer = files_of(homes["desk"]), {"RABBITMQ_SBIN": f"{prefix}/lib/rabbitmq/sbin"}
+
+    def on(host: str, *arguments: str, token: str = "", **options: Any) -> bytes:
+        file = homes[host].token_file
+        token = token or (file.read_text().strip() if file.exists() else "")
+        return run(program, *arguments, cwd=work, FLEETTRIO_HOME=str(folder / host), FLEETTRIO_TOKEN=token, **options)
+
+    def send(host: str, to: str) -> str:
+        sent = on(host, "send", f"reader@{to}", "-", "--no-reply", "--json", stdin=BODY, codes=(0, WAITING))
+        return str(json.loads(sent)["messages"][0]["msg_id"])
+
+    def receive(host: str) -> list[tuple[str, bytes]]:
+        taken = json.loads(on(host, "inbox", "--take", "--wait", "60", "--json", token=readers[host]))["messages"]
+        return [(each["msg_id"], on(host, "show", each["msg_id"], "--body", token=readers[host])) for each in taken]
+
+    def outcome(host: str, msg_id: str) -> tuple[str, str]:
+        shown = json.loads(on(host, "show", msg_id, "--json", codes=(0, FAILED, UNKNOWN, WAITING)))["messages"][0]
+        return shown["state"], shown["reason"]
+
+    def series() -> str:
+        return (files.data_folder / "version").read_text().rpartition(".")[0]
+
+    with contextlib.ExitStack() as stack:
+        with held_port() as held:
+            port = str(held.getsockname()[1])
+        for host in homes:
+            stack.callback(on, host, "down")
+        on("desk", "up", "--with-broker", "--host", "desk", "--advertise", "127.0.0.1", "--port", port)
+        expect("the system's RabbitMQ", series(), "3.10")
+        readers = {}
+        for host in ("box", "pi"):
+            on(host, "join", on("desk", "invite", host).decode().strip())
+            readers[host] = json.loads(on(host, "attach", "--name", "reader", "--takes", "pull", "--json"))["token"]
+        wait_until("box lists the reader", lambda: b"reader@pi" in on("box", "list"))
+        on("pi", "down")
+        lost, sent_at = send("box", "pi"), time.monotonic()
+        on("desk", "down")
+        for file in () if is_saved else (files.logins_file, files.queues_file, files.data_folder / "version"):
+            file.unlink()
+
+        on("desk", "up", codes=(NO_BROKER,), **newer)
+        checks = json.loads(on("desk", "doctor", "--json", codes=(FAILED,), **newer))["checks"]
+        expect("doctor names the cause", "broker-data-refused" in [each["reason"] for each in checks], True)
+        time.sleep(max(0, sent_at + SKEW_MS / 1000 - time.monotonic()))  # a later loss is reported only at expiry
+        on("desk", "broker", "rebuild", **newer)
+        expect("folders with old data", len([*files.folder.glob("data-*")]), 1)
+        on("desk", "restart", "--with-broker", "--wait-ready")
+        expect("the remembered RabbitMQ", series(), "4.2")
+
+        for host in ("box", "pi"):
+            on(host, "up", "--wait-ready")
+        wait_until("box learns of the loss", lambda: outcome("box", lost) == ("failed", "broker-rebuilt"))
+        on("box", "send", "--retry", lost, codes=(0, WAITING))
+        expect("the resent message", receive("pi"), [(lost, BODY)])
+        for sender, recipient in (("box", "pi"), ("pi", "box"), ("desk", "box")):
+            wait_until("the reader is listed", lambda: f"reader@{recipient}".encode() in on(sender, "list"))  # noqa: B023
+            msg_id = send(sender, recipient)
+            expect(f"the message from {sender} to {recipient}", receive(recipient), [(msg_id, BODY)])
+
+
+def check_upgrades(program: Path, work: Path) -> list[bool]:
+    prefix, label = from_conda_forge("rabbitmq-server", "4.2"), "upgrade  managed broker  RabbitMQ 3.10 to 4.2"
+    cells = (("logins saved", True), ("logins only in the old data", False))
+    return [check(label, details, upgrade_managed_broker, program, prefix, work, saved) for details, saved in cells]
+
+
 def check(label: str, details: str, step: Callable[..., object], *arguments: object) -> bool:
     """Run one cell and print its line."""
     started, problem = time.monotonic(), ""
@@ -230,17 +316,22 @@ def run_matrix(work: Path) -> list[bool]:
                 results.append(check(f"send  {label}", each.details, send_between_two_hosts, each.program, node, work))
                 if (version, source, series) == DEMO:
                     results.append(check(f"demo  {label}", each.details, partial(run, each.program, "demo", cwd=work)))
-    return results
+    demo = installed.get(DEMO[:2])
+    return [*results, *(check_upgrades(demo.program, work) if demo else [False])]
 
 
 def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("only", nargs="?", choices=["upgrade"], help="run only these cells")
+    only = parser.parse_args().only
     CACHE.mkdir(exist_ok=True)
     (CACHE / ".gitignore").write_text("*\n")
     started = time.monotonic()
     # Socket paths below this directory must fit in 100 bytes.
     with stopped_by_signals(), tempfile.TemporaryDirectory(prefix="ft-matrix-", dir="/tmp") as work:
         try:
-            results = run_matrix(Path(work))
+            program = Path(sys.executable).with_name("fleettrio")
+            results = check_upgrades(program, Path(work)) if only else run_matrix(Path(work))
         except (Failed, FleetTrioError) as error:
             print(f"matrix: {error}", file=sys.stderr)
             return 1
