@@ -43,3 +43,24 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
         for host in (old, late):
             assert_reaches_desk(host)
             assert host.status().version == "0.1.0"
+
+
+def test_a_released_broker_folder_is_rebuilt_with_its_logins(release_0_2):
+    with machine("desk") as desk, machine("old") as old:
+        current = desk.env["PYTHONPATH"]
+        for host in (desk, old):
+            host.env["PYTHONPATH"] = str(release_0_2)
+        desk.ok("init", "--host", "desk")
+        desk.ok("up", "--with-broker", "--advertise", "127.0.0.1", "--port", str(free_port()))
+        old.ok("join", invite(desk, "old"))
+        reader = attach(desk, "reader", seen_from=old)
+        desk.ok("down")
+
+        desk.env["PYTHONPATH"] = current
+        if not any(desk.paths.state_dir.glob("broker/data/*/rabbit_user.DCD")):  # Khepri is read only by its node
+            desk.ok("up")
+            desk.ok("down")
+        desk.ok("broker", "rebuild")
+        wait_until("the member is back", lambda: old.status().broker == "connected")
+        sent = send(old, "reader@desk").msg_id
+        assert take_texts(desk, reader) == {"hello": sent}
