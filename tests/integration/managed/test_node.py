@@ -220,6 +220,14 @@ def test_logins_are_set_changed_and_removed(paths, monkeypatch, has_erl_call):
     assert not any(secret in " ".join(command) for command in commands for secret in (cookie, hashed, binary(hashed)))
 
 
+@pytest.mark.parametrize("has_erl_call", [True, False])
+def test_a_change_that_the_node_rejects_raises(paths, monkeypatch, has_erl_call):
+    if not has_erl_call:
+        monkeypatch.setattr("fleettrio.deploy.broker.node.shutil.which", lambda *_, **__: None)
+    with pytest.raises(BrokerNodeError):
+        find_broker(paths).set_permissions(files_of(paths).read_settings().user, Permissions("(", "", ""))
+
+
 def test_largest_message_of_a_host_is_the_limit(paths):
     with Client(paths) as client:
         assert client.publish("fleet.msg", "nobody", properties(), bytes(Packet.max_size)) == "ack"

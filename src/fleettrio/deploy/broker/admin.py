@@ -161,6 +161,8 @@ class ManagedBroker:
         try:
             self._execute(action, f'ok = file:write_file("{file.name}", rabbit_json:encode({expression}))')
             return msgspec.json.decode(file.read_bytes())
+        except (OSError, msgspec.DecodeError) as error:  # the node has stopped meanwhile
+            raise BrokerNodeError(f"cannot {action} on the managed broker: {error}") from error
         finally:
             file.unlink(missing_ok=True)
 
@@ -169,7 +171,9 @@ class ManagedBroker:
         # The depth limit keeps arguments, such as a password hash, out of the error.
         failure = '{error, lists:flatten(io_lib:format("~0P", [Reason, 8]))}'
         try:
-            node.evaluate(f"try {expressions}, ok catch _:Reason -> {failure} end.", limit_s=_LIMIT_S)
+            output = node.evaluate(f"try {expressions}, ok catch _:Reason -> {failure} end.", limit_s=_LIMIT_S)
+            if "{error" in output:  # `erl_call` reports any value as a success
+                raise BrokerNodeError(output, hint=f"see {self.folder / 'broker.log'}")
         except BrokerNodeError as error:
             raise BrokerNodeError(f"cannot {action} on the managed broker: {error}", hint=error.hint) from error
 
