@@ -106,7 +106,9 @@ class _Fleet:
         self.revoked, self.erased = set(), set()
         """The hosts whose revocation succeeded after the last restore, and before it."""
         self.replacements = []
-        """The host and time of each replacement."""
+        """The host, its last key generation and the time of each replacement."""
+        self.lost_questions = set()
+        """The numbers of the questions whose askers' machines were replaced."""
         self.keys = {}
         """Every public key that any revision has listed, by host and generation."""
         world.wiretap.revoked_keys = self._revoked_keys
@@ -162,14 +164,16 @@ class _Fleet:
             return
         if host.process:
             host.process.die()
-        self.replacements.append((host.name, self.world.now))
+        old = read_host_key(host.paths)
+        self.replacements.append((host.name, old.gen, self.world.now))
         gen = owner.replacing_generation(fleet, host.name, START + len(self.replacements) * 86_400_000)
-        key = msgspec.structs.replace(next_key(read_host_key(host.paths)), gen=gen)
+        key = msgspec.structs.replace(next_key(old), gen=gen)
         add = functools.partial(owner.add_host, replace=True)
         await self._command(add, public_key(key), fleet.grants(host.name))
         history = self.world.history
         history.has_missing_key, self.known[host.name] = True, {}
         history.dropped.update(one.number for one in history.messages.values() if one.sender.host == host.name)
+        self.lost_questions.update(key for key, one in history.questions.items() if one.asker.host == host.name)
         await host.reinstall(key, self.paths.fleet_file.read_bytes())
 
     async def _command(self, function, *arguments, revokes=None):
@@ -215,7 +219,13 @@ class _Fleet:
                 self.violations.append(f"R3 {message.name} was accepted despite a revocation")
             is_refused = (message.msg_id, message.to.gid) in refused
             has_rotated = read_host_key(self.hosts[message.sender.host].paths).gen > 1
-            is_forgotten = any(name == message.sender.host and message.sent_at <= at for name, at in self.replacements)
+            is_forgotten = any(
+                name == message.sender.host and message.sent_at <= at for name, _, at in self.replacements
+            )
+            for name, gen, at in self.replacements:  # a restored owner can neither reach nor hear the new machine
+                learned_at = self.known[OWNER].get((name, gen), math.inf)
+                if (message.sender.host, message.to.host) == (OWNER, name) and at < message.sent_at < learned_at:
+                    history.dropped.add(message.number)
             reasons = [one.reason for one in history.statuses if (one.msg_id, one.gid) == (message.msg_id, key[1])]
             if LEDGER_LOST in reasons and reasons[-1].startswith(UNDECRYPTABLE) and not message.retries:
                 self.violations.append(f"R4 {message.name} was refused after it was reported as possibly delivered")
@@ -225,5 +235,6 @@ class _Fleet:
                 or (is_refused and has_rotated and key not in delivered)
             ):
                 del history.messages[key]
+        history.questions = {key: one for key, one in history.questions.items() if key not in self.lost_questions}
         history.injections = [one for one in history.injections if (one.number, one.agent.gid) in history.messages]
         history.pulls = [one for one in history.pulls if (one.number, one.client.gid) in history.messages]
