@@ -29,7 +29,7 @@ def rebuild(without_logins: bool) -> int:
     """Start the managed broker afresh, with the same logins.
 
     Use this when RabbitMQ cannot open its data, as after some upgrades. The old data is moved aside, not deleted. Hosts
-    reconnect by themselves. Messages that were queued at the broker are not carried over: their senders are told.
+    reconnect by themselves. Messages that were queued at the broker are lost, and their senders are notified.
     """
     paths = load_config(os.environ).paths
     files = files_of(paths)
