@@ -196,12 +196,13 @@ def start_managed_broker(paths: Paths) -> None:
     """Start this home's managed broker, if it has one, and wait until it is ready."""
     if find_broker(paths) is None:
         return
-    from fleettrio.cli.admin.managed_broker import broker_pid, start_broker, wait_for_broker
+    from fleettrio.cli.admin.managed_broker import broker_pid, check_data, start_broker, wait_for_broker
 
     manager = None if broker_pid(paths) else _service_manager(paths)
     if manager is None:
         start_broker(paths)
         return
+    check_data(files_of(paths))  # the service would exit too soon to report this
     if "broker" not in manager.installed():  # the broker was added after `service install`
         manager.install(describe_service("broker", paths, os.environ))
     manager.start("broker")
