@@ -215,7 +215,7 @@ class Diagnostics:
         since = self._executor.link_changed_at or self._started_at
         found = self._connection_problems("broker", self._gateway.link, self._config.broker_section, since)
         if found and found[0].reason == "login-refused" and not self._config.paths.owner_key_file.exists():
-            found[0].fix += "; if they are unchanged, ask the fleet's owner whether this host was revoked"
+            found[0].fix += "; if they are unchanged, ask the fleet's owner whether this host was revoked or replaced"
         return found
 
     def _connection_problems(self, section: str, link: BrokerLink, config: BrokerSection, since: WallMs) -> list[Check]:
