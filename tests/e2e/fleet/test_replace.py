@@ -46,6 +46,8 @@ def test_a_new_machine_takes_over_the_name_and_grants(desk):
         assert (fleet.grants("laptop"), fleet.key("laptop", 1)) == ({"send", "reply", "pause"}, "revoked")
         for msg_id in (stored, *queued):
             wait_state(desk, msg_id, "unconfirmed")
+        shown = wait_until("it is a dead letter", lambda: desk.cli("dlq", "show", queued[0]).text)
+        assert "dlq retry" not in shown, "no key could open a resent copy"
         wait_until("the old agent is gone", lambda: not desk.agent("worker@laptop"))
         token = attach(new, "worker", seen_from=desk)
         after = send(desk, "worker@laptop", "after").msg_id

@@ -119,7 +119,8 @@ class BrokerFiles(msgspec.Struct, frozen=True):
     def require_settings(self) -> Settings:
         """Return the settings. Raise `ConfigError` if this home has no managed broker."""
         if (settings := self.read_settings()) is None:
-            raise ConfigError(["this host has no managed broker"], hint="fleettrio up --with-broker")
+            hint = "run this on the host that has the broker, or set one up with `fleettrio up --with-broker`"
+            raise ConfigError(["this host has no managed broker"], hint=hint)
         return settings
 
     def write_settings(self, settings: Settings) -> None:

@@ -96,8 +96,9 @@ class DeadLetterMethods:
         async with self._session(realm) as broker:
             raw = await self._find(broker, params.id)
         letter, body = self._letter(raw, realm), raw.body
-        sentence = self._status_text(letter, realm)
-        if letter.encrypted and (parsed := self._parsed(raw)):
+        parsed = self._parsed(raw) if letter.encrypted else None
+        sentence = self._status_text(letter, realm, parsed)
+        if parsed:
             verifier = (realm is self._leads and self._trust.coordinator) or self._trust.verifier
             if problem := verifier.distrust(parsed):
                 why = f"the body is encrypted, and was not opened because the sender cannot be verified ({problem})"
@@ -252,26 +253,31 @@ class DeadLetterMethods:
 
     def _who_can_read(self, parsed: Parsed, realm: Realm) -> str:
         """Name the hosts for which a verified message is encrypted, and where else its text is."""
-        fleet, envelope = realm.fleet, parsed.envelope
-        readers = [
-            f"a revoked key of {host}" if fleet.key(host, key.gen) == "revoked" else host
-            for host, entry in sorted(fleet.hosts.items())
-            for key in entry.keys
-            if is_reader(parsed.body, key.key)
-        ]
+        envelope = parsed.envelope
+        readers = [f"a revoked key of {host}" if is_revoked else host for host, is_revoked in _readers(parsed, realm)]
         return (
             f"the body is encrypted for {', '.join(readers) or 'an unknown key'}, and this host cannot decrypt it; "
             f"to read it, run `fleettrio show {short_id(envelope.msg_id)} --body` on {envelope.host}, which sent it"
         )
 
-    def _status_text(self, letter: schema.DeadLetter, realm: Realm) -> str:
+    def _status_text(self, letter: schema.DeadLetter, realm: Realm, encrypted: Parsed | None) -> str:
         why = _EXPLANATIONS.get(letter.reason, _not_trusted)(letter)
         if not letter.msg_id:
             return why
-        is_expired = letter.expires_at <= self._executor.clock.now().wall
-        command = _command(f"retry {letter.short}", realm)
-        advice = f"ask {letter.sender} to send it again" if is_expired else f"resend it with `{command}`"
-        return f"{why}; {advice}"
+        is_unreadable = encrypted and {is_revoked for _, is_revoked in _readers(encrypted, realm)} == {True}
+        if is_unreadable or letter.expires_at <= self._executor.clock.now().wall:
+            return f"{why}; ask {letter.sender} to send it again"
+        return f"{why}; resend it with `{_command(f'retry {letter.short}', realm)}`"
+
+
+def _readers(parsed: Parsed, realm: Realm) -> list[tuple[str, bool]]:
+    """Return the host of each key for which a message is encrypted, and whether that key is revoked."""
+    return [
+        (host, realm.fleet.key(host, key.gen) == "revoked")
+        for host, entry in sorted(realm.fleet.hosts.items())
+        for key in entry.keys
+        if is_reader(parsed.body, key.key)
+    ]
 
 
 _EXPLANATIONS: dict[str, Callable[[schema.DeadLetter], str]] = {

@@ -215,7 +215,10 @@ class Diagnostics:
         since = self._executor.link_changed_at or self._started_at
         found = self._connection_problems("broker", self._gateway.link, self._config.broker_section, since)
         if found and found[0].reason == "login-refused" and not self._config.paths.owner_key_file.exists():
-            found[0].fix += "; if they are unchanged, ask the fleet's owner whether this host was revoked or replaced"
+            found[0].fix += (
+                "; if they are unchanged, ask the fleet's owner: this host may have been revoked or replaced, or it "
+                "needs a new invitation because the owner was restored from an earlier backup"
+            )
         return found
 
     def _connection_problems(self, section: str, link: BrokerLink, config: BrokerSection, since: WallMs) -> list[Check]:
