@@ -317,6 +317,11 @@ def _tune_memory() -> None:
     bytes(REUSED_BUFFER_BYTES)
 
 
+async def _collect_garbage(_: object) -> None:
+    """Free the previous session's connections and tasks, whose reference cycles can outlive many later sessions."""
+    gc.collect()
+
+
 def _gateway_identity(identity: Identity, fleet_id: FleetId) -> GatewayIdentity:
     return GatewayIdentity(
         host=identity.host,
@@ -449,7 +454,7 @@ async def _run_sessions(
             grace_s=config.timers.grace_s,
             stopping=stopping,
             distributor=trust.distributor if realm is executor else None,
-            tasks=(rotator.serve_owner, clean_up, *enrolment.tasks) if realm is executor else (),
+            tasks=(_collect_garbage, rotator.serve_owner, clean_up, *enrolment.tasks) if realm is executor else (),
         )
 
     if fleet is not None:

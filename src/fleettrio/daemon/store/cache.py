@@ -21,7 +21,7 @@ from fleettrio.ids import MsgId
 __all__ = ("WriteCache",)
 
 MAX_BODIES, MAX_BYTES = 8_192, 32 * 1024 * 1024
-MAX_IDS = 65_536
+MAX_IDS = 8_192
 
 
 class WriteCache:
