@@ -186,7 +186,9 @@ def main(control: str, broker: str, began: str, mode: str) -> int:
     _replace(sqlite3, "connect", store.connect)
     _replace(os, "write", store.write)
     _replace(
-        asyncio.BaseEventLoop, "create_connection", lambda loop, make, *_: loop.create_unix_connection(make, broker)
+        asyncio.BaseEventLoop,
+        "create_connection",
+        lambda loop, make, *_, **__: loop.create_unix_connection(make, broker),
     )
 
     from fleettrio.daemon import main as daemon
