@@ -5,8 +5,6 @@ from __future__ import annotations
 import contextlib
 import resource
 
-import psutil
-
 from fleettrio.deploy.broker.running import Record
 
 __all__ = ("count_if_short", "raise_limit")
@@ -31,6 +29,8 @@ def raise_limit() -> int:
 
 def count_if_short(record: Record) -> int:
     """Return how many files a running node has open if that is close to its limit, and otherwise 0."""
+    import psutil  # slow to load, and `doctor` imports this module
+
     with contextlib.suppress(psutil.Error):
         count = psutil.Process(record.processes[-1]).num_fds()
         if 0 < record.open_files * _WARNING_SHARE < count:
