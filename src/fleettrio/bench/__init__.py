@@ -33,6 +33,7 @@ BENCHMARKS = {
     "pool": "fleettrio.bench.benchmarks.pool",
     "files": "fleettrio.bench.benchmarks.files",
     "scale": "fleettrio.bench.benchmarks.scale",
+    "memory": "fleettrio.bench.benchmarks.scale.memory",
     "monitoring": "fleettrio.bench.benchmarks.monitoring",
     "history": "fleettrio.bench.benchmarks.history",
     "failover": "fleettrio.bench.benchmarks.failover",

@@ -12,7 +12,7 @@ import secrets
 
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("SWITCHED_METRICS", "SWITCHED_SENT_TEXT", "WITHOUT_ENCRYPTION", "WITHOUT_QOS", "patched")
+__all__ = ("NO_BACKOFF", "SWITCHED_METRICS", "SWITCHED_SENT_TEXT", "WITHOUT_ENCRYPTION", "WITHOUT_QOS", "patched")
 
 WITHOUT_QOS = """\
 import contextlib
@@ -64,6 +64,14 @@ signal.signal(signal.SIGUSR1, lambda *_: switch(True))
 signal.signal(signal.SIGUSR2, lambda *_: switch(False))
 """
 """Keep the text of sent messages after SIGUSR1, and not after SIGUSR2."""
+
+NO_BACKOFF = """\
+from fleettrio.daemon.runtime import backoff
+
+assert backoff.STEADY_S
+backoff.STEADY_S = 0.0
+"""
+"""Reconnect after the shortest delay, however recently the link was cut."""
 
 _GUARDED = """\
 import os

@@ -1,0 +1,108 @@
+"""The daemons' memory during a long exchange of requests and replies, with repeated link cuts."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Iterator
+
+import psutil
+
+from fleettrio.bench.benchmarks.many_agents import rss_mib
+from fleettrio.bench.context import Context
+from fleettrio.bench.patches import NO_BACKOFF, patched
+from fleettrio.bench.processes import MeasurementFailed
+from fleettrio.bench.results import Row, at_most, row
+from fleettrio.bench.samples import Samples
+from fleettrio.client.connection import Client
+from fleettrio.schema import Attach, Confirm, Pull, Reply, Send
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import Host
+from fleettrio.testing.proxy import Proxy
+from fleettrio.testing.waiting import wait_until
+
+__all__ = ("measure",)
+
+_BODY_BYTES = 1_024
+_REQUESTS = 60
+"""Requests per round. With their replies, that is 120 messages for each link cut."""
+_CONFIG = "[loops]\nbudget = 100_000\n"
+"""The loop guard would hold so long an exchange."""
+_PARTS = 4
+_WAIT_S = 50.0
+
+
+def measure(context: Context, rounds: int = 400) -> Iterator[Row]:
+    """Sample both daemons after each round, and compare the last two quarters of the run."""
+    broker, env = context.broker(), patched(context.folder, NO_BACKOFF)
+    with (
+        Proxy(broker.port) as link,
+        Fleet(broker, "alpha", "beta", fleet_id="bench", more=_CONFIG, env=env, port=link.port) as fleet,
+    ):
+        hosts = list(fleet.hosts.values())
+        tokens = [_attach(host) for host in hosts]
+        wait_until("both hosts know both agents", lambda: all(a.agent(f"agent@{b.name}") for a in hosts for b in hosts))
+        memory: list[list[float]] = [[] for _ in hosts]
+        handles: list[float] = []
+        for number in range(rounds):
+            context.progress.step("exchanging messages", number, rounds)
+            asks, answers = number % 2, 1 - number % 2
+            with hosts[asks].client(tokens[asks]) as asker, hosts[answers].client(tokens[answers]) as answerer:
+                _round(asker, answerer, f"agent@{hosts[answers].name}", link, number)
+            for host, samples in zip(hosts, memory, strict=True):
+                samples.append(rss_mib(host.pid))
+            handles.append(sum(_handles(host) for host in hosts))
+    size = f"{2 * _REQUESTS * rounds:,} messages and {rounds} link cuts"
+    parts = [max(both) for both in zip(*map(_by_part, memory), strict=True)]
+    notes = [f"median of each quarter: {', '.join(f'{part:.1f}' for part in parts)} MiB"]
+    yield row("memory.level", f"daemon memory after {size}", "MiB", Samples((parts[-1],)), notes=notes)
+    for name, title, unit, series, bound in (
+        ("growth", "memory", "MiB", memory, 1),
+        ("handles", "descriptors and threads", "handles", [handles], 4),
+    ):
+        growth = Samples((max(map(_last_growth, series)),))
+        yield row(f"memory.{name}", f"growth of {title} in the last quarter", unit, growth, goal=at_most(bound))
+
+
+def _attach(host: Host) -> str:
+    with host.client() as client:
+        return str(client.call("attach", Attach(name="agent", takes="pull")).token)
+
+
+def _round(asker: Client, answerer: Client, address: str, link: Proxy, number: int) -> None:
+    """Send requests, cut both hosts' links while some are in transit, and wait for every reply."""
+    for index in range(_REQUESTS):
+        if index == _REQUESTS // 2:
+            link.cut()
+        body = f"{number} {index} ".encode().ljust(_BODY_BYTES, b".")
+        asker.call("send", Send(to=[address], body=body, queue=True, depth=1))
+    for msg_id in _read(answerer):
+        answerer.call("reply", Reply(re=msg_id, body=msg_id.encode().ljust(_BODY_BYTES, b".")))
+    _read(asker)
+
+
+def _read(client: Client) -> list[str]:
+    read: list[str] = []
+    while len(read) < _REQUESTS:
+        pulled = client.call("pull", Pull(limit=_REQUESTS, wait_s=_WAIT_S))
+        if not pulled.messages:
+            break
+        client.call("confirm", Confirm(pulled.cursor))
+        read += [message.msg_id for message in pulled.messages]
+    if not len(read) == len(set(read)) == _REQUESTS:
+        raise MeasurementFailed(f"an agent read {len(read)} messages, {len(set(read))} distinct, not {_REQUESTS}")
+    return read
+
+
+def _handles(host: Host) -> int:
+    process = psutil.Process(host.pid)
+    return process.num_fds() + process.num_threads()
+
+
+def _by_part(samples: list[float]) -> list[float]:
+    size = len(samples) // _PARTS
+    return [statistics.median(samples[part * size : (part + 1) * size]) for part in range(_PARTS)]
+
+
+def _last_growth(samples: list[float]) -> float:
+    *_, before, last = _by_part(samples)
+    return last - before
