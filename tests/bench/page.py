@@ -26,6 +26,7 @@ OTHERS = {
     "files": ("files.rate", "Attachment, 200 MiB"),
     "curve": ("curve.in-flight.1", "One message in flight"),
     "scale": ("G10", "CPU tracking 200 hosts"),
+    "memory": ("memory.level", "After 48,000 messages"),
     "failover": ("failover", "Recovery from node failure"),
     "qos": ("qos.uplink", "Ping during a flood"),
     "relay": ("relay.rate", "Between regions"),
