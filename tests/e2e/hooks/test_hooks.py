@@ -318,7 +318,9 @@ def test_idle_agent_is_woken_with_its_draft_untouched(host: Host, room: TmuxRoom
 
 def test_unattended_agent_gets_more_messages_than_its_wake_limit(host: Host, room: TmuxRoom, lead: str) -> None:
     agent = HookedAgent.start(room, host, "unattended")
-    for number in range(1, MAX_WAKES + 4):
+    agent.type("begin")  # the hooks of the session's start may have run before the agent was attached
+    wait_until("the turn has ended", lambda: agent.events("stopped"))
+    for number in range(2, MAX_WAKES + 5):
         wait_until("the hook waits", lambda: (view := host.agent("unattended@alpha")) and view.path == "hook, tmux")
         wait_injected(host, send(host, "unattended", f"task {number}", token=lead).short)
         agent.wait_turns(number)
