@@ -4,8 +4,6 @@
 client is loaded on first use.
 """
 
-from __future__ import annotations
-
 __version__ = "0.3.0"
 
 TYPE_CHECKING = False  # importing `typing` would slow the hook down

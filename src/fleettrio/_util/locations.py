@@ -1,28 +1,33 @@
 """The one rule for where a home's folders and socket are, and how to reach a socket whose path is too long.
 
-The hook imports this module at every event, so it uses only modules that the interpreter has already loaded. The
+The hook imports this module at every event, so it uses only built-in modules, and `os` only in rare cases. The
 defaults are those of platformdirs, which is too slow to import here; a test compares the two.
 """
 
-from __future__ import annotations
-
 import errno
-import os
+import posix
 import sys
 
 TYPE_CHECKING = False  # type checkers recognise the name, and `typing` is slow to import
 if TYPE_CHECKING:
     from collections.abc import Mapping
+    from os import PathLike
 
-__all__ = ("SOCKET_NAME", "SOCKET_PATH_LIMIT", "SocketAddress", "home_folders", "socket_path")
+__all__ = ("SOCKET_NAME", "SOCKET_PATH_LIMIT", "SocketAddress", "getenv", "home_folders", "socket_path")
 
 SOCKET_NAME = "fleettrio.sock"
 SOCKET_PATH_LIMIT = 100
 """The longest path that is used as a socket address, in bytes. macOS allows 103 and Linux 107."""
 _DESCRIPTORS = "/proc/self/fd"
+_CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()
 
 
-def home_folders(env: Mapping[str, str]) -> tuple[str, str, str]:
+def getenv(name: str) -> str:
+    """Return a variable of `os.environ`, which stores them in `posix.environ`. It is empty if unset."""
+    return posix.environ.get(name.encode(), b"").decode(*_CODEC)
+
+
+def home_folders(env: "Mapping[str, str]") -> tuple[str, str, str]:
     """Return the configuration, state and run folders. Raise `OSError` if they would depend on the working directory.
 
     They are under `FLEETTRIO_HOME` in `env`, or else in the default locations of this process's user. The run folder
@@ -31,33 +36,43 @@ def home_folders(env: Mapping[str, str]) -> tuple[str, str, str]:
     """
     if home := env.get("FLEETTRIO_HOME"):
         root = _expand(home)
-        if not os.path.isabs(root):
+        if not root.startswith("/"):
             raise OSError(errno.EINVAL, f"FLEETTRIO_HOME: {home!r} is a relative path; it must be absolute")
-        return root, os.path.join(root, "state"), os.path.join(root, "run")
+        return root, _join(root, "state"), _join(root, "run")
     state = _default_folder("XDG_STATE_HOME", "~/.local/state")
-    return _default_folder("XDG_CONFIG_HOME", "~/.config"), state, os.path.join(state, "run")
+    return _default_folder("XDG_CONFIG_HOME", "~/.config"), state, _join(state, "run")
 
 
-def socket_path(env: Mapping[str, str]) -> str:
+def socket_path(env: "Mapping[str, str]") -> str:
     """Return the path of the daemon's socket. Raise `OSError` as `home_folders` does."""
-    return os.path.join(home_folders(env)[2], SOCKET_NAME)
+    return _join(home_folders(env)[2], SOCKET_NAME)
 
 
 def _default_folder(variable: str, linux_default: str) -> str:
-    base = os.environ.get(variable, "")
-    if not os.path.isabs(base):  # the XDG specification says to ignore a relative path
+    base = getenv(variable)
+    if not base.startswith("/"):  # the XDG specification says to ignore a relative path
         base = _expand("~/Library/Application Support" if sys.platform == "darwin" else linux_default)
-    if not os.path.isabs(base):
+    if not base.startswith("/"):
         raise OSError(errno.EINVAL, "cannot find your home directory: HOME is not an absolute path")
-    return os.path.join(base, "fleettrio")
+    return _join(base, "fleettrio")
+
+
+def _join(folder: str, name: str) -> str:
+    return f"{folder.removesuffix('/')}/{name}"
 
 
 def _expand(path: str) -> str:
     """Expand a leading `~`, ignoring an empty or relative `HOME`. Return `path` if the user is unknown."""
-    if path.partition("/")[0] != "~" or os.path.isabs(os.environ.get("HOME", "")):
-        return os.path.expanduser(path)
+    user = path.partition("/")[0]
+    if not user.startswith("~"):
+        return path
+    if user == "~" and (home := getenv("HOME")).startswith("/"):
+        return home.rstrip("/") + path[1:] or "/"
+    import os
     import pwd
 
+    if user != "~":
+        return os.path.expanduser(path)
     try:
         return pwd.getpwuid(os.getuid()).pw_dir.rstrip("/") + path[1:]
     except KeyError:
@@ -72,14 +87,16 @@ class SocketAddress:
     bit keeps other users from replacing it. Entering may raise `OSError`.
     """
 
-    def __init__(self, path: str | os.PathLike[str]) -> None:
-        self._path = os.fspath(path)
+    def __init__(self, path: "str | PathLike[str]") -> None:
+        self._path = posix.fspath(path)
         self._descriptor = -1
         self._link = ""
 
     def __enter__(self) -> str:
-        if len(os.fsencode(self._path)) <= SOCKET_PATH_LIMIT:
+        if len(self._path.encode(*_CODEC)) <= SOCKET_PATH_LIMIT:
             return self._path
+        import os
+
         folder, name = os.path.split(self._path)
         if os.path.isdir(_DESCRIPTORS):
             self._descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
@@ -90,6 +107,6 @@ class SocketAddress:
 
     def __exit__(self, *_: object) -> None:
         if self._descriptor >= 0:
-            os.close(self._descriptor)
+            posix.close(self._descriptor)
         if self._link:
-            os.unlink(self._link)
+            posix.unlink(self._link)

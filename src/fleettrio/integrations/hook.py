@@ -7,9 +7,10 @@ Invariants:
 1. It never obstructs the harness. If the daemon is absent or unresponsive, or its response is unreadable, the hook
    prints nothing and exits 0. The daemon has `ALIVE_S` to answer the greeting (override it with
    `FLEETTRIO_HOOK_ALIVE_S` on a busy machine), and then `ANSWER_S` to answer the event.
-2. It starts in a few milliseconds, so it imports only built-in modules: no `json`, no `re` and, from fleettrio, only
-   `locations`. Text is therefore sent as base64, and the response is parsed by searching for quotes. Input is parsed
-   only if it is too large for the daemon, in order to drop its largest fields.
+2. It starts in a few milliseconds, usually without `site` (see `hook_script`). It imports only built-in modules: no
+   `json`, `re`, `os` or `__future__` and, from fleettrio, only `locations`. Text is therefore sent as base64, and the
+   response is parsed by searching for quotes. Input is parsed only if it is too large for the daemon, in order to drop
+   its largest fields.
 3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
@@ -17,15 +18,13 @@ Invariants:
    hook then writes a newline to its standard error. It never reconnects: without the daemon there is no decision.
 """
 
-from __future__ import annotations
-
 import _socket
-import os
+import posix
 import sys
 from binascii import Error, a2b_base64, b2a_base64
 from time import monotonic, monotonic_ns, sleep
 
-from fleettrio._util.locations import SocketAddress, socket_path
+from fleettrio._util.locations import SocketAddress, getenv, socket_path
 
 __all__ = ("main",)
 
@@ -60,14 +59,14 @@ def main() -> None:
         code = _run(sys.argv[1:])
     except (OSError, ValueError, LookupError, RecursionError, Error, KeyboardInterrupt):
         code = 0
-    os._exit(code)  # skip interpreter shutdown, which takes longer than the hook itself
+    posix._exit(code)  # skip interpreter shutdown, which takes longer than the hook itself
 
 
 def _run(arguments: list[str]) -> int:
     waits = arguments[:1] == ["wait"]
     names = arguments[1:] if waits else arguments
     if len(names) != 1 or names[0].startswith("-") or not names[0].replace("-", "").isalnum():
-        os.write(2, b"usage: fleettrio-hook [wait] HARNESS, with the hook's input on stdin\n")
+        posix.write(2, b"usage: fleettrio-hook [wait] HARNESS, with the hook's input on stdin\n")
         return 0
     stamp = f"{monotonic_ns():020}"
     payload = _read_stdin()
@@ -93,17 +92,21 @@ def _run(arguments: list[str]) -> int:
 
 def _is_headless() -> bool:
     """Return whether this is `claude -p`, which would block on a waiting hook."""
-    attended = os.environ.get("CLAUDE_CODE_SESSION_ATTENDED")
-    return attended == "0" if attended else os.environ.get("CLAUDE_CODE_ENTRYPOINT", "").startswith("sdk")
+    attended = getenv("CLAUDE_CODE_SESSION_ATTENDED")
+    return attended == "0" if attended else getenv("CLAUDE_CODE_ENTRYPOINT").startswith("sdk")
+
+
+def _socket_path() -> str:
+    return socket_path({"FLEETTRIO_HOME": getenv("FLEETTRIO_HOME")})
 
 
 def _spool_folder() -> str:
-    return os.path.dirname(socket_path(os.environ)) + "/hooks/"
+    return _socket_path().rpartition("/")[0] + "/hooks/"
 
 
 def _is_agent(payload: bytes) -> bool:
     """Return whether the event may be an agent's, without asking the daemon."""
-    if "FLEETTRIO_TOKEN" in os.environ or b"[fleettrio " in payload:
+    if b"FLEETTRIO_TOKEN" in posix.environ or b"[fleettrio " in payload:
         return True
     try:
         with open(_spool_folder() + "sessions", "rb") as sessions:
@@ -115,23 +118,20 @@ def _is_agent(payload: bytes) -> bool:
 def _spool(name: str, payload: bytes) -> None:
     is_result = b'"tool_use_id":' in payload or b'"tool_result":' in payload
     folder, limit = _spool_folder(), SPOOL_LIMIT // 4 if is_result else SPOOL_LIMIT
-    if _is_agent(payload) and len(os.listdir(folder)) <= limit:
-        with open(os.open(f"{folder}.{name}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    if _is_agent(payload) and len(posix.listdir(folder)) <= limit:
+        with open(posix.open(f"{folder}.{name}", posix.O_WRONLY | posix.O_CREAT | posix.O_EXCL, 0o600), "wb") as file:
             file.write(payload)
-        os.rename(f"{folder}.{name}", folder + name)
+        posix.rename(f"{folder}.{name}", folder + name)
 
 
 def _request(method: str, harness: str, payload: bytes, stamp: str) -> bytes:
     """Build two request lines: a greeting, which a live daemon answers immediately, and the event."""
-    token = os.environ.get("FLEETTRIO_TOKEN", "")
+    token = getenv("FLEETTRIO_TOKEN")
     safe_token = token if token.replace("-", "").replace("_", "").isalnum() and len(token) <= 256 else ""
-    env = b"\0".join(
-        os.fsencode(name) + b"=" + os.fsencode(os.environ[name])[:4096]
-        for name in FORWARDED_VARIABLES
-        if name in os.environ
-    )
+    names = (name.encode() for name in FORWARDED_VARIABLES)
+    env = b"\0".join(name + b"=" + posix.environ[name][:4096] for name in names if name in posix.environ)
     env += b"\0STAMP=" + stamp.encode()
-    if os.environ.get("FLEETTRIO_HOOK_DECIDES"):
+    if getenv("FLEETTRIO_HOOK_DECIDES"):
         env += b"\0DECIDES=1\0HEADLESS=%d" % (harness == "claude" and _is_headless())
     hello = f'{{"jsonrpc":"2.0","id":1,"method":"hello","params":{{"token":"{safe_token}"}}}}\n'
     head = f'{{"jsonrpc":"2.0","id":2,"method":"{method}","params":{{"harness":"{harness}","input":"'
@@ -140,7 +140,7 @@ def _request(method: str, harness: str, payload: bytes, stamp: str) -> bytes:
 
 def _alive_s() -> float:
     try:
-        return min(float(os.environ.get("FLEETTRIO_HOOK_ALIVE_S") or ALIVE_S), ANSWER_S)
+        return min(float(getenv("FLEETTRIO_HOOK_ALIVE_S") or ALIVE_S), ANSWER_S)
     except ValueError:
         return ALIVE_S
 
@@ -166,7 +166,7 @@ def _call(request: bytes, alive_s: float, answer_s: float) -> bytes:
 
 def _call_and_wait(request: bytes, is_agent: bool) -> bytes:
     """Wait indefinitely for the response, reconnecting as needed. Return an empty one if the harness exits."""
-    parent, pause_s = os.getppid(), RETRY_S[0]
+    parent, pause_s = posix.getppid(), RETRY_S[0]
     while _is_harness_alive(parent):
         began = monotonic()
         connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
@@ -190,8 +190,8 @@ def _await_decision(request: bytes, wait_s: int) -> bytes:
     connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
         _connect(connection, request, ANSWER_S)
-        os.write(2, b"\n")
-        return _listen(connection, os.getppid(), 1, monotonic() + wait_s + ANSWER_S) or b""
+        posix.write(2, b"\n")
+        return _listen(connection, posix.getppid(), 1, monotonic() + wait_s + ANSWER_S) or b""
     finally:
         connection.close()
 
@@ -219,14 +219,14 @@ def _is_harness_alive(parent: int, output: int = 2) -> bool:
 
     reader = select.poll()
     reader.register(output, 0)
-    return os.getppid() == parent and not any(
+    return posix.getppid() == parent and not any(
         events & (select.POLLERR | select.POLLHUP) for _, events in reader.poll(0)
     )
 
 
 def _connect(connection: _socket.socket, request: bytes, limit_s: float) -> None:
     connection.settimeout(limit_s)
-    with SocketAddress(socket_path(os.environ)) as address:
+    with SocketAddress(_socket_path()) as address:
         connection.connect(address)
     connection.sendall(request)
 
@@ -238,7 +238,7 @@ def _print_response(response: bytes) -> int:
     for name, file in ((b"stdout", 1), (b"stderr", 2)):
         text = a2b_base64(response.partition(b'"' + name + b'":"')[2].partition(b'"')[0])
         while text:
-            text = text[os.write(file, text) :]
+            text = text[posix.write(file, text) :]
     code = response.partition(b'"code":')[2][:1]
     return int(code) if code in b"02" and code else 0
 
@@ -246,7 +246,7 @@ def _print_response(response: bytes) -> int:
 def _read_stdin() -> bytes:
     """Read all of standard input. Raise ValueError if it exceeds `READ_LIMIT`."""
     parts, size = [], 0
-    while chunk := os.read(0, 1 << 16):
+    while chunk := posix.read(0, 1 << 16):
         size += len(chunk)
         if size > READ_LIMIT:
             raise ValueError("too long")

@@ -1,6 +1,6 @@
 """Start-up cost of a hook and of the MCP shim, relative to an empty Python program.
 
-These tests compare CPU time, which does not depend on other load. `benchmarks/hook_start.py` and
+These tests compare CPU time, which does not depend on other load. `fleettrio bench commands` and
 `benchmarks/mcp_shim.py` measure wall-clock time.
 """
 

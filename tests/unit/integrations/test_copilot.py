@@ -19,6 +19,7 @@ def test_every_hook_of_the_plugin_runs_this_installation(monkeypatch, tmp_path):
     program.write_text('#!/bin/sh\necho "$1"; cat\n')
     program.chmod(0o755)
     monkeypatch.setattr(programs, "_installed", lambda *_: [str(program)])
+    monkeypatch.setattr(programs, "_HOOK_SCRIPT", tmp_path / "gone.py")
     started = launch("copilot", (), {})
     plugin = Path(option_value(started.arguments, ("--plugin-dir",)))
     hooks = json.loads((plugin / json.loads((plugin / "plugin.json").read_text())["hooks"]).read_text())["hooks"]

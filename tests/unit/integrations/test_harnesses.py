@@ -31,6 +31,12 @@ CODEX_HASHES = {
 """The hash that Codex 0.171.0 reported for each handler in `hooks/list`."""
 
 
+@pytest.fixture(autouse=True)
+def _moved_package(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the commands run the installed program. `test_hook_start` covers the choice."""
+    monkeypatch.setattr(programs, "_HOOK_SCRIPT", Path("/gone/hook_script.py"))
+
+
 @pytest.fixture
 def installed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(programs, "_installed", lambda script, _: [f"/opt/fleettrio/bin/{script}"])
@@ -107,8 +113,8 @@ def test_claude_gets_hooks_a_waiting_hook_and_the_mcp_server() -> None:
         for event, groups in settings["hooks"].items()
     }
     plain, waiting = (programs.hook_command("claude", waits=waits) for waits in (False, True))
-    assert f"{HOOK} claude" in plain
-    assert f"exec {HOOK} wait claude" in waiting
+    assert f'{HOOK}; "$@" claude' in plain
+    assert 'exec "$@" wait claude' in waiting
     assert commands["StopFailure"] == commands["SessionEnd"] == [plain]
     assert commands["PermissionRequest"] == [programs.hook_command("claude", decides=True)]
     assert commands["Stop"] == commands["SessionStart"] == commands["UserPromptSubmit"] == [plain, waiting]

@@ -19,9 +19,11 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.integrations import hook_script
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import wait_until
 
+SCRIPT = Path(hook_script.__file__)
 SURROGATES = b'{"hook_event_name":"UserPromptSubmit","prompt":"\\ud800 lone","session_id":"s"}'
 
 
@@ -79,7 +81,7 @@ def run(home: Path, *arguments: str, given: bytes = b"{}", **env: str) -> tuple[
     """Run the hook and return its exit code, stdout, stderr and duration. The default timeout is generous."""
     began = time.monotonic()
     done = subprocess.run(
-        [sys.executable, "-P", "-m", "fleettrio.clients.hook", *arguments],
+        [sys.executable, "-I", "-S", SCRIPT, *arguments],
         input=given,
         env={**clean_environment(), "FLEETTRIO_HOME": str(home), "FLEETTRIO_HOOK_ALIVE_S": "20", **env},
         capture_output=True,
@@ -99,17 +101,11 @@ HELLO = b'{"id":1,"result":{"host":"alpha"},"jsonrpc":"2.0"}'
 
 def test_hook_imports_only_builtin_modules() -> None:
     def modules(code: str) -> set[str]:
-        out = subprocess.run(
-            [sys.executable, "-c", f"import sys; {code}; print(*sys.modules)"],
-            env=clean_environment(),
-            capture_output=True,
-            check=True,
-        )
-        return set(out.stdout.decode().split())
+        code = f"import sys; sys.path.append({str(SCRIPT.parents[2])!r}); {code}; print(*sys.modules)"
+        return set(subprocess.check_output([sys.executable, "-I", "-S", "-c", code], text=True).split())
 
     more = modules("import fleettrio.clients.hook") - modules("pass")
     assert more <= {
-        "__future__",
         "_socket",
         "binascii",
         "errno",

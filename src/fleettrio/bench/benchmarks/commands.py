@@ -1,18 +1,21 @@
-"""The time from start to exit of `send`, `reply` and `inbox --take`, compared with `python -c pass`.
+"""The time from start to exit of `send`, `reply`, `inbox --take` and a hook, compared with `python -c pass`.
 
 Each command runs as a process against a standalone daemon and moves one message, first outside a git repository and
 then inside one. There, HEAD does not move and the messages name no file; `bench.repository` measures those cases.
+The hook runs as `setup` installs it, shells included, and reports the starts and ends of turns.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import statistics
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from fleettrio.bench.context import Context
+from fleettrio.bench.installed_hook import HOOK, InstalledHook
 from fleettrio.bench.results import Row, ratio_at_least, row
 from fleettrio.bench.samples import Samples
 from fleettrio.testing.costs import EMPTY, cost_of
@@ -22,7 +25,7 @@ from fleettrio.testing.hosts import COMMAND, Host
 
 __all__ = ("measure",)
 
-MAX_SLOWDOWN = 2.5
+MAX_SLOWDOWN, MAX_HOOK_SLOWDOWN = 2.5, 1.1
 _GOAL = ratio_at_least(1 / MAX_SLOWDOWN)
 _COMMITS = 100
 _EXCHANGES = 5
@@ -36,13 +39,14 @@ _STEPS = {
 
 
 def measure(context: Context) -> Iterator[Row]:
-    """Yield a row for each command, run through the installed script, if there is one, and with `python -m`."""
+    """Yield a row for the hook, and for each command through the installed script, if any, and with `python -m`."""
     script = Path(sys.executable).with_name("fleettrio")
     programs = [("", "fleettrio", [str(script)])] * script.exists() + [(".module", "python -m fleettrio", [*COMMAND])]
     # An installed package has compiled bytecode, but a checkout may be unable to store it.
     cache = {"PYTHONPYCACHEPREFIX": str(context.folder / "bytecode"), "PYTHONDONTWRITEBYTECODE": ""}
     with Fleet(None, "alpha", more="", folder=context.folder / "commands") as fleet:
         host = fleet["alpha"]
+        yield _hook_row(context, host)
         tree = make_history(context.folder / "commands-worktree", _COMMITS)
         for place, where, folder in (("", "", fleet.folder), (".git", " in a git repository", tree)):
             with contextlib.chdir(folder):
@@ -54,6 +58,20 @@ def measure(context: Context) -> Iterator[Row]:
                         name = f"commands.{step}{place}{suffix}"
                         title = f"Run {label} {'inbox --take' if step == 'take' else step}{where}"
                         yield row(name, title, "ms", ours, empty, peer_name="python -c pass", goal=_GOAL)
+
+
+def _hook_row(context: Context, host: Host) -> Row:
+    hook, run = InstalledHook(host, context.folder / "commands-home"), functools.partial(cost_of, HOOK)
+    hook.env["PYTHONPATH"] = ""  # it would slow down only the empty program
+    hook.report(run)  # fills the cache
+    rounds = []
+    for number in range(context.rounds):
+        context.progress.step("hook", number + 1, context.rounds)
+        pairs = [(cost_of(EMPTY, hook.env).wall, hook.report(run).wall) for _ in range(2 * _EXCHANGES)]
+        rounds.append([statistics.median(side) for side in zip(*pairs, strict=True)])
+    empty, ours = map(Samples, zip(*rounds, strict=True))
+    goal = ratio_at_least(1 / MAX_HOOK_SLOWDOWN)
+    return row("commands.hook", "Run a hook", "ms", ours, empty, peer_name="python -c pass", goal=goal)
 
 
 def _rounds(

@@ -72,6 +72,10 @@ class Cachegrind:
             raise CountingFailed(f"valgrind wrote no instruction count for process {pid}")
         return int(found[1].replace(b",", b""))
 
+    def total(self) -> int:
+        """Return the instructions of all processes that logged to the folder. Each counts from its last `exec`."""
+        return sum(self.instructions(int(log.suffix[1:])) for log in self._log.parent.glob(f"{self._log.name}.*"))
+
     def fsyncs(self, pid: int) -> int:
         """Return the calls to `fsync` and `fdatasync` that a process has made so far."""
         return len(re.findall(rb"\) sys_f(?:data)?sync ", self._read(pid)))

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import concurrent.futures
-import json
 import pathlib
-import sys
+import tempfile
 from collections.abc import Iterable, Mapping
 
 from fleettrio.bench.counts.cachegrind import REPEATABLE, Cachegrind, run_to_end
+from fleettrio.bench.installed_hook import HOOK, InstalledHook
 from fleettrio.schema import Attach, Send
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import COMMAND, HOOK_PATIENCE, Host
+from fleettrio.testing.hosts import COMMAND, Host
 
 __all__ = ("COMMANDS", "count_commands")
 
@@ -19,13 +19,12 @@ COMMANDS = {
     "send": (*COMMAND, "send", "human", "please review the parser"),
     "reply": (*COMMAND, "reply", "ID", "done"),
     "inbox-take": (*COMMAND, "inbox", "--take"),
-    "hook": (sys.executable, "-P", "-m", "fleettrio.clients.hook", "claude"),
+    "hook": HOOK,
     "mcp": (*COMMAND, "mcp"),
     "status": (*COMMAND, "status"),
     "help": (*COMMAND, "--help"),
 }
 """`status` stands for the commands that click parses."""
-_PROMPT = json.dumps({"hook_event_name": "UserPromptSubmit", "prompt": "hello", "session_id": "s"}).encode()
 
 
 def count_commands(folder: pathlib.Path, names: Iterable[str], env: Mapping[str, str]) -> dict[str, float]:
@@ -38,14 +37,27 @@ def count_commands(folder: pathlib.Path, names: Iterable[str], env: Mapping[str,
 
 def _count(counter: Cachegrind, host: Host, name: str, env: Mapping[str, str]) -> int:
     """Run a command twice as an agent of its own. The first run writes the bytecode caches and is not counted."""
-    agent, is_hook = f"runs-{name}", name == "hook"
+    if name == "hook":
+        return _count_hook(host, env)
+    agent = f"runs-{name}"
     with host.client() as operator:
-        token = operator.call("attach", Attach(name=agent, harness="claude" if is_hook else "")).token
-        variables = {**host.env, **REPEATABLE, **env, "FLEETTRIO_TOKEN": token, HOOK_PATIENCE: "60"}
+        token = operator.call("attach", Attach(name=agent)).token
+        variables = {**host.env, **REPEATABLE, **env, "FLEETTRIO_TOKEN": token}
         for prefix in ((), counter.command):
             command = COMMANDS[name]
             if name in ("reply", "inbox-take"):
                 (sent,) = operator.call("send", Send(to=[agent], body=b"please look at it\n" * 57)).messages
                 command = tuple(sent.msg_id if each == "ID" else each for each in command)
-            pid = run_to_end([*prefix, *command], variables, host.paths.state_dir, _PROMPT if is_hook else b"")
+            pid = run_to_end([*prefix, *command], variables, host.paths.state_dir)
     return counter.instructions(pid)
+
+
+def _count_hook(host: Host, env: Mapping[str, str]) -> int:
+    """Like `_count`, for the hook's shell and Python together. That Python ignores the PYTHON variables in `env`."""
+    with tempfile.TemporaryDirectory() as temporary:
+        home = pathlib.Path(temporary)
+        counter, hook = Cachegrind(home), InstalledHook(host, home)
+        counted = (*counter.command, "--trace-children=yes", *HOOK)
+        hook.report(lambda own, event: run_to_end(HOOK, {**own, **env}, home, event))
+        hook.report(lambda own, event: run_to_end(counted, {**own, **env}, home, event))
+        return counter.total()

@@ -27,7 +27,7 @@ from fleettrio.daemon.store.integrity import check_store
 from fleettrio.errors import ConfigError, StoreError
 from fleettrio.identity.private_files import private_problem
 from fleettrio.integrations.harnesses import HARNESSES
-from fleettrio.integrations.harnesses.programs import can_run, hook_argv, mcp_command
+from fleettrio.integrations.harnesses.programs import can_run, hook_argv, hook_program, mcp_command
 from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check
@@ -161,8 +161,9 @@ def _check_harness(harness: str, env: Mapping[str, str], paths: Paths) -> Iterat
 
 def _check_programs(env: Mapping[str, str]) -> Iterator[Check]:
     """Check that the hook and MCP programs start. A broken hook would otherwise fail silently."""
-    for name, argv in (("hook program", hook_argv()), ("MCP program", mcp_command())):
-        program, ok = argv[0], can_run(argv, env)
+    server = mcp_command()
+    for name, program, argv in (("hook program", hook_program(), hook_argv()), ("MCP program", server[0], server)):
+        ok = can_run(argv, env)
         fix = "" if ok else "reinstall fleettrio, then run `fleettrio doctor --fix setup`"
         detail = program if ok else f"{program} cannot start: it or its Python is missing"
         yield Check(name, ok=ok, detail=detail, fix=fix)

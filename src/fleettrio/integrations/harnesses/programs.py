@@ -5,6 +5,8 @@ Invariants:
    settings files between machines, and Codex trusts a hook by a hash of its command line.
 2. A broken installation must not break a prompt: if the hook or its Python is missing, the command silently exits 0.
 3. A command line never contains a token, because Claude Code shows the model the command of a blocking hook.
+4. The hook starts as `python -I -S`, which skips `site` and the installer's wrapper script. That names files which an
+   upgrade may move, so the shell checks them at every event, and otherwise runs the installed program.
 """
 
 from __future__ import annotations
@@ -51,7 +53,9 @@ _FORWARDED = (
 """The variables that the MCP server reads. Codex passes its servers only the variables listed for them."""
 _LAUNCHERS = ".local/state/fleettrio/launchers"
 """Relative to HOME, whatever the platform and the other variables, because it is part of the portable lines."""
-_MODULES = {"fleettrio": "fleettrio", "fleettrio-hook": "fleettrio.clients.hook"}
+_HOOK = "fleettrio-hook"
+_MODULES = {"fleettrio": "fleettrio", _HOOK: "fleettrio.clients.hook"}
+_HOOK_SCRIPT = Path(__file__).parents[1] / "hook_script.py"
 _START_LIMIT_S = 30.0
 _DECIDE_S = 86_400
 
@@ -80,7 +84,10 @@ class Style(enum.Enum):
 
 def hook_command(harness: str, style: Style = Style.DIRECT, *, waits: bool = False, decides: bool = False) -> str:
     """Return the shell command for a hook. With `waits`, return the long-running hook that wakes the agent."""
-    hook = "fleettrio-hook" if style.is_portable else shlex.join(hook_argv())
+    prefix, hook = "", _HOOK if style.is_portable else shlex.join(_installed(_HOOK, _MODULES[_HOOK]))
+    if style is Style.DIRECT and (isolated := _isolated_hook()):
+        # Shorter than a launcher's checks, because the line is repeated for every event and the model may see it.
+        prefix, hook = f'set -- {isolated}; test -x "$1" && test -r "$4" || set -- {hook}; ', '"$@"'
     call = f"{hook} wait {harness}" if waits else f"{hook} {harness}"
     if style is Style.RELEASED:
         script = f"test -x {shlex.quote(hook_program())} && exec {call} || exit 0"
@@ -91,7 +98,7 @@ def hook_command(harness: str, style: Style = Style.DIRECT, *, waits: bool = Fal
         script = f"FLEETTRIO_HOOK_DECIDES=1 {call} 2>/dev/null || exit 0"
     else:
         script = f"{call} 2>/dev/null || exit 0"
-    return f"sh -c {shlex.quote(_with_search(harness, script) if style.is_portable else script)}"
+    return f"sh -c {shlex.quote(_with_search(harness, script) if style.is_portable else prefix + script)}"
 
 
 def permission_handler(harness: str, style: Style) -> dict[str, object]:
@@ -101,12 +108,12 @@ def permission_handler(harness: str, style: Style) -> dict[str, object]:
 
 def hook_program() -> str:
     """Return the executable of this installation's hook."""
-    return hook_argv()[0]
+    return _installed(_HOOK, _MODULES[_HOOK])[0]
 
 
 def hook_argv(harness: str = "", style: Style = Style.DIRECT) -> list[str]:
     """Return the program and leading arguments of the hook."""
-    return _argv("fleettrio-hook", harness, style)
+    return ["sh", "-c", _launcher(_HOOK), _HOOK] if style is Style.DIRECT else _argv(_HOOK, harness, style)
 
 
 def mcp_command(harness: str = "", style: Style = Style.DIRECT) -> list[str]:
@@ -124,10 +131,9 @@ def launchers(harness: str, home: Path) -> dict[Path, bytes]:
     """Return the scripts that lead the portable lines to this installation. Each harness has its own, for undo."""
     return {
         home / _LAUNCHERS / harness / script: os.fsencode(
-            "#!/bin/sh\n# Written by `fleettrio setup`. Do not copy it to other machines.\n"
-            f'exec {shlex.join(_installed(script, module))} "$@"\n'
+            f"#!/bin/sh\n# Written by `fleettrio setup`. Do not copy it to other machines.\n{_launcher(script)}\n"
         )
-        for script, module in _MODULES.items()
+        for script in _MODULES
     }
 
 
@@ -150,6 +156,23 @@ def _argv(script: str, harness: str, style: Style) -> list[str]:
     if style.is_portable:
         return ["sh", "-c", _with_search(harness, f'exec {script} "$@"'), script]
     return _installed(script, _MODULES[script])
+
+
+def _launcher(script: str) -> str:
+    """Return the shell code that runs a script of this installation with the shell's arguments."""
+    installed = _installed(script, _MODULES[script])
+    plain = f'exec {shlex.join(installed)} "$@"'
+    if script != _HOOK or not (isolated := _isolated_hook()):
+        return plain
+    # An upgrade can point a symlink at another Python or installation, and leave the old package behind.
+    programs = dict.fromkeys((sys.executable, installed[0]))
+    checks = [shlex.join(["test", path, "-ef", os.path.realpath(path)]) for path in programs]
+    return " && ".join([*checks, f"test -r {shlex.quote(str(_HOOK_SCRIPT))}", f'exec {isolated} "$@"\n{plain}'])
+
+
+def _isolated_hook() -> str:
+    """Return the shell words that start the hook without `site`. They are empty if Python may need PYTHONHOME."""
+    return "" if os.environ.get("PYTHONHOME") else shlex.join([sys.executable, "-I", "-S", str(_HOOK_SCRIPT)])
 
 
 def _with_search(harness: str, script: str) -> str:

@@ -82,7 +82,8 @@ def test_hook_without_python_is_reported(cli: Cli, folder: pathlib.Path, monkeyp
     program = folder / "fleettrio-hook"
     program.write_text("#!/gone/python\n", "utf-8")
     program.chmod(0o755)
-    monkeypatch.setattr("fleettrio.cli.admin.checks.hook_argv", lambda: [str(program)])
+    monkeypatch.setattr("fleettrio.integrations.harnesses.programs._installed", lambda *_: [str(program)])
+    monkeypatch.setattr("sys.executable", "/gone/python")
     found = checks(cli)["hook program"]
     assert not found.ok
     assert str(program) in found.detail
