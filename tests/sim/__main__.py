@@ -10,6 +10,7 @@ from collections.abc import Callable
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
+from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
 from tests.sim.regions.run import run_regions
 from tests.sim.run import Run, run_seed
@@ -25,6 +26,7 @@ SCENARIOS = {
     "attachments": run_files,
     "missing key": run_missing_key,
     "steering": run_steering,
+    "heartbeats that were not stored": run_peer_records,
 }
 
 

@@ -21,11 +21,13 @@ from fleettrio.core import coordinator
 from fleettrio.core.agents.replies import ReplyTracker
 from fleettrio.core.agents.steering import Steering
 from fleettrio.core.control.cancels import Cancels
+from fleettrio.core.control.claims import Claims
 from fleettrio.core.coordinator import CoordinatorReceiptQueue
 from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.files.sending import FileSender
 from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.links import Links
+from fleettrio.core.fleet.peer_records import PeerRecords
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.hook_delivery import HookDelivery
@@ -52,6 +54,7 @@ from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
+from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
 from tests.sim.run import Run, run_seed
 from tests.sim.steering.run import run_steering
@@ -243,6 +246,10 @@ def _accept_lower_epoch(apply_heartbeat: Any) -> Any:
     return broken
 
 
+def _trust_stored_heard_at(_: Any) -> Any:
+    return lambda self, claim, _now: self._roster.peers[claim.host].heard_at
+
+
 def _cancel_once(resend: Any) -> Any:
     def broken(self: Cancels, host: Any, now: Any) -> Any:
         actions = resend(self, host, now)
@@ -404,6 +411,20 @@ MUTANTS = (
         "lower epoch accepted",
         ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
         seed=10,
+    ),
+    Mutant("peers: lost heartbeat replayed", ((PeerRecords, "backdate", _returning(None)),), run_peer_records, seed=3),
+    Mutant(
+        "peers: claim lapses by the stored time",
+        ((Claims, "_last_seen", _trust_stored_heard_at),),
+        run_peer_records,
+        seed=3,
+    ),
+    Mutant("peers: store never catches up", ((PeerRecords, "flush", _returning([])),), run_peer_records),
+    Mutant(
+        "peers: not stored after a session",
+        ((PeerRecords, "session_closed", _returning(None)),),
+        run_peer_records,
+        seed=8,
     ),
     Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),), seed=34),
     Mutant(

@@ -372,10 +372,11 @@ class Gateway:
     def _leaving(self, _: ev.Leaving, now: Now) -> list[Action]:
         self.components.receipts.send_all()
         reports = [*self.components.receipts.flush(now), *self.components.refusals.flush(now)]
-        return [*reports, *self.components.presence.leave(now)]
+        return [*self.components.peer_tracker.records.flush(), *reports, *self.components.presence.leave(now)]
 
     def _session_closed(self, event: ev.SessionClosed, now: Now) -> list[Action]:
         self.components.pending_asks.session_closed()
+        self.components.peer_tracker.records.session_closed(now)
         return self.components.confirms.session_closed(event, now)
 
     def _unblocked(self, _: ev.LinkUnblocked, now: Now) -> list[Action]:

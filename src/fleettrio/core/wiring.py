@@ -62,7 +62,7 @@ from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
-from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
+from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
@@ -326,6 +326,7 @@ class Components:
             self.offsets,
             self.encryption,
             trace_id=settings.trace_id,
+            on_heartbeat=self._heartbeat_arrived,
             on_peer_online=self._peer_online,
             on_forget=self._forget_encryption,
         )
@@ -522,6 +523,7 @@ class Components:
                 self.bridge.start,
                 self.pools.start,
                 self.files.start,
+                self.peer_tracker.records.on_store_recovered,
                 self.encryption.record,
                 self.coordinator_encryption.record,
             ),
@@ -539,6 +541,9 @@ class Components:
     def _undo_drop(self, action: DropJob, now: Now) -> None:
         owners = {CANCEL: self.rpc.undo_drop, TASK: self.pools.undo_drop}
         owners.get(action.row.what, self.scheduler.undo_drop)(action, now)
+
+    def _heartbeat_arrived(self, peer: Peer, now: Now) -> Iterable[Action]:
+        return self.alerts.on_heartbeat(peer, now)
 
     def _peer_online(self, host: HostId, now: Now) -> list[Action]:
         requests = self.files.receiver.peer_online(host, now)

@@ -46,6 +46,7 @@ def test_injection_result_is_stored_after_recovery() -> None:
     beta.store_broken = False
     actions = summarise(beta.run(ev.StoreRecovered()))
     assert [w for w in actions if "agent" not in w and "watch" not in w] == [
+        "peer alpha",
         "record injected owed",
         "reserve",
         "publish INJECTED alpha",

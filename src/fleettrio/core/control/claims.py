@@ -13,7 +13,7 @@ Rules:
    message carries the claim, else the host where the claim is made. An unreachable arbiter is an error; no other host
    decides in its place.
 2. A claim stays valid while its holder is idle, working or blocked, and lapses 10 minutes after that. A lapsed key
-   changes hands only on explicit request.
+   changes hands only on explicit request. A restart of the arbiter may add a minute (`core.fleet.peer_records`).
 3. Every grant has a fence (a fencing token) higher than all earlier ones on this host. Operations by a former holder or
    with an old fence fail.
 4. A claim is stored before it is reported.
@@ -163,7 +163,8 @@ class Claims:
         other, peer = self._roster.remote_entities.get(claim.holder), self._roster.peers.get(claim.host)
         if other is None or peer is None:
             return None
-        return min(other.since, peer.heard_at) if other.status in UNAVAILABLE_STATUSES else peer.heard_at
+        seen = max(peer.heard_at, self._roster.maybe_seen_until.get(claim.host, peer.heard_at))
+        return min(other.since, seen) if other.status in UNAVAILABLE_STATUSES else seen
 
     def _is_gone(self, claim: Claim, now: Now) -> bool:
         """Return whether the holder is missing from the complete roster of its host.

@@ -3,9 +3,13 @@
 A heartbeat's timestamp minus its arrival time is the offset minus the transit time, so it is only a lower bound. The
 response to a PING gives an upper bound: it was written after the PING was sent. A clock counts as behind only as far as
 such a response has proved it.
+
+In a large fleet a heartbeat also waits for its batch, so the best of the recent lower bounds is used.
 """
 
 from __future__ import annotations
+
+from collections import defaultdict, deque
 
 import msgspec
 
@@ -22,6 +26,9 @@ __all__ = ("ClockOffsets",)
 TOLERANCE_MS = 2_000
 """A transit time up to this long is not worth a probe."""
 PROBE_INTERVAL_S = 30.0
+BATCH_DELAY_MS = 300
+"""A larger drop between two heartbeats is not explained by batching, so the clock may have been set back."""
+RECENT_HEARTBEATS = 12
 _PROBE_PREFIX = "c10c" * 4
 """Starts the trace id of a probe. Both a PONG and a refusal repeat that id."""
 
@@ -41,13 +48,16 @@ class ClockOffsets:
         self._proven_ms: dict[HostId, int] = {}
         """An upper bound on each host's offset, or zero if its clock is not known to be behind."""
         self._probes: dict[HostId, _Probe] = {}
+        self._recent_ms: dict[HostId, deque[int]] = defaultdict(lambda: deque(maxlen=RECENT_HEARTBEATS))
 
     def estimate(self, heartbeat: Envelope, now: Now) -> tuple[int, list[Action]]:
         """Return the offset of the heartbeat's host in milliseconds, and a probe if one is needed."""
         host, apparent_ms = heartbeat.host, heartbeat.ts - now.wall
         proven_ms = self._proven_ms[host] = min(0, max(apparent_ms, self._proven_ms.get(host, 0)))
         if apparent_ms >= proven_ms - TOLERANCE_MS:
-            return apparent_ms, []
+            recent = self._recent_ms[host]
+            recent.append(apparent_ms)
+            return max([each for each in recent if each <= apparent_ms + BATCH_DELAY_MS]), []
         last = self._probes.get(host)
         if not self._link.is_open or (last and now.mono < last.sent.mono + PROBE_INTERVAL_S):
             return proven_ms, []

@@ -19,6 +19,7 @@ from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.epochs import STALE_EPOCH, format_number
 from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.offsets import ClockOffsets
+from fleettrio.core.fleet.peer_records import PeerRecords
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import MAX_EPOCH_AHEAD_MS, Roster
 from fleettrio.core.model.actions import Ack, Action, Fail, ForgetPeer, RecordPeer, RecordPeerEntities, Resolve
@@ -56,6 +57,7 @@ class PeerTracker:
         encryption: Encryption,
         *,
         trace_id: TraceId,
+        on_heartbeat: Callable[[Peer, Now], Iterable[Action]],
         on_peer_online: Callable[[HostId, Now], list[Action]],
         on_forget: Callable[[HostId], list[Action]],
     ) -> None:
@@ -64,6 +66,8 @@ class PeerTracker:
         self._roster = roster
         self._link = link
         self._timers = timers
+        self.records = PeerRecords(roster, timers)
+        self._on_new_heartbeat = on_heartbeat
         self._on_peer_online = on_peer_online
         self._presence = presence
         self._offsets = offsets
@@ -77,9 +81,11 @@ class PeerTracker:
             "forget": lambda _, now: self._forget_old(now),
             "roster": lambda name, now: self.request_roster(HostId(name[0]), now),
             "roster-again": lambda name, now: self._roster_still_missing(HostId(name[0]), now),
+            **self.records.timer_handlers,
         }
 
     def start(self, now: Now) -> list[Action]:
+        self.records.start(now)
         return self._forget_old(now)
 
     def session_opened(self, now: Now) -> list[Action]:
@@ -136,14 +142,18 @@ class PeerTracker:
             offset_ms=offset_ms,
             has_left=body.leaving,
         )
-        update = self._roster.apply_heartbeat(peer)
+        backdated = self.records.backdate(peer, message.envelope.ts)
+        update = self._roster.apply_heartbeat(backdated or peer)
         if update is None:
             return probe
         known, is_first, rev_differs = update
         self._roster.note_digest(host, body.trust_digest)
         self._roster.note_pauses(host, body.pauses)
         self._timers.set_if_unset(("forget",), Seconds(now.mono + FORGET_AFTER_S))
-        actions: list[Action] = [RecordPeer(known), *probe]
+        actions = [*self.records.on_heartbeat(before, known, now), *probe]
+        if backdated is None:
+            self._roster.note_seen(host)
+            actions += self._on_new_heartbeat(known, now)
         if before is None or before.epoch != body.epoch:
             actions += self._encryption.on_new_epoch(message.envelope, now)
         if known.has_left:

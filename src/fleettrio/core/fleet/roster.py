@@ -195,6 +195,8 @@ class Roster:
         self.seen_starting: set[Gid] = set()
         """The starting agents that have reported a state themselves."""
         self.peers: dict[HostId, Peer] = {p.host: p for p in peers}
+        self.maybe_seen_until: dict[HostId, WallMs] = {}
+        """For each restored peer without a new heartbeat, the latest time at which it may have been seen."""
         self.remote_entities = RemoteIndex(remote_entities)
         self._resolved: dict[str, Target] = {}
         self._resolved_at = (0, 0)
@@ -545,6 +547,13 @@ class Roster:
         self.peers[host] = peer
         return peer
 
+    def note_maybe_seen(self, host: HostId, until: WallMs) -> None:
+        self.maybe_seen_until[host] = until
+
+    def note_seen(self, host: HostId) -> None:
+        """Record that a heartbeat is certainly new, so that the peer's `heard_at` is exact again."""
+        self.maybe_seen_until.pop(host, None)
+
     def note_digest(self, host: HostId, digest: bytes) -> None:
         self.peer_digests[host] = digest
 
@@ -560,6 +569,7 @@ class Roster:
     def forget(self, host: HostId) -> None:
         """Remove a host and its entities."""
         self.peers.pop(host, None)
+        self.maybe_seen_until.pop(host, None)
         self.peer_digests.pop(host, None)
         self.peer_pauses.pop(host, None)
         self._seen_this_session.discard(host)

@@ -16,7 +16,6 @@ from fleettrio.core.model.actions import (
     Notify,
     RecordEntity,
     RecordInbox,
-    RecordPeer,
     RecordSent,
     RecordSetting,
     Resolve,
@@ -38,7 +37,7 @@ HOST = "host"
 """Notification kind and journal step (`AppendJournal.what`) for a peer that leaves, stops responding or returns."""
 MIN_INTERVAL_S = 600.0
 MAX_SUBJECTS = 1_024
-_WATCHED_ACTIONS = frozenset({RecordEntity, AppendJournal, RecordPeer})
+_WATCHED_ACTIONS = frozenset({RecordEntity, AppendJournal})
 _VERBS = {
     Kind.REPLY: "replied",
     Kind.ASK: "asked a question",
@@ -152,8 +151,6 @@ class OperatorAlerts:
                 self._incomplete.remove(message.key)
                 if message.state is InboxState.WAITING and message.key not in delivered:
                     yield from self._announce(message, now)
-            case RecordPeer(peer):
-                yield from self._peer_changed(peer, now)
 
     # --- agents and messages
 
@@ -186,9 +183,8 @@ class OperatorAlerts:
 
     # --- hosts
 
-    def _peer_changed(self, peer: Peer, now: Now) -> Iterator[Action]:
-        if not peer.heard_at:
-            return
+    def on_heartbeat(self, peer: Peer, now: Now) -> Iterator[Action]:
+        """Report a host that has left or returned, and restart its heartbeat timeout."""
         if peer.has_left:
             self._timers.cancel(("silent", peer.host))
             if peer.host not in self._offline:

@@ -134,6 +134,8 @@ class Refusals:
         is_mistimed = refusal.signature_good and refusal.reason in ("expired", "future")
         if is_mistimed and envelope.kind == Kind.PRESENCE and self._offsets:
             offset_ms, probe = self._offsets.estimate(envelope, now)
+            if not offset_ms and envelope.host in self._roster.peers:
+                return probe  # it may be late or replayed, so the known offset stands until the probe is answered
             return [RecordPeer(self._roster.note_offset(envelope.host, offset_ms)), *probe]
         return []
 

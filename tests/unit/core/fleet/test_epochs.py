@@ -111,7 +111,8 @@ def test_epoch_more_than_a_day_ahead_is_refused_and_not_stored() -> None:
     far = altered_heartbeat(beta, epoch=beta.clock.wall + 2 * DAY_MS)
     assert summarise(alpha.receive(far)) == ["note refused future-epoch", "ack"]
     assert alpha.gateway.roster.peers[beta.name] == known
-    assert summarise(alpha.receive(heartbeat(beta)))[0] == "peer beta"
+    assert summarise(alpha.receive(heartbeat(beta))) == ["ack"]
+    assert alpha.gateway.roster.peers[beta.name].seq > known.seq
 
 
 def test_epoch_accepted_under_a_fast_clock_does_not_block_later_heartbeats() -> None:
@@ -244,7 +245,7 @@ def test_stall_without_suspend_ends_the_session_and_keeps_the_timers() -> None:
 
 def test_leaving_host_is_offline_immediately_and_online_at_its_next_heartbeat() -> None:
     world, alpha, beta = pair()
-    assert summarise(beta.run(ev.Leaving())) == ["publish PRESENCE gateway"]
+    assert summarise(beta.run(ev.Leaving()))[-1] == "publish PRESENCE gateway"
     world.settle()
     assert alpha.gateway.roster.is_offline(beta.name, alpha.clock.now.wall)
     assert alpha.peers[beta.name].has_left

@@ -83,7 +83,7 @@ def test_new_agent_is_announced_within_a_second_without_a_roster_request() -> No
     world.settle()
     assert names(alpha) == ["human", "second", "worker"]
     assert alpha.gateway.roster.peers[beta.name].roster_rev == beta.gateway.roster.rev
-    assert "peer beta" in summarise(alpha.receive(heartbeat(beta)))
+    assert summarise(alpha.receive(heartbeat(beta))) == ["ack"]
     alpha.wait(4)
     assert [p for p in alpha.pop_publishes() if p.envelope.kind == "ROSTER_ASK"] == []
 

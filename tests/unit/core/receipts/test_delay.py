@@ -42,7 +42,7 @@ def test_a_prompt_reply_overtakes_the_receipt_which_still_reports_the_transport(
 
 def test_a_shutdown_sends_delayed_receipts():
     _, _, beta, _, _ = deliver()
-    assert summarise(beta.run(ev.Leaving()))[0] == "publish INJECTED alpha"
+    assert summarise(beta.run(ev.Leaving()))[-2:] == ["publish INJECTED alpha", "publish PRESENCE gateway"]
 
 
 @pytest.mark.parametrize("options", [{"wants_reply": False}, {"outcome": "unconfirmed"}])
