@@ -29,7 +29,7 @@ from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDeliv
 from fleettrio.daemon.runtime.executor import InboxRequest, LanePorts, SessionPorts
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.daemon.runtime.tasks.consume import MAX_BATCH as MAX_CONSUME_BATCH
-from fleettrio.daemon.runtime.tasks.consume import Consumer
+from fleettrio.daemon.runtime.tasks.consume import PAUSE_S, Consumer
 from fleettrio.daemon.runtime.tasks.inboxes import Inboxes
 from fleettrio.daemon.runtime.tasks.publish import publish_batch, report_confirms, report_unwritten
 from fleettrio.daemon.runtime.window import PublishWindow
@@ -49,6 +49,8 @@ BODY_LIMIT = 2**18
 HEARTBEAT_S, QUIET_HEARTBEAT_S = 5.0, 11.0
 """Heartbeat intervals. A quiet run uses the longest interval at which a host still appears online."""
 CONTROL_PREFETCH = 256
+PACED_EVERY = 3
+"""With every third seed, the roster consumer pauses after each batch, as it does in a large fleet."""
 LOCKED_FOR_S = 40.0
 CAPACITY = 16_384
 WINDOW_BYTES = 4_400
@@ -86,6 +88,8 @@ class _Session:
     lanes: list[_Lane]
     intake: _Channel = dataclasses.field(default_factory=lambda: trio.open_memory_channel[list[RawDelivery]](CAPACITY))
     control: _Channel = dataclasses.field(default_factory=lambda: trio.open_memory_channel[list[RawDelivery]](CAPACITY))
+    roster: _Channel = dataclasses.field(default_factory=lambda: trio.open_memory_channel[list[RawDelivery]](CAPACITY))
+    is_roster_paused: bool = False
     inboxes_at: float = 0.0
     """When the latest inbox request will be served. Requests are served in order."""
     is_receive_scheduled: bool = False
@@ -156,7 +160,7 @@ class Sessions:
             )
         )
         for queue in own[1:]:
-            await link.consume(queue.name, prefetch=CONTROL_PREFETCH, deliveries=session.control[0])
+            await link.consume(queue.name, prefetch=CONTROL_PREFETCH, deliveries=session.roster[0])
         await self._open(session, control.name, is_last_try=False)
 
     async def _open(self, session: _Session, control: str, *, is_last_try: bool) -> None:
@@ -255,8 +259,19 @@ class Sessions:
             return
         for lane in session.lanes:
             await report_confirms(lane.broker.results, self.realm, window=lane.window)
+        if not session.is_roster_paused:
+            await self._consume_roster(session)
         await self._consume(session, session.control[1], session.owners.get)
         await self._consume(session, session.intake[1], session.inboxes.owner_of)
+
+    async def _consume_roster(self, session: _Session) -> None:
+        if self.current is not session:
+            return
+        has_batch = session.roster[1].statistics().current_buffer_used > 0
+        session.is_roster_paused = has_batch and self.world.seed % PACED_EVERY == PACED_EVERY - 1
+        if session.is_roster_paused:
+            self.schedule(PAUSE_S, lambda: self._consume_roster(session))
+        await self._consume(session, session.roster[1], session.owners.get)
 
     async def _consume(
         self,

@@ -6,7 +6,7 @@ have arrived or the grace period ends. Losing any essential part raises `Session
 new session.
 
 A session has two lanes (`core.model.tiers`). The roster and control queues are consumed on the control lane; inboxes
-and dead letters on the data lane.
+and dead letters on the data lane. Nothing may rely on the order between two queues.
 """
 
 from __future__ import annotations
@@ -48,13 +48,14 @@ from fleettrio.daemon.runtime.close_cause import session_closed
 from fleettrio.daemon.runtime.distribution import Distributor
 from fleettrio.daemon.runtime.executor import Executor, LanePorts, SessionPorts
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
-from fleettrio.daemon.runtime.tasks.consume import Consumer
+from fleettrio.daemon.runtime.tasks.consume import Consumer, HeartbeatPacer
 from fleettrio.daemon.runtime.tasks.dead_letters import run_dead_letters
 from fleettrio.daemon.runtime.tasks.heartbeat import run_heartbeat
 from fleettrio.daemon.runtime.tasks.inboxes import Inboxes, InboxRequests, run_inboxes
 from fleettrio.daemon.runtime.tasks.lane_watch import run_lane_watch
 from fleettrio.daemon.runtime.tasks.publish import PublishQueue, report_confirms, run_confirms, run_publish
 from fleettrio.daemon.runtime.window import WINDOW_BYTES, PublishWindow
+from fleettrio.daemon.store.crash_guard import ROSTER_SLOT, InFlightSlot
 from fleettrio.errors import SessionLost, first_of
 from fleettrio.ids import HostId
 from fleettrio.wire.signing import Signer, Verifier
@@ -64,6 +65,8 @@ __all__ = ("Session", "run_session")
 INTAKE_CAPACITY = 16_384
 """At least twice the combined prefetch of all inboxes (`runtime.tasks.inboxes.SHARED_PREFETCH`), plus headroom."""
 CONTROL_PREFETCH = 256
+ROSTER_PREFETCH = 1_024
+"""More than twice the heartbeats that the largest possible fleet sends during one pause of the roster consumer."""
 PUBLISH_CAPACITY = 4_096
 
 log = get_logger("session")
@@ -135,8 +138,6 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
     host = realm.gateway.settings.me.host
     owners: dict[str, QueueOwner] = await _declare_own(lanes.control, host, session.is_coordinator)
     inboxes = Inboxes(host, realm.gateway.settings.me.gid)
-    intake_send, intake_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
-    control_send, control_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
     inbox_requests = InboxRequests()
     end_request = _EndRequest()
     blocked: set[BrokerSession] = set()
@@ -159,11 +160,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
             if isinstance(realm, Executor):
                 await outbound.start(run_heartbeat, realm, session.beat_s)
             async with trio.open_nursery() as intake:
-                for deliveries, owner_of, slot in (
-                    (intake_recv, inboxes.owner_of, realm.in_flight_slots[0]),
-                    (control_recv, owners.get, realm.in_flight_slots[1]),
-                ):
-                    await intake.start(_consumer(session, lanes, owner_of).run, deliveries, slot)
+                intake_send = await _start_consumer(intake, session, lanes, inboxes.owner_of, realm.in_flight_slots[0])
                 for requests in inbox_requests.requests:
                     await intake.start(
                         run_inboxes,
@@ -178,7 +175,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                 if realm.stall_detector is not None:
                     realm.stall_detector.renew()
                 realm.set_session(ports)
-                await _consume_own(session, lanes.control, list(owners), control_send)
+                await _consume_own(intake, session, lanes, owners)
                 await realm.handle(ev.SessionOpened(epoch, creation_time_in(lanes.control.cluster_name)))
                 await intake.start(run_dead_letters, lanes.data, realm, session.verifier, session.body_limit)
                 for task in (*session.tasks, *(session.distributor.tasks if session.distributor else ())):
@@ -199,9 +196,20 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
         await _report_closed(lanes, realm, closed)
 
 
-def _consumer(session: Session, lanes: Lanes, owner_of: Callable[[str], QueueOwner | None]) -> Consumer:
+async def _start_consumer(
+    nursery: trio.Nursery,
+    session: Session,
+    lanes: Lanes,
+    owner_of: Callable[[str], QueueOwner | None],
+    slot: InFlightSlot,
+    pacer: HeartbeatPacer | None = None,
+) -> trio.MemorySendChannel[list[RawDelivery]]:
+    """Start a consumer task, and return the channel that feeds it."""
     fetch_fleet_file = partial(session.distributor.fetch, lanes.control) if session.distributor else None
-    return Consumer(session.realm, owner_of, session.verifier, session.body_limit, fetch_fleet_file)
+    consumer = Consumer(session.realm, owner_of, session.verifier, session.body_limit, fetch_fleet_file)
+    send, receive = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
+    await nursery.start(consumer.run, receive, slot, pacer)
+    return send
 
 
 async def _report_closed(lanes: Lanes, realm: Realm, closed: ev.SessionClosed) -> None:
@@ -227,27 +235,29 @@ async def _declare_own(broker: BrokerSession, host_id: HostId, is_coordinator: b
     return {roster.name: RosterQueue(host_id), control.name: ControlQueue(host_id)}
 
 
-async def _consume_own(
-    session: Session, broker: BrokerSession, queues: list[str], deliveries: trio.MemorySendChannel[list[RawDelivery]]
-) -> None:
+async def _consume_own(nursery: trio.Nursery, session: Session, lanes: Lanes, owners: dict[str, QueueOwner]) -> None:
     """Apply waiting fleet files, then start consuming the roster queue and the control queue.
 
     If another connection holds the control queue, keep trying for two heartbeats before raising `ConsumerLocked`. In
     that time a dead connection's lock may expire, or this host and a clone with the same key detect each other and both
     disconnect (`core.fleet.epochs`).
     """
+    broker, realm = lanes.control, session.realm
     if session.distributor:
         await session.distributor.open(broker)
-    *roster, control = queues
+    *roster, control = owners
     for queue in roster:
-        await broker.consume(queue, prefetch=CONTROL_PREFETCH, deliveries=deliveries)
+        slot = realm.store.crash_guard.slots[ROSTER_SLOT]
+        deliveries = await _start_consumer(nursery, session, lanes, owners.get, slot, HeartbeatPacer())
+        await broker.consume(queue, prefetch=ROSTER_PREFETCH, deliveries=deliveries)
+    deliveries = await _start_consumer(nursery, session, lanes, owners.get, realm.in_flight_slots[1])
     for is_last in (False, False, True):
         try:
             await broker.consume(control, prefetch=CONTROL_PREFETCH, deliveries=deliveries)
         except ConsumerLocked:
             if is_last:
                 raise
-            await session.realm.handle(ev.ControlLocked())
+            await realm.handle(ev.ControlLocked())
             await trio.sleep(session.beat_s)
             if session.distributor:
                 await session.distributor.fetch(broker)

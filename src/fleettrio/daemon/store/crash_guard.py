@@ -28,10 +28,14 @@ from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import WallMs
 
-__all__ = ("SLOTS", "CrashGuard", "InFlightSlot", "header_digest", "open_crash_guard")
+__all__ = ("BRIDGE_SLOT", "ROSTER_SLOT", "SLOTS", "CrashGuard", "InFlightSlot", "header_digest", "open_crash_guard")
 
-SLOTS = 5
-"""One slot per consumer: messages and control, for both the fleet and the coordinator, and then the bridge."""
+SLOTS = 6
+"""One slot per consumer: messages and control, for both the fleet and the coordinator, then the bridge and the roster.
+
+New slots go at the end. An earlier release ignores them, and those that its shorter file lacks are read as empty.
+"""
+BRIDGE_SLOT, ROSTER_SLOT = 4, 5
 MAX_IN_FLIGHT = 256
 CRASH_WINDOW_MS = 60_000
 MAX_SUSPECTS = 256

@@ -5,9 +5,10 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
+import pytest
 import trio
 
-from fleettrio.daemon.store.crash_guard import CrashGuard, header_digest, open_crash_guard
+from fleettrio.daemon.store.crash_guard import ROSTER_SLOT, CrashGuard, header_digest, open_crash_guard
 from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 
@@ -51,6 +52,19 @@ def test_completed_delivery_is_not_suspected(tmp_path: Path) -> None:
         guard.slots[1].done()
         raise Crash
     assert not run_cleanly(store).has_suspects
+
+
+@pytest.mark.parametrize("slots", [4, 5])
+def test_shorter_file_of_an_earlier_release_is_read_and_extended(tmp_path: Path, slots: int) -> None:
+    store, file, slot_bytes = tmp_path / "db", tmp_path / "db.in-hand", 2 + 256 * 16
+    run_cleanly(store)
+    file.write_bytes(b"R" + bytes((slots - 1) * slot_bytes) + (b"\0\1" + POISON).ljust(slot_bytes, b"\0"))
+    with contextlib.suppress(Crash), open_crash_guard(store, WallMs(0), 3) as guard:
+        guard.slots[ROSTER_SLOT].begin([OTHER])
+        raise Crash
+    assert file.read_bytes().startswith(b"R" + bytes(slots * slot_bytes)), "that release finds its slots empty"
+    guard = run_cleanly(store)
+    assert [guard.crash_count(digest) for digest in (POISON, OTHER)] == [1, 1]
 
 
 def test_cleared_delivery_is_no_longer_suspected(tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ from fleettrio.daemon.broker.port import RawDelivery, RawHeaders
 from fleettrio.daemon.runtime.bridge.mailbox import Entry, Mailbox
 from fleettrio.daemon.runtime.executor import COMMIT_LIMIT_S, Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer, log_refusal
+from fleettrio.daemon.store.crash_guard import BRIDGE_SLOT
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Tag
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import is_gid
@@ -77,7 +78,7 @@ class Receiver:
                 self._queues[queue] = owner
                 headers = RawHeaders(fleet=parcel.fleet, sig=parcel.sig, proof=parcel.proof or None)
                 deliveries.append(RawDelivery(tag, queue, "", "", False, headers, parcel.body))
-        await self._consumer.consume(deliveries, self._executor.store.crash_guard.slots[-1])
+        await self._consumer.consume(deliveries, self._executor.store.crash_guard.slots[BRIDGE_SLOT])
         with trio.move_on_after(COMMIT_LIMIT_S):  # some deliveries are settled only after a store read
             await self._executor.wait_until(lambda: not self._unsettled or bool(self._gateway.store_error))
         await trio.to_thread.run_sync(self._mailbox.archive, [entry for entry in batch if not entry.owners])

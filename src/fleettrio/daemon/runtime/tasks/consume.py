@@ -4,6 +4,8 @@ A batch holds whatever has arrived, up to 256 deliveries; the consumer never wai
 store query, one verification call and one transaction. If the store cannot be read, the session ends and the broker
 redelivers the batch. After a process stall, the batch is likewise left to the queue's next consumer.
 
+The roster queue has its own consumer, which pauses between batches while heartbeats are frequent (`HeartbeatPacer`).
+
 Deliveries are marked as in flight while they are handled. One that was in flight during two crashes is dead-lettered
 instead of being handled again (see `store.crash_guard`).
 """
@@ -31,7 +33,7 @@ from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope
 from fleettrio.wire.kinds import FILE_KINDS
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Verifier, parse_delivery, parse_many
 
-__all__ = ("CRASH_SUSPECT", "MAX_BATCH", "Consumer", "log_refusal")
+__all__ = ("CRASH_SUSPECT", "MAX_BATCH", "PAUSE_S", "Consumer", "HeartbeatPacer", "log_refusal")
 
 CRASH_SUSPECT = "crash-suspect"
 _CRASH_DETAIL = "the daemon crashed twice while handling this message, so it was dead-lettered unread"
@@ -40,6 +42,10 @@ _CRASH_DETAIL = "the daemon crashed twice while handling this message, so it was
 IsKnown = Callable[[RawDelivery, QueueOwner, Parsed], Awaitable[bool]]
 
 MAX_BATCH = crash_guard.MAX_IN_FLIGHT
+PAUSE_S = 0.25
+UNPACED_RATE = 16.0
+"""The heartbeats per second that are handled as they arrive. This is the rate of 80 hosts."""
+_BURST_S = 1.0
 
 _ParsedDelivery = tuple[RawDelivery, QueueOwner, Parsed]
 
@@ -110,6 +116,20 @@ def _msg_id(refusal: Refusal) -> str:
     return refusal.envelope.msg_id if refusal.envelope else ""
 
 
+class HeartbeatPacer:
+    """Lets frequent heartbeats collect into batches, in which each takes a fraction of the CPU time."""
+
+    def __init__(self) -> None:
+        self._drained_at = 0.0
+        """When the heartbeats so far would all have been handled at `UNPACED_RATE`."""
+
+    def pause_after(self, batch: list[RawDelivery], now: float) -> float:
+        """Return the seconds to wait after a batch. A small fleet and a backlog cause no wait."""
+        heartbeats = sum([raw.routing_key.endswith("._gateway") for raw in batch])
+        self._drained_at = min(max(self._drained_at, now) + heartbeats / UNPACED_RATE, now + 2 * _BURST_S)
+        return PAUSE_S if self._drained_at > now + _BURST_S and len(batch) < MAX_BATCH else 0.0
+
+
 class Consumer:
     """Handles deliveries from the queues that `owner_of` recognises, for one session of `realm`."""
 
@@ -132,6 +152,7 @@ class Consumer:
         self,
         deliveries: trio.MemoryReceiveChannel[list[RawDelivery]],
         slot: InFlightSlot,
+        pacer: HeartbeatPacer | None = None,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
@@ -145,6 +166,8 @@ class Consumer:
                 except trio.WouldBlock:
                     break
             await self.consume(waiting, slot)
+            if pacer and (pause_s := pacer.pause_after(waiting, trio.current_time())):
+                await trio.sleep(pause_s)
 
     async def consume(self, deliveries: list[RawDelivery], slot: InFlightSlot) -> None:
         """Handle any number of deliveries, marking each batch as in flight in `slot`."""
