@@ -3,28 +3,13 @@
 Each fixture is a directory. A host runs that code when it is the host's PYTHONPATH.
 """
 
-import os
 import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
+from fleettrio.bench.releases import BUILD_FILES, RELEASES, install
 from tests.architecture.sources import ROOT
-from tests.compat.releases import BUILD_FILES, RELEASES, unpack
-
-
-def install(source: Path) -> Path:
-    """Build and install a wheel without the extension. Returns the directory to put on PYTHONPATH."""
-    target = source / "installed"
-    options = ["--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--target", target]
-    env = {**os.environ, "FLEETTRIO_EXTENSIONS": "no"}
-    subprocess.run([sys.executable, "-m", "pip", "install", *options, source], env=env, check=True)
-    locate = [sys.executable, "-P", "-c", "import fleettrio; print(fleettrio.__file__)"]
-    imported = subprocess.check_output(locate, env={**env, "PYTHONPATH": str(target)}, text=True)
-    assert Path(imported).is_relative_to(target), "the editable installation shadows this one"
-    return target
+from tests.compat.releases import unpack
 
 
 @pytest.fixture(scope="session")

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from fleettrio._accel import decode_header, leaf_of
+from fleettrio.bench.releases import RELEASES
 from fleettrio.client.connection import CallFailed
 from fleettrio.core.model.topology import CONTROL, DLX, MSG, InboxQueue, inbox_queue
 from fleettrio.daemon.store.schema import backup_path
@@ -22,7 +23,7 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.bodies import Failed
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.sealing import Sealer
-from tests.compat.releases import RELEASES, restart_with
+from tests.compat.releases import restart_with
 from tests.support.e2e.broker_admin import replace_queue
 from tests.support.e2e.calls import (
     attach,

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.bench.releases import RELEASES
 from fleettrio.testing.hosts import clean_environment
 from tests.architecture.sources import ROOT
 from tests.compat.public_interface import STABLE
-from tests.compat.releases import RELEASES, unpack
+from tests.compat.releases import unpack
 
 FIRST_KINDS = {"command", "config", "exit", "json", "module", "python", "request", "result", "script", "tool"}
 KINDS = {"0.1": FIRST_KINDS, "0.2": FIRST_KINDS | {"http", "metric"}}
