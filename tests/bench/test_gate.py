@@ -133,9 +133,29 @@ def test_message_counts_repeat_and_show_planted_rows(folder):
     assert hop["publishes"] > 1, "receipts are included"
     assert min(hop["written"], hop["published"]) > 1024
     assert first["round-trip"]["commits"] >= 4
+    assert min(hop["seals"], hop["opens"], first["round-trip"]["seals"] / 2) >= 1, "the messages are encrypted"
+    assert first["heartbeat"]["publishes"] == pytest.approx(1, abs=0.02)
+    assert first["heartbeat"]["commits"] < 0.3
     env = patched(folder, PLANTS["store"].code(folder, hop))
     planted = count_messages(folder, ["hop"], env, under_valgrind=False)["hop"]
     assert planted["rows"] / hop["rows"] == pytest.approx(1.3, abs=0.05)
+
+
+KEY_PER_MESSAGE = "from fleettrio.wire import sealing; sealing.KEY_LIFETIME_S = 0"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("table", "name", "code"),
+    [
+        *((plant.table, plant.name, plant.code(None, {})) for plant in (PLANTS["heartbeat"], PLANTS["seal"])),
+        ("hop", "keys", KEY_PER_MESSAGE),
+    ],
+    ids=["heartbeat", "seal", "key per message"],
+)
+def test_stored_heartbeats_and_extra_sealing_exceed_their_bounds(folder, table, name, code):
+    counts = count_messages(folder, [table], patched(folder, code), under_valgrind=False)
+    assert f"{table}: {name}" in [bound.name for bound in compare(read_gates(BOUNDS), counts) if not bound.is_met]
 
 
 def test_a_daemon_that_exits_fails_the_count(folder):

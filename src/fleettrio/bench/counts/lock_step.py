@@ -178,7 +178,7 @@ class LockStep:
 
 @contextlib.contextmanager
 def open_lock_step(folder: pathlib.Path, env: Mapping[str, str], *, under_valgrind: bool) -> Iterator[LockStep]:
-    """Start the hosts with `env` added. Valgrind counts instructions and fsyncs in place of SQL and writes."""
+    """Start the hosts with `env` added. Valgrind counts instructions and fsyncs in place of the other counts."""
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="", dir=folder)))
         counter = Cachegrind(folder) if under_valgrind else None

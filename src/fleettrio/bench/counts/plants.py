@@ -1,6 +1,6 @@
 """Regressions that show that the gate can fail. Each is code for `patches.patched`.
 
-All but `fast` are sized from the counts of the unchanged code, so they stay at 30 % as that code changes.
+Those that only waste instructions or rows are sized from the counts of the unchanged code, so they stay at 30 %.
 """
 
 from __future__ import annotations
@@ -19,6 +19,18 @@ from fleettrio import _accel
 once = _accel.encode_header
 if _accel.IMPLEMENTATION == "compiled":
     _accel.encode_header = lambda fields: once(fields) and once(fields)
+"""
+
+_SEALED_TWICE = """\
+from fleettrio.wire.sealing import Sealer
+once = Sealer.seal
+Sealer.seal = lambda *arguments, **options: once(*arguments, **options) and once(*arguments, **options)
+"""
+
+_EVERY_HEARTBEAT_STORED = """\
+from fleettrio.core.fleet import peer_records
+assert peer_records._is_routine
+peer_records._is_routine = lambda before, peer: False
 """
 
 _WASTE = "sum(range({}))"
@@ -80,8 +92,10 @@ def _extra_rows(_: pathlib.Path, usual: Mapping[str, float]) -> str:
 
 PLANTS = {
     "fast": Plant("micro", "encode", lambda *_: _ENCODED_TWICE),
+    "heartbeat": Plant("heartbeat", "commits", lambda *_: _EVERY_HEARTBEAT_STORED),
     "hop": Plant("hop", "instructions", _slow_sends),
     "round-trip": Plant("round-trip", "instructions", _slow_sends),
+    "seal": Plant("hop", "seals", lambda *_: _SEALED_TWICE),
     "start-up": Plant("start-up", "send", lambda folder, usual: _waste(folder, usual["send"])),
     "store": Plant("hop", "rows", _extra_rows),
 }

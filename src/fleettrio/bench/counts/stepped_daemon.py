@@ -133,11 +133,31 @@ class _StoreProbe:
         return {"statements": self._verbs.total(), "rows": rows, "commits": self._verbs["COMMIT"], "written": written}
 
 
+def _count_sealing() -> dict[str, int]:
+    """Count encryptions, decryptions and new content keys, which are too few instructions for a bound to notice."""
+    from fleettrio.wire import sealing
+
+    counts: dict[str, int] = {}
+
+    def count(name: str, attribute: str) -> None:
+        function, counts[name] = getattr(sealing, attribute), 0
+
+        def counted(*args: object) -> object:
+            counts[name] += 1
+            return function(*args)
+
+        setattr(sealing, attribute, counted)
+
+    for name, attribute in (("seals", "_encrypt"), ("opens", "_decrypt"), ("keys", "_new_content_key")):
+        count(name, attribute)
+    return counts
+
+
 class _Poller:
     """A `select.epoll` that ends the step where it would have blocked."""
 
-    def __init__(self, epoll: Callable[[], select.epoll], control: socket.socket, store: _StoreProbe) -> None:
-        self._epoll, self._control, self._store = epoll(), control, store
+    def __init__(self, epoll: Callable[[], select.epoll], control: socket.socket, probe: Callable[[], object]) -> None:
+        self._epoll, self._control, self._probe = epoll(), control, probe
         for name in ("register", "modify", "unregister", "close", "fileno"):
             setattr(self, name, getattr(self._epoll, name))
 
@@ -155,7 +175,7 @@ class _Poller:
     def _wait_for_step(self) -> None:
         self._control.send(IDLE)
         while (command := self._control.recv(64)) in (SNAPSHOT, PROBE):
-            self._control.send(json.dumps(snapshot() if command == SNAPSHOT else self._store.read()).encode())
+            self._control.send(json.dumps(snapshot() if command == SNAPSHOT else self._probe()).encode())
         if not command:
             os._exit(0)
         _set_time(int(command))
@@ -182,7 +202,8 @@ def main(control: str, broker: str, began: str, mode: str) -> int:
     _replace(random, "_urandom", random.randbytes)
     _replace(queue, "SimpleQueue", _Queue)
     _replace(sys.modules["trio._threads"], "start_thread_soon", lambda run, deliver, _: deliver(outcome.capture(run)))
-    _replace(select, "epoll", functools.partial(_Poller, select.epoll, socket.socket(fileno=int(control)), store))
+    sealing, commands = _count_sealing() if mode == "trace" else {}, socket.socket(fileno=int(control))
+    _replace(select, "epoll", functools.partial(_Poller, select.epoll, commands, lambda: store.read() | sealing))
     _replace(sqlite3, "connect", store.connect)
     _replace(os, "write", store.write)
     _replace(

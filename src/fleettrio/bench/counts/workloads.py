@@ -1,4 +1,4 @@
-"""Count what both daemons spend on a hop, a round trip and a same-host message, with 1 KiB bodies.
+"""Count what both daemons spend on a hop, a round trip and a same-host message of 1 KiB, and on a heartbeat.
 
 Each count includes the work that follows delivery: acknowledgements, receipts, deferred commits and the checkpoint.
 """
@@ -21,6 +21,7 @@ _BATCH = 64
 _PULL = Pull(limit=200, wait_s=50)
 _BEAT_MS = 5_000
 """A jump of this size restarts the interval between presence heartbeats, so that none falls within a workload."""
+_LONGEST_BEAT_MS = 5_501
 _DRAIN_MS = (10, 20, 40, 80, 150, 300, 300)
 """The clock's steps after a workload, during which deferred work must finish."""
 
@@ -76,28 +77,47 @@ class _Agents:
         self.operator.call("confirm", Confirm(waited["cursor"]))
         return [sent["msg_id"]]
 
+    def heartbeat(self) -> list[str]:
+        """Let each host send one heartbeat, and return the senders."""
+        self.hosts.sleep(_LONGEST_BEAT_MS)
+        return ["alpha", "beta"]
+
+    def check_receipt(self, sent: list[str]) -> None:
+        shown = self.operator.call("show", Show(id=sent[-1]))["messages"]
+        last = next(view for view in shown if view["msg_id"] == sent[-1])
+        if last["state"] not in ("drained", "answered"):
+            raise CountingFailed(f"the last message is still {last['state']}, so its receipt was not counted")
+
+    def check_online(self, _: list[str]) -> None:
+        for caller in (self.near, self.far):
+            if any(host["status"] != "up" for host in caller.call("status", Empty())["fleet"]["hosts"]):
+                raise CountingFailed("a host is not online, so its heartbeats were not counted")
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Workload:
     run: Callable[[_Agents], list[str]]
-    """Perform one round and return the ids of the messages that the operator sent."""
+    """Perform one round and return one name for each item that it counts, such as the id of a message."""
     warm_up: int
     rounds: int
     pause_ms: int
     """The time between rounds. It is about what a round takes at full speed."""
+    check: Callable[[_Agents, list[str]], None] = _Agents.check_receipt
+    """Raise `CountingFailed` if the work on these items did not finish."""
 
 
 WORKLOADS = {
     "hop": _Workload(_Agents.hop, 2, 8, 15),
     "round-trip": _Workload(_Agents.round_trip, 10, 24, 8),
     "local": _Workload(_Agents.local, 2, 8, 10),
+    "heartbeat": _Workload(_Agents.heartbeat, 2, 60, 0, _Agents.check_online),
 }
 
 
 def count_messages(
     folder: pathlib.Path, names: Iterable[str], env: Mapping[str, str], *, under_valgrind: bool
 ) -> dict[str, dict[str, float]]:
-    """Return each workload's counts per message or round trip. Raises `CountingFailed`."""
+    """Return each workload's counts per message, round trip or heartbeat. Raises `CountingFailed`."""
     with open_lock_step(folder, env, under_valgrind=under_valgrind) as hosts:
         agents = _Agents(hosts)
         return {name: _count(agents, WORKLOADS[name]) for name in names}
@@ -109,10 +129,7 @@ def _count(agents: _Agents, workload: _Workload) -> dict[str, float]:
     before = agents.hosts.totals()
     sent = _repeat(agents, workload, workload.rounds)
     after = agents.hosts.totals()
-    shown = agents.operator.call("show", Show(id=sent[-1]))["messages"]
-    last = next(view for view in shown if view["msg_id"] == sent[-1])
-    if last["state"] not in ("drained", "answered"):
-        raise CountingFailed(f"the last message is still {last['state']}, so its receipt was not counted")
+    workload.check(agents, sent)
     return {name: (after[name] - before[name]) / len(sent) for name in after}
 
 
