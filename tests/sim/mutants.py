@@ -383,18 +383,18 @@ def _hold_after_failure(on_steered: Any) -> Any:
 
 
 MUTANTS = (
-    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=86),
-    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=13),
+    Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=60),
+    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=22),
     Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),), seed=18),
     Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows)), seed=1),
-    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),), seed=5),
-    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),), seed=11),
+    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),), seed=2),
+    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),), seed=10),
     Mutant("recipient taken from the routing key", ((InboxQueue, "takes", _accept_any_recipient),)),
     Mutant("receipt accepted from any host", ((incoming, "receipt_source", _accept_any_source),), seed=5),
     Mutant(
         "receipt not resent",
         ((ReceiptQueue, "session_opened", _send_nothing), (ReceiptQueue, "retry", _send_nothing)),
-        seed=76,
+        seed=30,
     ),
     Mutant(
         "coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),), seed=2
@@ -405,7 +405,7 @@ MUTANTS = (
             (CoordinatorReceiptQueue, "session_opened", _send_nothing),
             (CoordinatorReceiptQueue, "retry", _send_nothing),
         ),
-        seed=439,
+        seed=84,
     ),
     Mutant(
         "lower epoch accepted",
@@ -431,39 +431,38 @@ MUTANTS = (
         "failed retry fails the message",
         ((outbox, "may_have_copy", _ignore_earlier_copies),),
         _with_faults("link-loss", "slow-data-lane", "delay"),
-        seed=8,
+        seed=2,
     ),
     Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),), seed=2),
-    Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=26),
+    Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),), seed=36),
     Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),), seed=3),
-    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), seed=2),
+    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),), seed=7),
     Mutant(
         "higher revision replaces the fleet file",
         ((fleetfile, "supersedes", _highest_revision_wins), (distribution, "supersedes", _ignore_equal_revision)),
         run_membership,
-        seed=2,
     ),
     Mutant("sent to a revoked host", ((Links, "barrier", _never_revoked),), run_membership, seed=1),
     Mutant(
         "task in doubt handed out again", ((pool, "_never_arrived", _reclaim_when_in_doubt),), run_pool_seed, seed=2
     ),
-    Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed, seed=4),
+    Mutant("queued message forgotten at start-up", ((Backlog, "start", _restore_nothing),), run_pool_seed, seed=14),
     Mutant("published as plaintext", ((Encryption, "readers", _returning(None)),)),
     Mutant("downgraded by a message without opens", ((Encryption, "on_accepted", _believe_latest_message),), seed=13),
     Mutant("inner header not compared", ((sealing.Opener, "open", _compare_no_fields),), seed=5),
-    Mutant("inner leaf not checked", ((sealing, "leaf_of", _match_any_leaf),), seed=5),
+    Mutant("inner leaf not checked", ((sealing, "leaf_of", _match_any_leaf),), seed=42),
     Mutant("deduplicated by the wire leaf", ((Verifier, "judge", _compare_wire_leaves),), seed=6),
     Mutant("receipt with the wire leaf ignored", ((SentRow, "has_leaf", _only_inner_leaf),), run_missing_key),
     Mutant("no blind", ((Sender, "envelope", _without_blind),)),
     Mutant("constant blind", ((sealing.sodium, "randombytes", _constant_secrets(16)),)),
-    Mutant("wrapped for a revoked host", ((Encryption, "_select_keys", _trust_every_key),), run_membership, seed=1),
+    Mutant("wrapped for a revoked host", ((Encryption, "_select_keys", _trust_every_key),), run_membership),
     Mutant(
         "content key kept after a revocation", ((sealing.sodium, "randombytes", _constant_secrets(32)),), run_membership
     ),
     Mutant("files: delivered before they are complete", ((FileReceiver, "has_files", _returning(True)),), run_files),
-    Mutant("files: hash not checked", ((blobs, "matches_hash", _returning(True)),), run_files, seed=14),
+    Mutant("files: hash not checked", ((blobs, "matches_hash", _returning(True)),), run_files, seed=8),
     Mutant("files: lost request not repeated", ((FileReceiver, "_on_stalled", _returning([])),), run_files),
-    Mutant("files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files, seed=11),
+    Mutant("files: later messages overtake", ((FileReceiver, "check", _allow_overtaking),), run_files, seed=2),
     Mutant(
         "files: write error reported as corruption", ((blobs.Blobs, "write", _blame_the_sender),), run_files, seed=5
     ),
@@ -481,11 +480,16 @@ MUTANTS = (
     ),
     Mutant("steering: grants not checked", ((Fleet, "may_steer", _returning(True)),), run_steering),
     Mutant("steering: delivery during an interrupt", ((Steering, "check", _returning(None)),), run_steering, seed=6),
-    Mutant("steering: held after a failed interrupt", ((Steering, "_on_steered", _hold_after_failure),), run_steering),
+    Mutant(
+        "steering: held after a failed interrupt",
+        ((Steering, "_on_steered", _hold_after_failure),),
+        run_steering,
+        seed=1,
+    ),
     Mutant(
         "steering: interrupted task left open", ((ReplyTracker, "interrupted", _returning([])),), run_steering, seed=1
     ),
-    Mutant("steering: request never times out", ((Steering, "_on_timeout", _returning([])),), run_steering, seed=1),
+    Mutant("steering: request never times out", ((Steering, "_on_timeout", _returning([])),), run_steering),
     Mutant("steering: output published as plaintext", ((Encryption, "readers", _plaintext("STEERED")),), run_steering),
 )
 
