@@ -454,8 +454,8 @@ MUTANTS = (
     Mutant("deduplicated by the wire leaf", ((Verifier, "judge", _compare_wire_leaves),), seed=6),
     Mutant("receipt with the wire leaf ignored", ((SentRow, "has_leaf", _only_inner_leaf),), run_missing_key),
     Mutant("no blind", ((Sender, "envelope", _without_blind),)),
-    Mutant("constant blind", ((sealing.sodium, "randombytes", _constant_secrets(16)),)),
     Mutant("wrapped for a revoked host", ((Encryption, "_select_keys", _trust_every_key),), run_membership),
+    Mutant("constant blind", ((sealing, "random_bytes", _constant_secrets(16)),)),
     Mutant(
         "content key kept after a revocation", ((sealing.sodium, "randombytes", _constant_secrets(32)),), run_membership
     ),

@@ -123,12 +123,11 @@ class Gateway:
         ]
         actions += [*self.components.receipts.flush(now), *self.coordination.receipts.flush(now)]
         records, effects = split_actions(actions)
-        notifications = [
-            *self.components.failures.observe(records, effects),
-            *self.components.alerts.observe(records, effects, now),
-        ]
-        self.components.interrupt_warnings.observe(records, effects, now)
-        notifications += self.components.nudges.observe(records, now)
+        notifications = self.components.failures.observe(records, effects)
+        if records:
+            notifications += self.components.alerts.observe(records, effects, now)
+            self.components.interrupt_warnings.observe(records, effects, now)
+            notifications += self.components.nudges.observe(records, now)
         notifications += self.files.observe(records, now)
         if not notifications:
             return [*records, *effects]

@@ -23,6 +23,7 @@ from nacl._sodium import ffi, lib  # type: ignore[import-not-found]
 from nacl.exceptions import CryptoError
 
 from fleettrio._accel import leaf_of
+from fleettrio._util.entropy import random_bytes
 from fleettrio.errors import Undecryptable, WireError
 from fleettrio.wire.envelope import Envelope, decode_envelope, encode_envelope
 from fleettrio.wire.kinds import MESSAGE_KINDS, NEVER_PLAIN, Kind
@@ -75,7 +76,7 @@ _BYTES, _NULL, _allocate, _view = ffi.typeof("unsigned char[]"), ffi.NULL, ffi.n
 
 
 def new_blind() -> bytes:
-    return sodium.randombytes(16)
+    return random_bytes(16)
 
 
 def is_reader(sealed: bytes, public_key: bytes) -> bool:
@@ -105,6 +106,7 @@ class Sealer:
         key, entries = self._keys.get(readers) or self._keys.setdefault(readers, _new_content_key(readers))
         depth, claim = (0, UNOBTAINABLE_CLAIM) if envelope.kind in MESSAGE_KINDS else (None, None)
         outer = Envelope(*_VISIBLE(envelope), depth=depth, claim=claim, opens=OPENS, sealed=leaf)  # type: ignore[misc]
+        # Not `random_bytes`: two copies of a suspended virtual machine would use the same nonces with the same key.
         outer_header, nonce = encode_envelope(outer), sodium.randombytes(_NONCE_BYTES)
         padding = bytes(-(_LENGTHS.size + len(header) + len(body)) % _BLOCK_BYTES)
         plain = b"".join((_LENGTHS.pack(len(header), len(body)), header, body, padding))

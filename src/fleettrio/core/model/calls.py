@@ -256,6 +256,8 @@ class CallRegistry:
 
     def settle(self) -> list[Action]:
         """Resolve the sends in this batch that have nothing to wait for."""
+        if not self._new:
+            return []
         new, self._new = self._new, []
         completed = [send for send in new if send.is_complete and send.call in self._sends]
         for send in completed:

@@ -106,9 +106,9 @@ class Nudges:
             if type(action) is StoreMessage or type(action) is RecordInbox:
                 row = action.row
                 touched[row.gid] = touched.get(row.gid, False) or row.state is InboxState.OFFERED
-            elif isinstance(action, RecordEntity):
+            elif type(action) is RecordEntity:
                 touched.setdefault(action.entity.gid, False)
-            elif isinstance(action, DropEntity):
+            elif type(action) is DropEntity:
                 touched.setdefault(action.gid, False)
         return [found for gid, fetched in touched.items() for found in self._review(gid, now, fetched=fetched)]
 

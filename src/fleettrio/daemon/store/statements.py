@@ -68,7 +68,7 @@ M = TypeVar("M", bound=InboxRow | SentRow)
 _MIN_SET = 6
 """Number of rows from which one UPDATE with a list of ids is cheaper than one for each."""
 
-_BUS = "INSERT OR REPLACE INTO bus(msg_id, gid, header, sig, proof, body) VALUES (?, ?, ?, ?, ?, ?)"
+_BUS = "INSERT OR REPLACE INTO bus(msg_id, gid, header, sig, proof, body) {}"
 _SENT_TEXT = "INSERT OR IGNORE INTO bus(msg_id, gid, header, sig, proof, body) {}"
 _DROP_BODY = "DELETE FROM bus WHERE msg_id = ? AND gid = ?"
 _KEY = "INSERT INTO idempotency(key, sender, msg_ids, at) VALUES (?, ?, ?, ?) ON CONFLICT(key, sender) DO NOTHING"
@@ -284,7 +284,11 @@ def _append_steps(steps: str, more: str) -> str:
 def _run_in_order(connection: sqlite3.Connection, statements: Sequence[tuple[str, _Values]]) -> None:
     """Run `statements` in order, batching consecutive ones that have the same SQL."""
     for sql, batch in groupby(statements, key=itemgetter(0)):
-        connection.executemany(sql, [values for _, values in batch])
+        rows = [values for _, values in batch]
+        if sql is _BUS:
+            insert_many(connection, sql, rows)
+        else:
+            connection.executemany(sql, rows)
 
 
 def _inbox_steps(row: InboxRow, before: InboxRow | None, at: WallMs) -> str:

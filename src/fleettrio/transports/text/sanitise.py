@@ -103,8 +103,9 @@ _CONTROL_WORDS = {
 
 def clean(data: bytes | str) -> str:
     """Return `data` as text that is safe to display. This is idempotent and takes linear time."""
-    if isinstance(data, bytes) and not data.translate(None, _PLAIN):
-        return data.decode("ascii").rstrip("\n")
+    raw = data.encode() if isinstance(data, str) and data.isascii() else data
+    if isinstance(raw, bytes) and not raw.translate(None, _PLAIN):
+        return raw.decode("ascii").rstrip("\n")
     return _sanitise(data)[0]
 
 
@@ -131,8 +132,8 @@ def _sanitise(data: bytes | str) -> tuple[str, list[str]]:
     unix = decoded.replace("\r\n", "\n").replace("\r", "\n")
     visible = _without_removed(unix)
     if not visible.isascii():
-        visible = _joiner_run.sub(r"\1", visible)
-    inert = _instruction_mark.sub(rf"\1{MARK}", _tag.sub(_neutralise_tag, visible))
+        visible = _joiner_run.sub(lambda found: found[1], visible)
+    inert = _instruction_mark.sub(lambda found: found[1] + MARK, _tag.sub(_neutralise_tag, visible))
     text = inert.rstrip("\n")
     applied = {
         "invalid UTF-8 replaced": data != (decoded.encode() if isinstance(data, bytes) else decoded),
@@ -174,7 +175,7 @@ def clean_unframed(data: bytes | str) -> str:
 
     Use this where body lines are shown without the `BODY_MARK` prefix.
     """
-    text = _own_notice.sub(rf"\1{MARK}\2", clean(data))
+    text = _own_notice.sub(lambda found: found[1] + MARK + found[2], clean(data))
     return _bracket.sub(lambda found: found[0] + MARK * _begins_frame(text[found.end() : found.end() + 64]), text)
 
 

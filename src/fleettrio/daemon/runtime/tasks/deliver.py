@@ -93,6 +93,7 @@ class _Worker:
     def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
         self._gid = gid
         self.transport = transport
+        self.managed = transport if isinstance(transport, ManagedTransport) else None  # the check is slow
         self._executor = executor
         self._states = executor.agent_states
         self._send, self.work = trio.open_memory_channel[DeliveryAction](4)
@@ -120,11 +121,11 @@ class _Worker:
 
     def check_ready_nowait(self) -> bool:
         """Reserve the agent if this worker is idle and the transport can confirm readiness without blocking."""
-        if not self._is_idle or not isinstance(self.transport, ManagedTransport):
+        if not self._is_idle or not self.managed:
             return False
         if self._states.has_session_file(self._gid) or self._states.not_ready(self._gid, "idle"):
             return False
-        if found := self.transport.glance():
+        if found := self.managed.glance():
             self.reserved = found
         return found is not None
 
@@ -137,7 +138,6 @@ async def _deliver(
 ) -> None:
     await _report_state(entity.gid, transport, executor)
     await announce_worktree(entity.gid, executor)
-    managed = transport if isinstance(transport, ManagedTransport) else None
     while True:
         current = executor.gateway.roster.entities.get(entity.gid, entity)
         idle_s = transport.poll_interval_s if isinstance(transport, ClientTransport | AcpTransport) else IDLE_POLL_S
@@ -151,9 +151,9 @@ async def _deliver(
         elif worker.reserved is None:  # the reservation was made by an earlier task for this agent
             await executor.handle(not_delivered(request, _ENDED))
         else:
-            if managed:  # Report finished turns first, so that their output does not answer this message.
+            if worker.managed:  # Report finished turns first, so that their output does not answer this message.
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
-                    await _report_turns(entity.gid, managed, executor)
+                    await _report_turns(entity.gid, worker.managed, executor)
             if await write(request.row, worker.reserved, transport, executor) is DeliveryOutcome.UNCONFIRMED:
                 await _report_state(entity.gid, transport, executor)  # it may be working all the same
 
