@@ -49,9 +49,9 @@ class Consumer:
 
     It outlives the AMQP consumer, because deliveries can still be settled on the channel after a cancel.
 
-    Acks are deferred to the end of the event loop iteration. Those below the lowest unacknowledged tag become one frame
-    with `multiple` set. Rejects are written first, so that this frame cannot acknowledge them. Settling a delivery
-    twice is not filtered out; the broker reports the error.
+    Unless a delivery came alone, its ack is deferred to the end of the event loop iteration. Acks below the lowest
+    unacknowledged tag become one frame with `multiple` set. Rejects are written first, so that this frame cannot
+    acknowledge them. Settling a delivery twice is not filtered out; the broker reports the error.
     """
 
     def __init__(self, channel: int, epoch: int, serial: int, settle_soon: Callable[[Consumer], None]) -> None:
@@ -286,6 +286,8 @@ class FastPath:
         self._handlers: dict[int, _ChannelHandler] = {}
         self._publishers: list[Publisher] = []
         self._settling: dict[int, Consumer] = {}
+        self._arrivals = 0
+        """Deliveries since the last ack or reject. After a single one, no other ack is likely to join its own."""
         self._pause_reasons: set[str] = set()
         self.frame_max = 0
 
@@ -343,6 +345,7 @@ class FastPath:
             elif item.channel in self._handlers:
                 handler = active[item.channel] = self._handlers[item.channel]
                 handler.collect(item)
+                self._arrivals += type(item) is Delivered
         for handler in active.values():
             handler.dispatch()
         return b"".join(rest)
@@ -363,9 +366,13 @@ class FastPath:
         return bool(self._pause_reasons)
 
     def _settle_soon(self, consumer: Consumer) -> None:
-        if not self._settling:
-            self._schedule_flush()
+        is_first = not self._settling
         self._settling[consumer.channel] = consumer
+        if self._arrivals == 1:
+            self.flush()
+        elif is_first:
+            self._schedule_flush()
+        self._arrivals = 0
 
     def flush(self) -> None:
         """Write all pending acks and rejects."""

@@ -40,7 +40,7 @@ class Rig:
 
     def __init__(self) -> None:
         self.written: list[bytes] = []
-        self.flush_requests = 0
+        self.flush_requests = self._seen = 0
         self.protocol_errors: list[str] = []
         self.results: list[list[PublishResult]] = []
         self.deliveries: list[list[RawDelivery]] = []
@@ -71,11 +71,13 @@ class Rig:
         return {result.id: result.status for result in results}
 
     def settled(self) -> list[tuple[str, int, bool]]:
-        """Flush, and return the acks and rejects written on the consuming channel."""
+        """Flush, and return the acks and rejects written on the consuming channel since the last call."""
         before = len(self.written)
         self.fast_path.flush()
         assert len(self.written) - before <= 1, "a flush makes at most one write"
-        return [settlement(frame) for frame in frames_of(b"".join(self.written[before:]))]
+        new, self._seen = self.written[self._seen :], len(self.written)
+        writes = [data for data in new if int.from_bytes(data[1:3]) == CONSUMING]
+        return [settlement(frame) for frame in frames_of(b"".join(writes))]
 
 
 def marshal(frame: object, channel: int) -> bytes:
@@ -296,6 +298,15 @@ def test_acks_below_the_lowest_unacked_tag_become_one_frame() -> None:
     assert rig.settled() == [("ack", 4, False)]
     assert rig.settled() == []
     assert rig.flush_requests == 2
+
+
+def test_delivery_that_came_alone_is_acknowledged_at_once():
+    rig = Rig()
+    for tag in (1, 2):
+        rig.deliver(tag)
+        rig.consumer.ack(tag)
+        assert (len(rig.written), rig.flush_requests) == (tag, 0)
+    assert rig.settled() == [("ack", 1, False), ("ack", 2, False)]
 
 
 def test_rejects_are_written_before_a_multiple_ack() -> None:

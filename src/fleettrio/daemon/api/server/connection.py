@@ -1,7 +1,7 @@
 """Serve one client of the local socket: read its requests, run them and write the responses.
 
-Both directions are bounded. Lines that arrive in one read are processed together, and responses that are ready at the
-same time go out in one write. `api.server.listener` lists the invariants.
+Both directions are bounded. Lines that arrive in one read are processed together, and the responses to a batch go out
+in one write. Any other response is written at once. `api.server.listener` lists the invariants.
 """
 
 from __future__ import annotations
@@ -86,6 +86,8 @@ class WriteQueue:
     """A FIFO queue of lines to write to a client."""
 
     def __init__(self, capacity: int) -> None:
+        self.is_idle = False
+        """Whether the writer has finished all earlier lines and waits for more."""
         self._capacity = capacity
         self._lines: list[bytes] = []
         self._has_ended = False
@@ -95,6 +97,7 @@ class WriteQueue:
     def put(self, line: bytes) -> None:
         """Queue a line without waiting. The caller must bound the number of lines."""
         self._lines.append(line)
+        self.is_idle = False
         self._filled.set()
 
     async def send(self, line: bytes) -> None:
@@ -105,13 +108,13 @@ class WriteQueue:
 
     def end(self) -> None:
         """Signal that no more lines will be queued."""
-        self._has_ended = True
+        self._has_ended, self.is_idle = True, False
         self._filled.set()
 
     async def take(self) -> list[bytes]:
         """Wait for lines and return all of them. Return an empty list once the queue has ended and is drained."""
         while not self._lines and not self._has_ended:
-            self._filled = trio.Event()
+            self._filled, self.is_idle = trio.Event(), True
             await self._filled.wait()
         lines, self._lines = self._lines, []
         self._taken.set()
@@ -181,7 +184,17 @@ class ConnectionHandler:
         return await self._in.next()
 
     async def send(self, line: bytes) -> None:
-        await self._out.send(line)
+        if line := self._write_now(line):
+            await self._out.send(line)
+
+    def _write_now(self, line: bytes) -> bytes:
+        """Write what fits of `line` if nothing is ahead of it, and return the rest. The write loop handles errors."""
+        if not self._out.is_idle:
+            return line
+        try:
+            return line[os.write(self._stream.socket.fileno(), line) :]
+        except OSError:
+            return line
 
     def caller(self) -> Caller:
         connection = self.connection
@@ -269,12 +282,13 @@ class ConnectionHandler:
 
         def answer(number: int, result: Any) -> None:
             request = open_requests.pop(number)
-            if request.is_notification:
-                self._running -= 1
-                return
-            self._unwritten += 1
             found = jsonrpc.failure(result) if isinstance(result, FleetTrioError) else result
-            self._out.put(jsonrpc.encode(request.id, found))
+            line = b"" if request.is_notification else jsonrpc.encode(request.id, found)
+            if line := self._write_now(line) if line and len(group) == 1 else line:
+                self._unwritten += 1
+                self._out.put(line)
+            else:
+                self._running -= 1
 
         items = [BatchItem(params, functools.partial(answer, number)) for number, (_, params) in enumerate(group)]
         failed: Any = jsonrpc.internal_error(method)

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 from structlog.testing import capture_logs
 
 from fleettrio import schema
@@ -348,6 +349,19 @@ async def test_connection_over_the_limit_is_refused_as_busy(path: pathlib.Path) 
                     await four.ask("down")
                     if "result" in await four.answer():
                         break
+
+
+async def test_responses_stay_whole_behind_one_that_the_socket_takes_in_part(path):
+    async def body(params, caller, connection):
+        return schema.Body("m", b"x" * int(params.id), "")
+
+    sizes = [600_000, 3, 300_000, 3, 3]
+    async with serving(path, {"body": body}), connected(path) as peer:
+        for number, size in enumerate(sizes):
+            await peer.ask("body", {"id": str(size)}, request_id=number)
+            await trio.testing.wait_all_tasks_blocked()
+        answers = {answer["id"]: answer["result"]["body"] for answer in [await peer.answer() for _ in sizes]}
+    assert answers == {number: "eHh4" * (size // 3) for number, size in enumerate(sizes)}
 
 
 async def test_client_that_stops_reading_is_dropped_without_blocking_others(path: pathlib.Path) -> None:
