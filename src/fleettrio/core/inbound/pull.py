@@ -186,7 +186,7 @@ class PullDelivery:
         if current is None or current.kind == Kind.ASK or not _was_offered(current):
             return []
         self.forget(current)
-        drained = self._ledger.finish(current, now, InboxState.DRAINED, via="pull")
+        drained = self._ledger.finish(current, now, InboxState.DRAINED, via="pull", is_answered=True)
         return [*drained, *self._ledger.check_full(current.gid, now)]
 
     def end_lease(self, cursor: int, now: Now, *, may_be_seen: bool = True) -> list[Action]:

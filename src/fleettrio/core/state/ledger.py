@@ -232,6 +232,7 @@ class Ledger:
         detail: str = "",
         via: str = "",
         send_receipt: bool = True,
+        is_answered: bool = False,
     ) -> list[Action]:
         """Record a row's outcome and queue its receipt. Pass `send_receipt=False` if the caller reports it instead."""
         key = row.key
@@ -244,7 +245,8 @@ class Ledger:
         self.recent.put(key, done)
         if not send_receipt:
             self._receipts.discard(row)
-        return [RecordInbox(done, row), *(self._receipts.enqueue(done, now) if send_receipt else [])]
+            return [RecordInbox(done, row)]
+        return [RecordInbox(done, row), *self._receipts.enqueue(done, now, is_answered=is_answered)]
 
     def on_receipt_result(self, purpose: ForReceipt, result: str, now: Now) -> list[Action]:
         """Handle the publish result of a receipt, marking its rows as notified if the broker confirmed it."""

@@ -53,7 +53,7 @@ BACKLOG = "backlog"
 """The detail of a `no-waiter` failure caused by a full inbox."""
 MAX_RECEIPTS_PER_BATCH = 256
 RETRY_S = 30.0
-RECEIPT_DELAY_S = 0.025
+RECEIPT_DELAY_S = 0.1
 MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL = 120, 1_024
 """Character limits for `detail` in a batched and a single receipt. A full batch must fit in one message body."""
 
@@ -91,11 +91,11 @@ def _receipt_content(row: InboxRow) -> OutcomeEntry:
     return outcome_of(row, mode="pull")
 
 
-def _may_be_delayed(row: InboxRow) -> bool:
-    """Return whether the row is a request that has just reached an agent, or a reply that was delivered."""
+def _may_be_delayed(row: InboxRow, is_answered: bool) -> bool:
+    """Return whether the row is a request that has just reached an agent or been answered, or a delivered reply."""
     if row.stale:  # the sender should have the drift note before the reply
         return False
-    if row.kind == Kind.REPLY:
+    if is_answered or row.kind == Kind.REPLY:
         return row.state in DELIVERED_STATES
     return row.state is InboxState.INJECTED and row.wants_reply and row.answer != ENDED
 
@@ -146,14 +146,14 @@ class ReceiptQueue:
         """Return whether receipts for `host` go through the broker and so stay pending until confirmed."""
         return host != self._me.host
 
-    def enqueue(self, row: InboxRow, now: Now) -> list[Action]:
+    def enqueue(self, row: InboxRow, now: Now, *, is_answered: bool = False) -> list[Action]:
         """Queue a receipt with the row's current state. The caller must store the row."""
         if delegate := self._by_kind.get(row.kind):
             return delegate.enqueue(row, now)
         if not self.is_remote(row.from_host):
             return self._callbacks.local_receipt(row, now)
         self.add_pending(row)
-        if self._delay_s and _may_be_delayed(row):
+        if self._delay_s and _may_be_delayed(row, is_answered):
             self._timers.set_if_earlier((self.timer, row.from_host), Seconds(now.mono + self._delay_s))
         else:
             self._due[row.from_host] = None
@@ -217,6 +217,8 @@ class ReceiptQueue:
 
     def flush(self, now: Now) -> list[Action]:
         """Publish the pending receipts of every host that is due."""
+        if not self._due:
+            return []
         due, self._due = self._due, {}
         return [action for host in due for action in self._flush_host(host, now)]
 

@@ -49,3 +49,19 @@ def test_a_shutdown_sends_delayed_receipts():
 def test_other_receipts_are_not_delayed(options):
     *_, actions = deliver(**options)
     assert actions[-1].startswith("publish")
+
+
+def test_the_receipt_that_a_pull_agents_reply_implies_is_delayed():
+    world, alpha, beta = pair()
+    alpha.gateway.components.receipts._delay_s = RECEIPT_DELAY_S
+    msg_id = beta.send("lead@alpha")
+    world.settle()
+    alpha.pull("lead")
+    alpha.reply(msg_id, "lead")
+    assert summarise(alpha.last) == ["record drained owed", "publish REPLY"]
+    world.settle()
+    assert not alpha.row(msg_id, "lead").notified
+    world.clock.advance(RECEIPT_DELAY_S)
+    alpha.expire()
+    world.settle()
+    assert beta.gateway.outbox.get((msg_id, alpha.gid("lead"))).state == "drained"
