@@ -2,7 +2,7 @@
 
 A sender encrypts, signs and commits each message before it is published. A receiver verifies, decrypts, deduplicates
 and commits it before the application sees it. It then commits the outcome and returns an encrypted and signed receipt,
-which the sender commits. Only the receiver stores the body, and one commit and one receipt cover a whole batch.
+which the sender commits. Both sides store the body, and one commit and one receipt cover a whole batch.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ PRAGMA synchronous = FULL;
 PRAGMA fullfsync = ON;
 PRAGMA wal_autocheckpoint = 2048;
 CREATE TABLE IF NOT EXISTS outbox(id BLOB PRIMARY KEY, header, digest, signature, done) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS sent(id, body);
 CREATE TABLE IF NOT EXISTS inbox(id BLOB PRIMARY KEY, content, done) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS content(id INTEGER PRIMARY KEY, header, signature, body);
 CREATE INDEX IF NOT EXISTS outbox_open ON outbox(id) WHERE NOT done;
@@ -76,6 +77,7 @@ class Endpoint:
         self._cipher = nacl.secret.Aead(box.shared_key())
         self._serial = 0
         self._outgoing: list[tuple[bytes, bytes, Envelope]] = []
+        self._bodies: list[bytes] = []
         self._to_receipt: list[tuple[bytes, bytes]] = []
 
     @property
@@ -85,6 +87,7 @@ class Endpoint:
 
     def send(self, body: bytes) -> None:
         self._outgoing.append(self._seal(_MESSAGE, body))
+        self._bodies.append(body)
         self.sent += 1
 
     def receive(self, envelopes: Iterable[Envelope], deliver: Callable[[bytes], None]) -> None:
@@ -120,10 +123,11 @@ class Endpoint:
 
     def commit(self) -> list[Envelope]:
         """Commit all sends and outcomes together, and return the messages and the receipt to publish."""
-        outgoing, self._outgoing = self._outgoing, []
+        outgoing, bodies, self._outgoing, self._bodies = self._outgoing, self._bodies, [], []
         if outgoing:
             rows = [(key, envelope.header, digest, envelope.signature) for key, digest, envelope in outgoing]
             self.db.executemany("INSERT INTO outbox VALUES (?, ?, ?, ?, 0)", rows)
+            self.db.executemany("INSERT INTO sent VALUES (?, ?)", zip((row[0] for row in rows), bodies, strict=True))
         self.db.commit()
         if self._to_receipt:
             outgoing.append(self._seal(_RECEIPT, _encode(self._to_receipt)))

@@ -40,7 +40,8 @@ OTHERS = {
 _BASELINE = {
     "hop.baseline": "Throughput, 1 KiB",
     "hop.baseline.large": "Throughput, 256 KiB",
-    "latency.baseline": "Round trip",
+    "latency.baseline.pull": "Round trip, pull agent",
+    "latency.baseline": "Round trip, stream agent",
     "hop.baseline.cpu": "CPU per message",
     "hop.inboxes": "100 active inboxes, against one",
 }
@@ -163,6 +164,7 @@ TABLES: dict[str, Callable[[Results], str]] = {
         "commands",
         "Empty Python",
         {
+            "commands.hook": "Hook",
             "commands.send": "`send`",
             "commands.reply": "`reply`",
             "commands.take": "`inbox --take`",

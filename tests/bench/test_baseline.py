@@ -49,6 +49,7 @@ def test_each_step_is_committed_before_the_next(endpoint: Open, tmp_path: pathli
     assert [side.db.execute("PRAGMA synchronous").fetchone() for side in (a, b)] == [(2,), (2,)]
     messages = sent(a, b"one", b"two")
     assert committed(tmp_path / "a.db", "SELECT done FROM outbox") == [0, 0]
+    assert committed(tmp_path / "a.db", "SELECT body FROM sent") == [b"one", b"two"]
     assert len({message.signature for message in messages}) == 2
 
     on_disk = []

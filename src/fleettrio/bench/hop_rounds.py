@@ -54,7 +54,13 @@ class Rounds:
 
     def add_pair(self, case: str, pair: HostPair) -> None:
         """Add a running pair of hosts, with its fastest send pattern."""
-        self.add(case, lambda count: pair.hop(count, pattern=pair.best_pattern(_TUNING)))
+
+        def run(count: int) -> HopResult:
+            hop = pair.hop(count, pattern=pair.best_pattern(_TUNING))
+            pair.wait_indexed()
+            return hop
+
+        self.add(case, run)
         self.patterns[case], self.lanes[case] = pair.pattern, pair.lane
 
     def add_peer(self, peers: Peers, peer: Peer) -> None:

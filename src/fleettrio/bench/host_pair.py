@@ -18,6 +18,7 @@ from fleettrio.bench.hop_result import TICK_S, HopResult, cpu_s
 from fleettrio.bench.patches import patched
 from fleettrio.bench.processes import MeasurementFailed, Process, last_line, run_process, wait_ready
 from fleettrio.bench.traffic import IN_FLIGHT, Report, SendPattern, Task
+from fleettrio.daemon.store.history.archive import BUSY_S
 from fleettrio.schema import Attach
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, clean_environment
@@ -171,7 +172,11 @@ class HostPair:
             count, received.ended - sent.began, alpha_s, beta_s, broker_s, sent.cpu + received.cpu, latencies
         )
 
-    def wait_idle(self) -> None:
+    def wait_indexed(self) -> None:
+        """Wait until the history is indexed. That starts in a pause, and would slow down the next measurement."""
+        self.wait_idle(2 * BUSY_S)
+
+    def wait_idle(self, quiet_s: float = _QUIET_S) -> None:
         """Wait until both daemons stop using CPU, so that the measured cost includes delivery receipts."""
         deadline = time.monotonic() + _SETTLE_S
         spent = -1.0
@@ -181,7 +186,7 @@ class HostPair:
                     f"the daemons are still busy {_SETTLE_S:g} s after the last message was received"
                 )
             spent = now
-            time.sleep(_QUIET_S)
+            time.sleep(quiet_s)
 
 
 def _knows(host: Host, addresses: set[str]) -> bool:

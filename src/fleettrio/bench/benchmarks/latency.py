@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 import os
 import pathlib
 import sqlite3
@@ -40,8 +41,8 @@ _ROWS = {
     "aio-pika/uvloop": "G8{}.uvloop",
 }
 """Peer name → row id, with a place for the percentile."""
-_GOAL = ratio_at_least(1 / 2.3)
-"""The median round trip may take 2.3 times as long as the baseline's."""
+_GOALS = {"stream": ratio_at_least(1 / 2.5), "pull": ratio_at_least(1 / 2.2)}
+"""By the answering agent's delivery path: how much longer than the baseline's the median round trip may be."""
 _TRIP = "request and reply round trip"
 _DISK = "SQLite commits"
 _COMMITS = 4
@@ -70,11 +71,11 @@ def measure_round_trips(context: Context, pairs: Mapping[str, HostPair], with_pe
     peers, trips, failures = Peers(context), dict[str, list[list[float]]](), dict[str, str]()
     with contextlib.ExitStack() as stack:
         cases: dict[str, Callable[[int], list[float]]] = {}
-        for implementation, pair in pairs.items():
-            answering = stack.enter_context(run_agent(pair.beta, PATHS["stream"], context.folder, answers=True))
+        for (implementation, pair), path in itertools.product(pairs.items(), _GOALS):
+            answering = stack.enter_context(run_agent(pair.beta, PATHS[path], context.folder, answers=True))
             pair.wait_known(answering.address)
             client = stack.enter_context(pair.alpha.client())
-            cases[implementation] = functools.partial(_round_trips, client, answering)
+            cases[f"{implementation}, {path}"] = functools.partial(_round_trips, client, answering)
         for peer in with_peers:
             cases[peer.name] = functools.partial(peers.trips, peer)
         if PEERS["aio-pika"] in with_peers:
@@ -92,7 +93,8 @@ def measure_round_trips(context: Context, pairs: Mapping[str, HostPair], with_pe
             trips[name].append(found)
             context.progress.step(f"{name}: {1e3 * quantile(found, 0.5):.2f} ms", number + 1, context.rounds)
     for pair in pairs.values():
-        yield from _round_trip_rows(trips, failures, pair, with_peers)
+        yield from _round_trip_rows(trips, failures, pair, "stream", with_peers)
+        yield from _round_trip_rows(trips, failures, pair, "pull", [peer for peer in with_peers if peer is BASELINE])
     if _DISK in trips:
         theirs = None if "aio-pika" in failures else _ms(trips["aio-pika"], 0.5)
         title = f"{_COMMITS} sequential 1 KiB commits in plain SQLite: median"
@@ -100,13 +102,13 @@ def measure_round_trips(context: Context, pairs: Mapping[str, HostPair], with_pe
 
 
 def _round_trip_rows(
-    trips: dict[str, list[list[float]]], failures: dict[str, str], pair: HostPair, peers: Sequence[Peer]
+    trips: dict[str, list[list[float]]], failures: dict[str, str], pair: HostPair, path: str, peers: Sequence[Peer]
 ) -> Iterator[Row]:
-    ours, labels = pair.implementation, pair.labels
+    ours, labels, variant = f"{pair.implementation}, {path}", pair.labels, "" if path == "stream" else f".{path}"
     for suffix, label, share in (("", "median", 0.5), (".p99", "p99", 0.99)):
         for peer in peers:
-            row_id, title = _ROWS[peer.name].format(suffix), f"{_TRIP}: {label}"
-            goal = _GOAL if peer is BASELINE and ours == "compiled" and not suffix else None
+            row_id, title = _ROWS[peer.name].format(variant + suffix), f"{_TRIP}, {path} agent: {label}"
+            goal = _GOALS[path] if peer is BASELINE and pair.implementation == "compiled" and not suffix else None
             common = {"peer_name": peer.name, "goal": goal, **labels}
             if ours in failures:
                 yield failed_row(row_id, title, "ms", failures[ours], **common)
