@@ -16,12 +16,14 @@ import trio
 from fleettrio.core.model.actions import Fail, RecordSent, StoreAction
 from fleettrio.core.model.rows import SentRow
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
+from fleettrio.daemon.store.handoff import Job, Ticket
 from fleettrio.daemon.store.health import IncidentKind, StoreHealth
 from fleettrio.daemon.store.reader import Reader
 from fleettrio.daemon.store.schema import MIGRATIONS, migrate
 from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.store import Store
-from fleettrio.daemon.store.writer import Job, Ticket, Writer
+from fleettrio.daemon.store.writer import Writer
+from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 from tests.support.write_order import check_write_order
 
@@ -55,10 +57,13 @@ class _SyncTicket(Ticket):
         self._step = step
 
     async def done(self) -> object:
-        self._step()
-        if self._error is not None:
-            raise self._error
+        if error := await self.failure():
+            raise error
         return self._result
+
+    async def failure(self) -> StoreError | None:
+        self._step()
+        return self._error
 
 
 class _Health(StoreHealth):

@@ -25,9 +25,9 @@ from fleettrio.daemon.runtime.tasks.deliver import run_deliver
 from fleettrio.daemon.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks
 from fleettrio.daemon.runtime.tasks.store_reads import run_reads
 from fleettrio.daemon.runtime.tasks.sweep import run_sweep
+from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.store import Store, open_store
-from fleettrio.daemon.store.writer import Ticket
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
 from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker, MemorySession

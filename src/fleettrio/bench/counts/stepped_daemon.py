@@ -4,8 +4,8 @@ A step lasts until no task or thread can proceed. The daemon then reports on a c
 command from `lock_step`. Every source of variation is replaced below the daemon, which is not modified:
 
 - The clocks move only on command, and random numbers are seeded.
-- A thread that waits on a `queue.SimpleQueue`, as the store's writer does, runs only while Trio is idle. Work for
-  Trio's thread pool runs in the calling thread.
+- A thread that waits on a `queue.SimpleQueue`, as the store's writer does, runs only while Trio is idle or waits
+  on such a queue too. Work for Trio's thread pool runs in the calling thread.
 - The broker is reached through a Unix socket, where a write is readable as soon as it returns.
 """
 
@@ -73,7 +73,9 @@ class _Queue:
         return not self._items
 
     def get(self, block: bool = True, timeout: float | None = None) -> object:
-        if not self._items and block and timeout != 0:
+        if threading.current_thread() is threading.main_thread():
+            self.run_threads()
+        elif not self._items and block and timeout != 0:
             self.waiting[self] = _now.seconds + (math.inf if timeout is None else max(timeout, _SHORTEST_WAIT_S))
             self._slept.release()
             self._turn.acquire()

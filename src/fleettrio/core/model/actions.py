@@ -202,10 +202,11 @@ class ForgetPeer(msgspec.Struct, frozen=True):
 
 
 class RecordSetting(msgspec.Struct, frozen=True):
-    """Store a key-value setting."""
+    """Store a key-value setting. See `RecordInbox` for `may_wait`."""
 
     key: str
     value: str
+    may_wait: bool = False
 
 
 @final
@@ -247,7 +248,7 @@ STORE_ACTION_TYPES = frozenset(StoreAction.__args__)
 
 def may_wait(actions: Iterable[StoreAction]) -> bool:
     """Return whether all of these actions can be deferred to a later commit."""
-    return all((type(action) is RecordSent or type(action) is RecordInbox) and action.may_wait for action in actions)
+    return all(getattr(action, "may_wait", False) for action in actions)
 
 
 # --- broker -------------------------------------------------------------------------------------
@@ -266,7 +267,7 @@ class Reject(msgspec.Struct, frozen=True):
 
 
 class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Sign a message, store `sent` with the signature, then write the message to the broker.
+    """Sign a message, store `sent`, then write the message to the broker.
 
     Each step runs in batches. `sent` holds one outbox row per known recipient, all with the same header, and is empty
     if the outcome is not tracked.
@@ -285,6 +286,11 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     key_record: RecordKey | None = None
     bridge_to: HostId = HostId("")
     """If set, the message is spooled as a parcel for this host instead, and the result is `Spooled`."""
+    shares_commit: bool = False
+    """The message may be sent even if the store actions of its list fail, so `sent` can follow them in one commit.
+
+    This has an effect only on the first side effect of a list.
+    """
 
 
 class Republish(msgspec.Struct, frozen=True):

@@ -236,6 +236,7 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The message was cancelled or is overdue, so a RECALL is sent whenever the recipient's host comes online."""
     sig: bytes = b""
     proof: bytes = b""
+    """Like `sig`, stored only by earlier releases: each attempt is signed afresh."""
     to: str = ""
     """The address, if it is not the gid: a broadcast key or a host."""
     turn_id: str = ""

@@ -18,7 +18,7 @@ from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.model import envelopes
-from fleettrio.core.model.actions import Action, Fail, RecordKey, Resolve
+from fleettrio.core.model.actions import Action, Fail, Publish, RecordKey, Resolve
 from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, Accepted, CallRegistry, SendCall
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.drift import WorktreeSnapshot
@@ -291,11 +291,10 @@ class Sender:
         actions = self.router.dispatch(event.call, [(target, envelope)], event.body, keyed, now, is_durable=True)
         is_accepted = self._outbox.get((event.msg_id, original.sender)) is not None
         answered = self._on_reply(original, now) if is_accepted else []
-        return [
-            *actions,
-            *answered,
-            *self._inbox.confirm_by_reply(original, now),
-        ]  # a local reply changes the same rows
+        if actions and type(actions[0]) is Publish:  # if the original's record fails, it is only offered again
+            actions[0] = msgspec.structs.replace(actions[0], shares_commit=True)
+        # These come last, because a local reply changes the same rows.
+        return [*actions, *answered, *self._inbox.confirm_by_reply(original, now)]
 
     def retry(self, event: RetryRequested, now: Now) -> list[Action]:
         """Resend an unexpired message with its original header and body.

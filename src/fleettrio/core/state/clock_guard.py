@@ -40,7 +40,7 @@ class ClockGuard:
         if self.highest < self._recorded + RECORD_EVERY_MS:
             return []
         self._recorded = self.highest
-        return [RecordSetting(SETTING, str(self.highest))]
+        return [RecordSetting(SETTING, str(self.highest), may_wait=True)]  # or a slow disk would hold up a heartbeat
 
     def is_clock_behind(self, now: Now) -> bool:
         """Return whether the clock is more than `SLACK_MS` behind the high-water mark."""

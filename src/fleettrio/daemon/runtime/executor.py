@@ -6,7 +6,8 @@ a task or a pending call. Failures go back to the core as events.
 Invariants:
 1. A list's store writes are submitted synchronously, so lists reach the disk in the order they were decided. If all of
    its writes may wait for the next group commit, the list proceeds without waiting for them.
-2. Side effects are dispatched after the commit. They never block, and never raise because a link is down.
+2. Side effects are dispatched after the commit, except a `Publish` that shares it. They never block, and never raise
+   because a link is down.
 3. A list that has started runs to completion even if the caller is cancelled: the wait for the disk is shielded and has
    a timeout.
 4. A failed write is reported to the core as `StoreFailed`, and the list's side effects are skipped, except for
@@ -18,13 +19,13 @@ Invariants:
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar
 
 import msgspec
 import trio
 
+from fleettrio._util.entropy import random_bytes
 from fleettrio._util.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger, is_debug_logged, log_context
 from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.link import BrokerLink
@@ -76,7 +77,6 @@ from fleettrio.wire.gids import MsgIds
 from fleettrio.wire.signing import Refusal
 
 __all__ = (
-    "COMMIT_LIMIT_S",
     "INTERNAL_ERROR",
     "BridgeAction",
     "DeliveryAction",
@@ -102,7 +102,6 @@ _BrokerAction = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
 _CORE_BUGS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError, ProtocolMisuse)
 _NO_TASK = "the agent's delivery task is still starting"
 
-COMMIT_LIMIT_S = 30.0
 INTERNAL_ERROR = "internal-error"
 
 log = get_logger("perform")
@@ -210,7 +209,6 @@ class Executor:
         self._notifications = notifications
         self._logs_states = is_debug_logged()
         self._msg_ids = MsgIds()
-        self._entropy = _Entropy()
         self._deadline_changed = trio.Event()
         self._handled = trio.Event()
         self._sleeping_until: Seconds | None = None
@@ -303,10 +301,10 @@ class Executor:
 
     def new_msg_ids(self, count: int, wall: WallMs) -> tuple[MsgId, ...]:
         """Return `count` new message ids for the current wall-clock time, `wall`."""
-        return tuple([self._msg_ids.new(wall, self._entropy.take(10)) for _ in range(count)])
+        return tuple([self._msg_ids.new(wall, random_bytes(10)) for _ in range(count)])
 
     def new_trace_id(self) -> TraceId:
-        return TraceId(self._entropy.take(16).hex())
+        return TraceId(random_bytes(16).hex())
 
     async def start(self) -> None:
         """Recover the work that the previous daemon left unfinished."""
@@ -368,43 +366,46 @@ class Executor:
     async def _perform(self, actions: Sequence[do.Action], now: Now) -> None:
         records, effects = do.split_actions(actions)
         self._wake_sweeper()
+        follow_ups: list[Event] = []
         if records:
             can_wait = do.may_wait(records)
             try:
-                with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S) as limit:
-                    ticket = self.store.submit(records, now.wall, may_wait=can_wait)
-                    if not can_wait:
-                        await ticket.done()
-            except StoreError as error:
-                with trio.CancelScope(shield=True):
-                    await self._report_store_failure(actions, error)
+                ticket, error = self.store.submit(records, now.wall, may_wait=can_wait), None
+            except StoreError as refused:
+                error = refused
+            if not (error or can_wait):
+                if effects and type(first := effects[0]) is do.Publish and first.shares_commit:
+                    follow_ups += filter(None, [self.dispatch(effects.pop(0))])
+                    await trio.lowlevel.cancel_shielded_checkpoint()  # the publisher adds its rows to the group
+                error = await ticket.failure()
+            if error:
+                await self._report_store_failure(records, effects, error, follow_ups)
                 return
-            if limit.cancelled_caught:
-                raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
             if FAILPOINT_ARMED:
                 _failpoints(records)
             _log_alarms(records)
             if self._logs_states:
                 _log_states(records)
             self.outcomes.record(records, now.wall)
-        follow_ups = [event for action in effects if (event := self.dispatch(action))]
+        follow_ups += filter(None, map(self.dispatch, effects))
         self._handled.set()
         self._handled = trio.Event()
         if follow_ups:
             await self.handle(*follow_ups)
 
-    async def _report_store_failure(self, actions: Sequence[do.Action], error: StoreError) -> None:
-        log.error("store write failed", reason=str(error), actions=len(actions))
+    async def _report_store_failure(
+        self, records: list[do.StoreAction], effects: list[do.Action], error: StoreError, follow_ups: list[Event]
+    ) -> None:
+        log.error("store write failed", reason=str(error), actions=len(records) + len(effects))
         COUNTERS.count("store-failed")
-        records, _ = do.split_actions(actions)
         calls: list[int] = []
-        for action in actions:
+        for action in effects:
             if isinstance(action, do.Resolve) and not action.needs_commit:
                 self.dispatch(action)
             elif isinstance(action, do.Resolve | do.Fail):
                 calls.append(action.call)
         failed = StoreFailed(str(error), tuple(reversed(records)), tuple(calls))
-        await self.handle(failed, *(event for action in actions if (event := _skipped(action, str(error)))))
+        await self.handle(failed, *follow_ups, *filter(None, (_skipped(action, str(error)) for action in effects)))
 
     def _wake_sweeper(self) -> None:
         deadline = self.gateway.next_deadline()
@@ -441,8 +442,8 @@ class Executor:
     def _settle(self, action: do.Ack | do.Reject) -> None:
         if self._bridge is not None and action.tag.epoch == BRIDGE_EPOCH:
             self._bridge.send_nowait(action)
-        else:
-            _to_broker(action, self.session, self.gateway.link)
+        elif self.session is not None:
+            _settle(action, self.session)
 
     def _to_coordinator(self, action: do.AtCoordinator) -> Event | None:
         follow_up = _to_broker(action.action, self.coordinator, self.gateway.coordination.link)
@@ -523,11 +524,15 @@ def _to_broker(action: _BrokerAction, session: SessionPorts | None, link: Broker
     if session is None:
         return None
     if isinstance(action, (do.Ack, do.Reject)):
-        broker = session.data.broker if action.tag.epoch == session.data.broker.epoch else session.control.broker
-        (broker.ack if isinstance(action, do.Ack) else broker.reject)(action.tag)
+        _settle(action, session)
     else:
         session.inboxes.send_nowait(action)
     return None
+
+
+def _settle(action: do.Ack | do.Reject, session: SessionPorts) -> None:
+    broker = session.data.broker if action.tag.epoch == session.data.broker.epoch else session.control.broker
+    (broker.ack if type(action) is do.Ack else broker.reject)(action.tag)
 
 
 def _publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink) -> Event | None:
@@ -601,22 +606,6 @@ def _skipped(action: do.Action, reason: str) -> Event | None:
             note = unchecked("the daemon could not start the check")
             return DriftChecked(gid, tuple((row.key, note if row.has_causal else None) for row in rows))
     return None
-
-
-class _Entropy:
-    """A buffer over `os.urandom`, which costs about as much for a few bytes as for many."""
-
-    _BUFFER_SIZE = 4_096
-
-    def __init__(self) -> None:
-        self._bytes, self._offset = b"", 0
-
-    def take(self, size: int) -> bytes:
-        """Return `size` unused random bytes. `size` must not exceed `_BUFFER_SIZE`."""
-        if self._offset + size > len(self._bytes):
-            self._bytes, self._offset = os.urandom(self._BUFFER_SIZE), 0
-        begin, self._offset = self._offset, self._offset + size
-        return self._bytes[begin : self._offset]
 
 
 def _log_alarms(records: Sequence[do.Action]) -> None:

@@ -12,10 +12,10 @@
 
 from __future__ import annotations
 
+from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.daemon.store.retention import Pruned
 from fleettrio.daemon.store.snapshot import StoreContents
 from fleettrio.daemon.store.store import Store, open_store
 from fleettrio.daemon.store.tables import StoredMessage
-from fleettrio.daemon.store.writer import Ticket
 
 __all__ = ("Pruned", "Store", "StoreContents", "StoredMessage", "Ticket", "open_store")

@@ -28,6 +28,7 @@ from fleettrio.daemon.store.crash_guard import CrashGuard, open_crash_guard
 from fleettrio.daemon.store.downgrade import secure_copies
 from fleettrio.daemon.store.errors import damaged, store_error
 from fleettrio.daemon.store.former_gids import FormerGids
+from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.history.archive import Archive
 from fleettrio.daemon.store.lock import hold_lock, open_store_file
@@ -41,7 +42,7 @@ from fleettrio.daemon.store.snapshot import PROBE, StoreContents, load_contents
 from fleettrio.daemon.store.space import enable_incremental_vacuum, reclaim_batch
 from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.tables import StoredMessage
-from fleettrio.daemon.store.writer import CLOSE_S, Ticket, Writer
+from fleettrio.daemon.store.writer import CLOSE_S, Writer
 from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs, short_id

@@ -2,10 +2,10 @@
 
 Invariants:
 - Only this connection writes and checkpoints. Two such connections can corrupt the WAL in SQLite before 3.51.3.
-- Transactions run in the order submitted, whether or not a task is still waiting for them. Only a deferred outbox
-  update can be overtaken, by transactions that write other rows (`store.delayed`).
+- Transactions run in the order submitted, whether or not a task is still waiting for them (`store.handoff`). Only a
+  deferred outbox update can be overtaken, by transactions that write other rows (`store.delayed`).
 - All queued transactions, up to `GROUP_LIMIT`, share one commit and one fsync. The writer never waits for a group to
-  fill, but a deferred transaction (`may_wait`) waits up to `WAIT_S` for the next commit.
+  fill, but a deferred transaction (`may_wait`) waits for the next commit until it is due.
 - An invalid transaction fails alone. A commit or disk error fails the whole group.
 - Waiters are woken after the commit, never before.
 """
@@ -20,19 +20,19 @@ import sqlite3
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
 from pathlib import Path
 
 import trio
 
 from fleettrio.daemon.store.delayed import DelayedUpdates
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, is_fatal, store_error
+from fleettrio.daemon.store.handoff import Handoff, Job, Ticket
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.rollback import CommitCounter
 from fleettrio.daemon.store.statements import Statements, Transaction
 from fleettrio.errors import StoreError
 
-__all__ = ("CLOSE_S", "GROUP_LIMIT", "Ticket", "Writer")
+__all__ = ("CLOSE_S", "GROUP_LIMIT", "Writer")
 
 GROUP_LIMIT = 256
 """Number of transactions at which a commit starts, even if more are queued."""
@@ -45,49 +45,8 @@ Until then, SQLite reuses a long WAL from its start, because overwriting is chea
 """
 IDLE_AFTER_JOB_S = 1.0
 """Replaces `IDLE_S` after a job, so that the space freed by pruning is returned promptly."""
-WAIT_S = 0.25
-"""The longest that a deferred transaction waits for another commit."""
 CLOSE_S = 30.0
 """How long closing waits for the backlog to be written."""
-
-Job = Callable[[sqlite3.Connection], object]
-
-
-class Ticket:
-    """The pending result of a submitted transaction."""
-
-    __slots__ = ("_error", "_event", "_result", "may_wait", "work")
-
-    def __init__(self, work: Transaction | Job, *, may_wait: bool = False) -> None:
-        self.work = work
-        self.may_wait = may_wait
-        self._event = trio.Event()
-        self._error: StoreError | None = None
-        self._result: object = None
-
-    async def done(self) -> object:
-        """Wait until the transaction is durable, and return the job's result, if any.
-
-        Raise `StoreError` if it failed, in which case none of it was written. Cancelling stops only the wait, not the
-        transaction.
-        """
-        await self._event.wait()
-        if self._error is not None:
-            raise self._error
-        return self._result
-
-    @property
-    def is_done(self) -> bool:
-        return self._event.is_set()
-
-    def fail(self, error: StoreError) -> None:
-        self._error = error
-
-    def set_result(self, result: object) -> None:
-        self._result = result
-
-    def wake(self) -> None:
-        self._event.set()
 
 
 class Writer:
@@ -104,8 +63,8 @@ class Writer:
         self._counter = counter
         self._connection = connection
         self._wal = path.with_name(f"{path.name}-wal")
-        self._token = token
-        self._queue: queue.SimpleQueue[Ticket | None] = queue.SimpleQueue()
+        self._handoff = Handoff(token)
+        self._queue = self._handoff.queue
         self._thread = threading.Thread(target=self._run, name="fleettrio-store")
         self._closed = False
         self._deferred: deque[Ticket] = deque()
@@ -139,16 +98,17 @@ class Writer:
             raise StoreError(
                 f"{BACKLOG_LIMIT} transactions are waiting to be written", reason="backlog", hint="check the disk load"
             )
-        ticket = Ticket(work, may_wait=may_wait)
+        ticket = Ticket(work, self._handoff, may_wait=may_wait)
         if may_wait:
             self._forget_done()
             self._deferred.append(ticket)
-        self._queue.put(ticket)
+        self._handoff.put(ticket)
         return ticket
 
     async def close(self) -> None:
         """Write all queued transactions and close the connection, waiting up to `CLOSE_S` even if cancelled."""
         self._closed = True
+        self._handoff.release()
         self._queue.put(None)
         with trio.move_on_after(CLOSE_S) as scope:
             scope.shield = True
@@ -163,8 +123,9 @@ class Writer:
             while not closing:
                 group, closing = self._next_group()
                 if group:
+                    began = time.monotonic()
                     self._commit(group)
-                    self._wake(group)
+                    self._handoff.finish(group, time.monotonic() - began)
                     group = []
                 else:
                     self._checkpoint()
@@ -188,9 +149,8 @@ class Writer:
                 break
             if ticket is None:
                 return [*group, *self._delayed.take(math.inf)], True
-            due = time.monotonic() + (WAIT_S if ticket.may_wait else 0.0)
-            commit_at = min(commit_at, due)
-            group += self._admit(ticket, due)
+            commit_at = min(commit_at, ticket.due)
+            group += self._admit(ticket, ticket.due)
         return [*group, *self._delayed.take(time.monotonic() if group else math.inf)], False
 
     def _admit(self, ticket: Ticket, due: float) -> list[Ticket]:
@@ -293,11 +253,6 @@ class Writer:
         except FileNotFoundError:
             return 0
 
-    def _wake(self, group: list[Ticket]) -> None:
-        # If the Trio run has finished, no waiters remain.
-        with contextlib.suppress(trio.RunFinishedError):
-            self._token.run_sync_soon(_wake_all, group)
-
     def _fail_remaining(self, rest: list[Ticket]) -> None:
         """Fail the tickets left by a bug in this thread or submitted during shutdown, so that no waiter hangs."""
         with contextlib.suppress(queue.Empty):
@@ -308,9 +263,4 @@ class Writer:
         for ticket in rest:
             ticket.fail(StoreError("the store was closed before the transaction was written", reason="closed"))
         if rest:
-            self._wake(rest)
-
-
-def _wake_all(tickets: list[Ticket]) -> None:
-    for ticket in tickets:
-        ticket.wake()
+            self._handoff.finish(rest)

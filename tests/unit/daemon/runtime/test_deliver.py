@@ -14,7 +14,6 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import message
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.topology import InboxQueue
-from fleettrio.daemon.runtime import executor
 from fleettrio.daemon.runtime.tasks.deliver import run_deliver
 from fleettrio.errors import StoreError
 from fleettrio.ids import MsgId, Tag
@@ -183,7 +182,7 @@ async def test_message_stays_queued_while_the_store_is_unreadable(
 
 
 async def test_commit_timeout_stops_the_daemon(beta: RuntimeHost, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(executor, "COMMIT_LIMIT_S", 0.05)
+    monkeypatch.setattr("fleettrio.daemon.store.handoff.COMMIT_LIMIT_S", 0.05)
     beta.store.stuck = True
     with pytest.raises(StoreError) as caught:
         await beta.executor.handle(_arrival(beta))

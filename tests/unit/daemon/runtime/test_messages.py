@@ -17,7 +17,6 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.runtime.calls import CallFailed
-from fleettrio.daemon.runtime.tasks import publish
 from fleettrio.errors import StoreError
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import DeliveryOutcome
@@ -80,10 +79,7 @@ async def test_publisher_commit_timeout_stops_the_daemon(
 
     async def send_on_a_stuck_disk() -> None:
         async with two_hosts(tmp_path, memory) as (alpha, _):
-            monkeypatch.setattr(publish, "COMMIT_LIMIT_S", 0.2)
-            monkeypatch.setattr(
-                "fleettrio.daemon.runtime.executor.COMMIT_LIMIT_S", 2.0
-            )  # the shutdown waits for the disk too
+            monkeypatch.setattr("fleettrio.daemon.store.handoff.COMMIT_LIMIT_S", 0.2)
             alpha.store.stuck = True
             await alpha.send("worker@beta")
 

@@ -20,9 +20,10 @@ from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.daemon.broker.port import RawDelivery, RawHeaders
 from fleettrio.daemon.runtime.bridge.mailbox import Entry, Mailbox
-from fleettrio.daemon.runtime.executor import COMMIT_LIMIT_S, Executor
+from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer, log_refusal
 from fleettrio.daemon.store.crash_guard import BRIDGE_SLOT
+from fleettrio.daemon.store.handoff import COMMIT_LIMIT_S
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Tag
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import is_gid

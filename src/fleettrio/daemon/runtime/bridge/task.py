@@ -22,7 +22,8 @@ from fleettrio.daemon.runtime.bridge.mailbox import Mailbox
 from fleettrio.daemon.runtime.bridge.receiver import Receiver
 from fleettrio.daemon.runtime.bridge.spool import RETENTION_MS, Spool, Stages
 from fleettrio.daemon.runtime.executor import BridgeAction, Executor
-from fleettrio.daemon.runtime.tasks.publish import PublishQueue, commit_deadline, sign_and_record
+from fleettrio.daemon.runtime.tasks.publish import PublishQueue, sign_and_record
+from fleettrio.daemon.store.handoff import COMMIT_LIMIT_S, disk_stalled
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
 from fleettrio.wire.signing import Signer, Verifier
@@ -87,17 +88,18 @@ class BridgeTask:
         if not batch:
             return
         now = self._executor.clock.now()
-        with commit_deadline():
-            try:
-                signed = await sign_and_record(batch, self._executor, self._signer, now)
-            except StoreError as error:
-                results = [Spooled(publish.id, "store", str(error)) for publish in batch]
+        with trio.move_on_after(COMMIT_LIMIT_S, shield=True) as limit:
+            signed = await sign_and_record(batch, self._executor, self._signer, now)
+            if isinstance(signed, StoreError):
+                results = [Spooled(publish.id, "store", str(signed)) for publish in batch]
             else:
                 results = await trio.to_thread.run_sync(self._spool.write, signed, now.wall)
                 if any(publish.sent for publish in batch):
                     failpoint("S2-written")
                 self._set_error("write", next((r.detail for r in results if r.result == "bridge-unavailable"), ""))
             await self._executor.handle(*results)
+        if limit.cancelled_caught:  # its senders would wait forever
+            raise disk_stalled()
 
     async def _scan(self) -> None:
         """Look for changes below the root and report them to the core."""

@@ -7,14 +7,13 @@ can be shown and cancelled while it is queued.
 
 from __future__ import annotations
 
-import contextlib
-import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import msgspec
 import trio
 
 from fleettrio._accel import leaf_of
+from fleettrio._util.entropy import random_bytes
 from fleettrio._util.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
 from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
@@ -23,7 +22,7 @@ from fleettrio.core.model.events import PublishNotWritten, PublishSettled, Publi
 from fleettrio.core.model.kinds import tier_of
 from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
 from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
-from fleettrio.daemon.runtime.executor import COMMIT_LIMIT_S, backlog_full
+from fleettrio.daemon.runtime.executor import backlog_full
 from fleettrio.daemon.runtime.realm import Realm
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.errors import StoreError
@@ -36,7 +35,6 @@ from fleettrio.wire.signing import MAX_BATCH, Signer
 __all__ = (
     "PublishQueue",
     "Signed",
-    "commit_deadline",
     "publish_batch",
     "report_confirms",
     "report_unwritten",
@@ -82,7 +80,8 @@ class PublishQueue:
 
     async def batch(self, limit: int) -> list[Publish]:
         """Wait until the queue is not empty, then remove and return up to `limit` items. Safe to cancel."""
-        await trio.lowlevel.checkpoint()
+        if self._waiting:
+            await trio.lowlevel.checkpoint()
         while not self._waiting:
             self._not_empty = trio.Event()
             await self._not_empty.wait()
@@ -97,15 +96,6 @@ class PublishQueue:
         """Close the queue and return the items left in it."""
         self._is_closed = True
         return self._waiting
-
-
-@contextlib.contextmanager
-def commit_deadline() -> Iterator[None]:
-    """Shield a batch from cancellation, and raise `StoreError` if the disk hangs (`runtime.executor`, invariant 5)."""
-    with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S) as disk:
-        yield
-    if disk.cancelled_caught:  # its senders would wait forever
-        raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
 
 
 async def run_publish(
@@ -125,9 +115,7 @@ async def run_publish(
     task_status.started()
     try:
         while True:
-            batch = await requests.batch(limit)
-            with commit_deadline():
-                await publish_batch(batch, window, realm, signer)
+            await publish_batch(await requests.batch(limit), window, realm, signer)
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
             await report_unwritten(requests.close(), window, realm)
@@ -140,7 +128,7 @@ async def report_unwritten(unsigned: list[Publish], window: PublishWindow, realm
 
 
 async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Realm, signer: Signer) -> None:
-    """Sign, store and publish one batch. The caller must shield this from cancellation."""
+    """Sign, store and publish one batch, even if cancelled."""
     if realm.link.state is LinkState.BLOCKED:
         detail = realm.link.detail
         lost = [PublishNotWritten(p.id, "broker-blocked", detail) for p in batch if p.sent]  # control traffic continues
@@ -149,10 +137,9 @@ async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Real
         if not batch:
             return
     now = realm.clock.now()
-    try:
-        signed = await sign_and_record(batch, realm, signer, now)
-    except StoreError as error:
-        await realm.handle(*(PublishNotWritten(p.id, "store", str(error)) for p in batch))
+    signed = await sign_and_record(batch, realm, signer, now)
+    if isinstance(signed, StoreError):
+        await realm.handle(*(PublishNotWritten(p.id, "store", str(signed)) for p in batch))
         return
     messages = [(tier_of(each.publish.envelope.kind), _raw(each, signer, now)) for each in signed]
     dropped = window.publish(messages, realm.clock.now().mono)
@@ -160,31 +147,36 @@ async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Real
     await realm.handle(*map(backlog_full, dropped), written)
 
 
-async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, now: Now) -> list[Signed]:
-    """Seal and sign a batch and commit its outbox rows and their text, or raise `StoreError`."""
+async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, now: Now) -> list[Signed] | StoreError:
+    """Seal and sign a batch and commit its outbox rows and their text, even if cancelled.
+
+    Return the error of a failed write. Raise `StoreError` if the disk hangs (`runtime.executor`, invariant 5).
+    """
     batch = [publish if publish.sent else _with_msg_id(publish, now) for publish in batch]
     readers, encoded, size = realm.encryption.readers, [], 0
     for publish in batch:
         encoded.append(_encode(publish, readers(publish), signer, now))
         if (size := size + len(publish.body)) >= YIELD_BYTES:
             size = 0
-            await trio.lowlevel.checkpoint()
+            await trio.lowlevel.cancel_shielded_checkpoint()
     signatures = _sign(signer, [leaf for _, _, leaf in encoded], [publish.envelope.key_gen for publish in batch])
     signed: list[Signed] = []
     records: list[StoreAction] = []
     for publish, (header, body, leaf), (sig, proof) in zip(batch, encoded, signatures, strict=True):
         signed.append(Signed(publish, header, body, leaf, sig, proof))
-        for row in publish.sent:
-            stored = msgspec.structs.replace(row, sig=sig, proof=proof, wire_leaf=leaf)
-            records.append(RecordSent(stored, body=publish.body))
+        records += [RecordSent(msgspec.structs.replace(row, wire_leaf=leaf), body=publish.body) for row in publish.sent]
         if publish.key_record:
             records.append(publish.key_record)
     if records:
         try:
-            await realm.store.submit(records, now.wall).done()
-        except StoreError:
+            ticket = realm.store.submit(records, now.wall)
+        except StoreError as refused:
+            error: StoreError | None = refused
+        else:
+            error = await ticket.failure()
+        if error:
             COUNTERS.count("store-failed")
-            raise
+            return error
         failpoint("S1-recorded")
     return signed
 
@@ -214,7 +206,7 @@ def _sign(signer: Signer, leaves: Sequence[bytes], generations: list[int]) -> li
 def _with_msg_id(publish: Publish, now: Now) -> Publish:
     if publish.envelope.msg_id:
         return publish
-    envelope = msgspec.structs.replace(publish.envelope, msg_id=new_msg_id(now.wall, os.urandom(10)))
+    envelope = msgspec.structs.replace(publish.envelope, msg_id=new_msg_id(now.wall, random_bytes(10)))
     return msgspec.structs.replace(publish, envelope=envelope)
 
 

@@ -58,7 +58,7 @@ async def test_send_many_preserves_order_across_hosts(tmp_path: Path) -> None:
         shown = [text.framed for text in pane.texts]
         assert all(f"number {number}" in text for number, text in enumerate(shown)), shown[:2]
         rows = [await alpha.store.sent(MsgId(id_), beta.gid("worker")) for id_ in ids]
-        assert all(row and row.sig and row.proof for row in rows)
+        assert all(row and row.wire_leaf for row in rows)
 
 
 async def test_sent_messages_are_listed_with_a_preview(tmp_path: Path) -> None:

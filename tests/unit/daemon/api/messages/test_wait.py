@@ -18,7 +18,7 @@ from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
-from fleettrio.daemon.store.writer import Ticket
+from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.ids import MsgId, WallMs
 from fleettrio.schema import Pull, Wait
 from fleettrio.testing.broker_model.session import MemoryBroker
@@ -60,6 +60,11 @@ class _DelayedTicket:
     async def done(self) -> object:
         await self._may_end.wait()
         return await self._ticket.done()
+
+    async def failure(self):
+        with trio.CancelScope(shield=True):
+            await self._may_end.wait()
+        return await self._ticket.failure()
 
 
 @contextlib.contextmanager

@@ -1,0 +1,74 @@
+"""A pull agent's reply and the acknowledgement that it implies take one commit."""
+
+from __future__ import annotations
+
+import sqlite3
+
+import pytest
+
+from fleettrio.core.model import actions as do
+from fleettrio.core.model import requests as ask
+from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.store.statements import Statements
+from tests.support.runtime_host import two_hosts, until, until_stored
+
+
+async def offered_request(alpha, beta):
+    msg_id, _ = await beta.send("lead@alpha")
+    call = alpha.executor.calls.new()
+    await alpha.executor.handle(ask.PullRequested(call, "s", alpha.gid("lead"), 1, True, None))
+    await alpha.executor.calls.result(call)
+    await until(lambda: not alpha.gateway.link.pending_count, "the end of alpha's publishes")
+    (row,) = await alpha.store.lookup_inbox([(msg_id, alpha.gid("lead"))])
+    return row
+
+
+async def reply(host, original):
+    call = host.executor.calls.new()
+    request = ask.ReplyRequested(call=call, sender=original.gid, original=original, body=b"done", msg_id=host.new_id())
+    await host.executor.handle(request)
+    return await host.executor.calls.result(call)
+
+
+def watch_commits(monkeypatch, on_commit):
+    """Call `on_commit` with the new states of the messages in each commit."""
+    add, run, states = Statements.add, Statements.run, {}
+
+    def collect(self, transaction):
+        rows = [action.row for action in transaction.actions if isinstance(action, do.RecordInbox | do.RecordSent)]
+        states.setdefault(self, []).extend((str(row.kind), str(row.state)) for row in rows)
+        add(self, transaction)
+
+    monkeypatch.setattr(Statements, "add", collect)
+    monkeypatch.setattr(Statements, "run", lambda self, connection: on_commit(states[self]) or run(self, connection))
+
+
+async def test_reply_follows_the_acknowledgement_in_one_commit(tmp_path, memory, monkeypatch):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
+        original, commits = await offered_request(alpha, beta), []
+        watch_commits(monkeypatch, commits.append)
+        await reply(alpha, original)
+        (shared,) = [states for states in commits if ("REPLY", "accepted") in states]
+        assert shared[-2:] == [("SEND", "drained"), ("REPLY", "accepted")]
+
+
+async def test_failed_commit_sends_no_reply_and_keeps_the_request(tmp_path, memory, monkeypatch):
+    def fail(states):
+        if ("SEND", "drained") in states:
+            error = sqlite3.OperationalError("database or disk is full")
+            error.sqlite_errorcode = sqlite3.SQLITE_FULL
+            raise error
+
+    monkeypatch.setattr("fleettrio.core.store_failure.PROBE_S", 0.2)
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
+        original, published = await offered_request(alpha, beta), len(memory.published)
+        with monkeypatch.context() as patch:
+            watch_commits(patch, fail)
+            with pytest.raises(CallFailed) as failed:
+                await reply(alpha, original)
+        assert failed.value.reason == "store"
+        assert [each for each in memory.published[published:] if each.exchange == "fleet.msg"] == []
+        assert alpha.gateway.ledger.get(original.key).state == "offered"
+        await until(lambda: not alpha.gateway.store_error and alpha.link == "up", "the recovery")
+        await reply(alpha, original)
+        await until_stored(lambda: beta.is_sent_state(original.msg_id, original.gid, "drained"), "the receipt")
