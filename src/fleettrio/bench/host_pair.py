@@ -174,9 +174,10 @@ class HostPair:
 
     def wait_indexed(self) -> None:
         """Wait until the history is indexed. That starts in a pause, and would slow down the next measurement."""
-        self.wait_idle(2 * BUSY_S)
+        time.sleep(2 * BUSY_S - _QUIET_S)
+        self.wait_idle()
 
-    def wait_idle(self, quiet_s: float = _QUIET_S) -> None:
+    def wait_idle(self) -> None:
         """Wait until both daemons stop using CPU, so that the measured cost includes delivery receipts."""
         deadline = time.monotonic() + _SETTLE_S
         spent = -1.0
@@ -186,7 +187,7 @@ class HostPair:
                     f"the daemons are still busy {_SETTLE_S:g} s after the last message was received"
                 )
             spent = now
-            time.sleep(quiet_s)
+            time.sleep(_QUIET_S)
 
 
 def _knows(host: Host, addresses: set[str]) -> bool:

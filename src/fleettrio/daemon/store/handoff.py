@@ -139,7 +139,7 @@ class Handoff:
         self._has_leader = True
         await trio.lowlevel.cancel_shielded_checkpoint()
         self._has_leader = False
-        if not (self._is_awaited and self._is_quick):
+        if not (self._gathered and self._is_quick):
             self.release()
             return
         self._blocked.append(None)
