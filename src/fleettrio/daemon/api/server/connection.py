@@ -284,7 +284,9 @@ class ConnectionHandler:
             request = open_requests.pop(number)
             found = jsonrpc.failure(result) if isinstance(result, FleetTrioError) else result
             line = b"" if request.is_notification else jsonrpc.encode(request.id, found)
-            if line := self._write_now(line) if line and len(group) == 1 else line:
+            if line and len(group) == 1:
+                line = self._write_now(line)
+            if line:
                 self._unwritten += 1
                 self._out.put(line)
             else:
