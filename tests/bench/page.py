@@ -164,6 +164,7 @@ TABLES: dict[str, Callable[[Results], str]] = {
         "commands",
         "Empty Python",
         {
+            "commands.hook.cpu": "Hook, CPU time",
             "commands.hook": "Hook",
             "commands.send": "`send`",
             "commands.reply": "`reply`",

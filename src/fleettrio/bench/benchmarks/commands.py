@@ -12,6 +12,7 @@ import functools
 import statistics
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from operator import attrgetter
 from pathlib import Path
 
 from fleettrio.bench.context import Context
@@ -39,14 +40,14 @@ _STEPS = {
 
 
 def measure(context: Context) -> Iterator[Row]:
-    """Yield a row for the hook, and for each command through the installed script, if any, and with `python -m`."""
+    """Yield the hook's rows, and one for each command through the installed script, if any, and with `python -m`."""
     script = Path(sys.executable).with_name("fleettrio")
     programs = [("", "fleettrio", [str(script)])] * script.exists() + [(".module", "python -m fleettrio", [*COMMAND])]
     # An installed package has compiled bytecode, but a checkout may be unable to store it.
     cache = {"PYTHONPYCACHEPREFIX": str(context.folder / "bytecode"), "PYTHONDONTWRITEBYTECODE": ""}
     with Fleet(None, "alpha", more="", folder=context.folder / "commands") as fleet:
         host = fleet["alpha"]
-        yield _hook_row(context, host)
+        yield from _hook_rows(context, host)
         tree = make_history(context.folder / "commands-worktree", _COMMITS)
         for place, where, folder in (("", "", fleet.folder), (".git", " in a git repository", tree)):
             with contextlib.chdir(folder):
@@ -60,18 +61,23 @@ def measure(context: Context) -> Iterator[Row]:
                         yield row(name, title, "ms", ours, empty, peer_name="python -c pass", goal=_GOAL)
 
 
-def _hook_row(context: Context, host: Host) -> Row:
+def _hook_rows(context: Context, host: Host) -> Iterator[Row]:
     hook, run = InstalledHook(host, context.folder / "commands-home"), functools.partial(cost_of, HOOK)
     hook.env["PYTHONPATH"] = ""  # it would slow down only the empty program
     hook.report(run)  # fills the cache
     rounds = []
     for number in range(context.rounds):
         context.progress.step("hook", number + 1, context.rounds)
-        pairs = [(cost_of(EMPTY, hook.env).wall, hook.report(run).wall) for _ in range(2 * _EXCHANGES)]
-        rounds.append([statistics.median(side) for side in zip(*pairs, strict=True)])
-    empty, ours = map(Samples, zip(*rounds, strict=True))
-    goal = ratio_at_least(1 / MAX_HOOK_SLOWDOWN)
-    return row("commands.hook", "Run a hook", "ms", ours, empty, peer_name="python -c pass", goal=goal)
+        rounds.append([(cost_of(EMPTY, hook.env), hook.report(run)) for _ in range(2 * _EXCHANGES)])
+    for name, title, time_of, goal in (
+        ("commands.hook", "Run a hook", attrgetter("wall"), None),
+        ("commands.hook.cpu", "Run a hook: its CPU time", attrgetter("cpu"), ratio_at_least(1 / MAX_HOOK_SLOWDOWN)),
+    ):
+        empty, ours = (
+            Samples(tuple(statistics.median(time_of(pair[side]) for pair in pairs) for pairs in rounds))
+            for side in (0, 1)
+        )
+        yield row(name, title, "ms", ours, empty, peer_name="python -c pass", goal=goal)
 
 
 def _rounds(
