@@ -7,7 +7,7 @@ Invariants:
 1. A list's store writes are submitted synchronously, so lists reach the disk in the order they were decided. If all of
    its writes may wait for the next group commit, the list proceeds without waiting for them.
 2. Side effects are dispatched after the commit, except a `Publish` that shares it. They never block, and never raise
-   because a link is down.
+   because a link is down. A receipt also waits for earlier lists, whose outcomes it may report.
 3. A list that has started runs to completion even if the caller is cancelled: the wait for the disk is shielded and has
    a timeout.
 4. A failed write is reported to the core as `StoreFailed`, and the list's side effects are skipped, except for
@@ -64,6 +64,7 @@ from fleettrio.daemon.runtime.outcomes import OutcomeStats
 from fleettrio.daemon.runtime.permissions import PermissionRequests
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.daemon.store.crash_guard import InFlightSlot
+from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.daemon.store.store import Store
 from fleettrio.errors import ProtocolMisuse, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId, Now, Seconds, TraceId, WallMs
@@ -74,6 +75,7 @@ from fleettrio.transports.tools import ToolRegistry
 from fleettrio.wire.bodies import SteeredBody
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import MsgIds
+from fleettrio.wire.kinds import RECEIPT_KINDS
 from fleettrio.wire.signing import Refusal
 
 __all__ = (
@@ -209,6 +211,8 @@ class Executor:
         self._notifications = notifications
         self._logs_states = is_debug_logged()
         self._msg_ids = MsgIds()
+        self._after_commit: list[do.Action] | None = None
+        """The side effects of the newest list that is waiting for its commit."""
         self._deadline_changed = trio.Event()
         self._handled = trio.Event()
         self._sleeping_until: Seconds | None = None
@@ -367,17 +371,17 @@ class Executor:
         records, effects = do.split_actions(actions)
         self._wake_sweeper()
         follow_ups: list[Event] = []
+        can_wait = do.may_wait(records)
+        if can_wait and self._after_commit is not None:
+            self._after_commit += filter(_is_receipt, effects)
+            effects = [action for action in effects if not _is_receipt(action)]
         if records:
-            can_wait = do.may_wait(records)
             try:
                 ticket, error = self.store.submit(records, now.wall, may_wait=can_wait), None
             except StoreError as refused:
                 error = refused
             if not (error or can_wait):
-                if effects and type(first := effects[0]) is do.Publish and first.shares_commit:
-                    follow_ups += filter(None, [self.dispatch(effects.pop(0))])
-                    await trio.lowlevel.cancel_shielded_checkpoint()  # the publisher adds its rows to the group
-                error = await ticket.failure()
+                error = await self._wait_for_commit(ticket, effects, follow_ups)
             if error:
                 await self._report_store_failure(records, effects, error, follow_ups)
                 return
@@ -392,6 +396,19 @@ class Executor:
         self._handled = trio.Event()
         if follow_ups:
             await self.handle(*follow_ups)
+
+    async def _wait_for_commit(
+        self, ticket: Ticket, effects: list[do.Action], follow_ups: list[Event]
+    ) -> StoreError | None:
+        """Return the commit's error, if any. Meanwhile, `effects` may lose a publish and gain receipts."""
+        self._after_commit = effects
+        if effects and type(first := effects[0]) is do.Publish and first.shares_commit:
+            follow_ups += filter(None, [self.dispatch(effects.pop(0))])
+            await trio.lowlevel.cancel_shielded_checkpoint()  # the publisher adds its rows to the group
+        error = await ticket.failure()
+        if self._after_commit is effects:
+            self._after_commit = None
+        return error
 
     async def _report_store_failure(
         self, records: list[do.StoreAction], effects: list[do.Action], error: StoreError, follow_ups: list[Event]
@@ -528,6 +545,11 @@ def _to_broker(action: _BrokerAction, session: SessionPorts | None, link: Broker
     else:
         session.inboxes.send_nowait(action)
     return None
+
+
+def _is_receipt(action: do.Action) -> bool:
+    inner = action.action if type(action) is do.AtCoordinator else action
+    return type(inner) is do.Publish and inner.envelope.kind in RECEIPT_KINDS
 
 
 def _settle(action: do.Ack | do.Reject, session: SessionPorts) -> None:
