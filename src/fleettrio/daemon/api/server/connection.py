@@ -1,7 +1,7 @@
 """Serve one client of the local socket: read its requests, run them and write the responses.
 
 Both directions are bounded. Lines that arrive in one read are processed together, and the responses to a batch go out
-in one write. Any other response is written at once. `api.server.listener` lists the invariants.
+in one write. Other results are written at once. `api.server.listener` lists the invariants.
 """
 
 from __future__ import annotations
@@ -184,8 +184,8 @@ class ConnectionHandler:
         return await self._in.next()
 
     async def send(self, line: bytes) -> None:
-        if line := self._write_now(line):
-            await self._out.send(line)
+        """Queue a line. What an MCP server sends while it shuts down thus never reaches the client, which resumes."""
+        await self._out.send(line)
 
     def _write_now(self, line: bytes) -> bytes:
         """Write what fits of `line` if nothing is ahead of it, and return the rest. The write loop handles errors."""
@@ -253,8 +253,8 @@ class ConnectionHandler:
             answer = jsonrpc.encode_error(request.id, jsonrpc.internal_error(request.method))
             with log_internal_errors(request.method):
                 answer = jsonrpc.encode(request.id, await self._result(request.method, params))
-            if not request.is_notification:
-                await self.send(answer)
+            if not request.is_notification and (rest := self._write_now(answer)):
+                await self.send(rest)
         finally:
             self._running -= 1
 
