@@ -107,9 +107,10 @@ def test_full_inbox_does_not_stall_files(fleet, reader, size):
 
 def wait_drained(fleet, reader, sender):
     """Wait until the chunks that were on their way have reached beta. Return the size of the file that shows it."""
-    sent = send_file(sender, reader[0], 1)
+    size = 16  # a shorter file may equal an earlier one, which is stored only once
+    sent = send_file(sender, reader[0], size)
     assert take_digests(fleet["beta"], reader[1]) == [sent]
-    return 1
+    return size
 
 
 @SIZES
