@@ -223,10 +223,10 @@ async def _deliver_forever(beta: RuntimeHost, pane: Pane) -> None:
         await trio.sleep_forever()
 
 
-async def test_idle_managed_transport_skips_the_blocking_readiness_check(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_idle_managed_transport_skips_the_blocking_readiness_check(tmp_path, memory, monkeypatch):
+    monkeypatch.setattr("tests.support.runtime_host.Pane", ManagedPane)
     async with two_hosts(tmp_path, memory) as (alpha, beta):
         pane = beta.panes[beta.gid("worker")]
-        pane.__class__ = ManagedPane
         await until(beta.executor.workers[beta.gid("worker")].check_ready_nowait, "an idle delivery task")
         await alpha.send("worker@beta", b"at once", sender="lead")
         await until(lambda: pane.texts, "the text")

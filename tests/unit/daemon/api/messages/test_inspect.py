@@ -98,10 +98,10 @@ async def test_last_includes_scheduled_sends(tmp_path: Path) -> None:
         assert (await messages.cancel(last, lead, CONNECTION)).messages[0].msg_id == newest
 
 
-async def test_idle_local_agent_gets_a_message_without_a_blocking_readiness_check(tmp_path: Path) -> None:
+async def test_idle_local_agent_gets_a_message_without_a_blocking_readiness_check(tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.support.runtime_host.Pane", ManagedPane)
     async with running("alpha", tmp_path, MemoryBroker(), [agent("worker", "alpha")], connected=False) as shell:
         pane, sending = shell.panes[shell.gid("worker")], InspectMethods(shell.executor).sending
-        pane.__class__ = ManagedPane
         await until(shell.executor.workers[shell.gid("worker")].check_ready_nowait, "the delivery worker to be idle")
         (sent,) = (
             await sending.send(schema.Send(to=["worker"], body=b"x"), caller_of(shell, "human"), CONNECTION)
