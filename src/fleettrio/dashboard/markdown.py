@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from markdown_it import MarkdownIt
 from markdown_it.rules_block import StateBlock
+from markdown_it.rules_core import StateCore
 from markdown_it.rules_inline import StateInline
 from markdown_it.token import Token
 from pygments.lexers.diff import DiffLexer  # type: ignore[import-untyped]
@@ -85,6 +86,24 @@ def _check_limits(state: StateBlock | StateInline, *_: object) -> bool:
     return False
 
 
+class _BoundedTokens(list[Token]):
+    """Stops the parser within a rule. One rule matches a whole table, or a whole run of `*`."""
+
+    def append(self, token: Token) -> None:
+        if len(self) >= 2 * MAX_ELEMENTS:  # not every token becomes an element
+            raise _TooComplex
+        super().append(token)
+
+
+def _bound_blocks(state: StateCore) -> None:
+    state.tokens = _BoundedTokens()
+
+
+def _bound_inlines(state: StateCore) -> None:
+    for token in state.tokens:
+        token.children = _BoundedTokens()
+
+
 def _verbatim_block(state: StateBlock, start: int, _end: int, _silent: bool) -> bool:
     """Match an unfenced diff, log or aligned text at the top level."""
     if state.level:
@@ -142,7 +161,10 @@ class _Parser(MarkdownIt):
 
 # The library drops whatever is nested deeper than `maxNesting`, so `MAX_DEPTH` must be reached first.
 _PARSER = _Parser("js-default", {"html": False, "maxNesting": MAX_DEPTH + 10}).disable(["reference", "entity"])
-_PARSER.block.ruler.before("table", "limits", _check_limits)
+_PARSER.core.ruler.before("block", "block limit", _bound_blocks)
+_PARSER.core.ruler.before("inline", "inline limit", _bound_inlines)
+# With `alt`, the rule is also tried on each line of a table, quote or paragraph.
+_PARSER.block.ruler.before("table", "limits", _check_limits, {"alt": ["blockquote", "paragraph"]})
 _PARSER.block.ruler.before("table", "verbatim", _verbatim_block)
 _PARSER.block.ruler.before("table", "diff", _diff_interrupts, {"alt": ["paragraph"]})
 _PARSER.inline.ruler.before("text", "limits", _check_limits)

@@ -1,9 +1,13 @@
+import itertools
+import math
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from markdown_it.token import Token
 
 from fleettrio import demo
 from fleettrio.dashboard import markdown
@@ -109,12 +113,35 @@ def test_pathological_text_is_shown_unformatted(name, monkeypatch):
     assert parse(PATHOLOGICAL[name]) == [Element("pre", [PATHOLOGICAL[name]])]
 
 
+@pytest.mark.parametrize(
+    "text",
+    ["|a" * 1000 + "\n" + "|-" * 1000, "a|b\n-|-\n" + "c\n" * 1000, *(f"a{mark * 2000}b" for mark in "*_~")],
+    ids=["columns", "rows", "stars", "underscores", "tildes"],
+)
+def test_size_limit_stops_the_parser_within_a_rule(text, monkeypatch):
+    created = itertools.count()
+    monkeypatch.setattr(Token, "__post_init__", lambda _: next(created))
+    monkeypatch.setattr(markdown, "MAX_CPU_S", math.inf)
+    monkeypatch.setattr(markdown, "MAX_ELEMENTS", 100)
+    assert parse(text) == [Element("pre", [text])]
+    assert 100 < next(created) < 300
+
+
+@pytest.mark.parametrize("text", ["|a|\n|-|\n" + "||\n" * 1000, ">\n" + ">a\nb\n" * 1000, "a\n" * 1000], ids=len)
+def test_time_limit_stops_the_parser_within_a_block(text, monkeypatch):
+    clock = itertools.count(step=markdown.MAX_CPU_S / 100)
+    monkeypatch.setattr(markdown, "time", SimpleNamespace(thread_time=lambda: next(clock)))
+    monkeypatch.setattr(markdown._PARSER.inline, "parse", lambda *_: pytest.fail("the whole block was parsed"))
+    assert parse(text) == [Element("pre", [text])]
+
+
 @pytest.mark.timing
 @pytest.mark.parametrize("name", [*PATHOLOGICAL, *SLOW_TO_MATCH])
-def test_no_text_takes_much_longer_than_the_limit(name):
+def test_no_text_takes_quadratic_time(name):
+    """No limit can interrupt a regular expression. At this size, a quadratic one would take minutes."""
     began = time.thread_time()
     parse({**PATHOLOGICAL, **SLOW_TO_MATCH}[name])
-    assert time.thread_time() - began < 3 * markdown.MAX_CPU_S
+    assert time.thread_time() - began < 5
 
 
 PIECES = ["\n", "\n\n", " ", "    ", "- ", "> ", "1. ", "# ", "```\n", "*", "__", "|", "|-|\n", "@@ -1 +1 @@\n", "word"]
