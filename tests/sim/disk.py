@@ -79,12 +79,12 @@ class _SyncWriter(Writer):
         self._waiting: list[Ticket] = []
         self._submitted = 0
 
-    def submit(self, work: Transaction | Job, *, may_wait: bool = False) -> Ticket:
+    def submit(self, work: Transaction | Job, *, may_wait: bool = False, frees_space: bool = False) -> Ticket:
         self._step()
         ticket = _SyncTicket(work, self._step)
-        ticket.may_wait = may_wait
         self._submitted += 1
-        self._waiting += self._admit(ticket, due=self._submitted)
+        ticket.may_wait, ticket.due = may_wait, self._submitted
+        self._waiting += self._admit(ticket)
         if not may_wait:  # deferred work is lost if the process crashes before the next commit
             self._commit(self._waiting)
             self._waiting = []

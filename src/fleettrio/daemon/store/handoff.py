@@ -44,11 +44,19 @@ def disk_stalled() -> StoreError:
 class Ticket:
     """The pending result of a submitted transaction."""
 
-    __slots__ = ("_error", "_event", "_handoff", "_result", "due", "may_wait", "work")
+    __slots__ = ("_error", "_event", "_handoff", "_result", "due", "frees_space", "may_wait", "work")
 
-    def __init__(self, work: Transaction | Job, handoff: Handoff | None = None, *, may_wait: bool = False) -> None:
+    def __init__(
+        self,
+        work: Transaction | Job,
+        handoff: Handoff | None = None,
+        *,
+        may_wait: bool = False,
+        frees_space: bool = False,
+    ) -> None:
         self.work = work
         self.may_wait = may_wait
+        self.frees_space = frees_space
         self.due = time.monotonic() + WAIT_S * may_wait
         self._handoff = handoff
         self._event = trio.Event()

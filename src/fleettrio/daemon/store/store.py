@@ -132,7 +132,7 @@ class Store:
             self._cache.forget_messages()
             self.history.note_changes()
             total += pruned
-        while await self._writer.submit(reclaim_batch).done():
+        while await self._writer.submit(reclaim_batch, frees_space=True).done():
             pass
         return total
 

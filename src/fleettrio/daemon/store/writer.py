@@ -39,14 +39,11 @@ GROUP_LIMIT = 256
 BACKLOG_LIMIT = 16_384
 """Maximum number of queued transactions. Only a stalled disk lets the queue grow this long."""
 IDLE_S = 60.0
-"""Idle time after which the writer truncates the WAL.
-
-Until then, SQLite reuses a long WAL from its start, because overwriting is cheaper than growing the file.
-"""
-IDLE_AFTER_JOB_S = 1.0
-"""Replaces `IDLE_S` after a job, so that the space freed by pruning is returned promptly."""
+"""Idle time before a checkpoint. The WAL keeps its size, because a commit that must extend the file is slower."""
+TRUNCATE_AFTER_S = 1.0
+"""Idle time before the WAL is truncated, which happens only after start-up and after a job that `frees_space`."""
 CLOSE_S = 30.0
-"""How long closing waits for the backlog to be written."""
+"""Time limit for writing the backlog when the store closes."""
 
 
 class Writer:
@@ -70,8 +67,9 @@ class Writer:
         self._deferred: deque[Ticket] = deque()
         """Deferred transactions, some of which may have been committed. Only the Trio thread uses this."""
         self._delayed = DelayedUpdates[Ticket]()
-        self._idle_s = IDLE_AFTER_JOB_S
-        """Idle time before the next checkpoint, or infinity if the WAL is empty."""
+        self._idle_s = TRUNCATE_AFTER_S
+        """Idle time before the next checkpoint, or infinity if none is needed."""
+        self._truncates = True
         self.commits = 0
         """Number of successful commits."""
         self.transactions = 0
@@ -90,7 +88,7 @@ class Writer:
         while self._deferred and self._deferred[0].is_done:
             self._deferred.popleft()
 
-    def submit(self, work: Transaction | Job, *, may_wait: bool = False) -> Ticket:
+    def submit(self, work: Transaction | Job, *, may_wait: bool = False, frees_space: bool = False) -> Ticket:
         """Queue a transaction without blocking, or raise `StoreError` (`closed` or `backlog`)."""
         if self._closed:
             raise StoreError("the store is closed", reason="closed")
@@ -98,7 +96,7 @@ class Writer:
             raise StoreError(
                 f"{BACKLOG_LIMIT} transactions are waiting to be written", reason="backlog", hint="check the disk load"
             )
-        ticket = Ticket(work, self._handoff, may_wait=may_wait)
+        ticket = Ticket(work, self._handoff, may_wait=may_wait, frees_space=frees_space)
         if may_wait:
             self._forget_done()
             self._deferred.append(ticket)
@@ -150,13 +148,13 @@ class Writer:
             if ticket is None:
                 return [*group, *self._delayed.take(math.inf)], True
             commit_at = min(commit_at, ticket.due)
-            group += self._admit(ticket, ticket.due)
+            group += self._admit(ticket)
         return [*group, *self._delayed.take(time.monotonic() if group else math.inf)], False
 
-    def _admit(self, ticket: Ticket, due: float) -> list[Ticket]:
+    def _admit(self, ticket: Ticket) -> list[Ticket]:
         """Return the tickets that join the next commit when `ticket` arrives."""
         actions = ticket.work.actions if isinstance(ticket.work, Transaction) else ()
-        return self._delayed.add(ticket, actions, due if ticket.may_wait else None)
+        return self._delayed.add(ticket, actions, ticket.due if ticket.may_wait else None)
 
     def _commit(self, group: list[Ticket]) -> None:
         self.transactions += len(group)
@@ -165,10 +163,10 @@ class Writer:
                 self._connection.execute("ROLLBACK")
             self._connection.execute("BEGIN IMMEDIATE")
             changes = self._connection.total_changes
-            is_batched = self._write_batched(group)
-            if not is_batched:
+            if not self._write_batched(group):
                 for ticket in group:
                     self._write_isolated(ticket)
+                    self._truncates |= ticket.frees_space
             counter = self._counter if self._connection.total_changes != changes else None  # or an empty commit syncs
             if counter:
                 counter.increment(self._connection)
@@ -176,7 +174,7 @@ class Writer:
             if counter:
                 counter.committed()
             self.commits += 1
-            self._idle_s = min(self._idle_s, IDLE_S if is_batched else IDLE_AFTER_JOB_S)
+            self._idle_s = TRUNCATE_AFTER_S if self._truncates else IDLE_S
         except sqlite3.Error as error:
             for ticket in group:
                 ticket.fail(store_error(error, "writing the store"))
@@ -236,15 +234,16 @@ class Writer:
 
     def _checkpoint(self) -> None:
         # If the disk is full or a reader is active, the WAL stays valid until the next checkpoint.
+        mode = "TRUNCATE" if self._truncates else "RESTART"
         with contextlib.suppress(sqlite3.Error):
             (timeout_ms,) = self._connection.execute("PRAGMA busy_timeout").fetchone()
             self._connection.execute("PRAGMA busy_timeout = 0")  # waiting for a backup to finish would delay commits
             try:
-                (is_busy, *_), *_ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+                (is_busy, *_), *_ = self._connection.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
             finally:
                 self._connection.execute(f"PRAGMA busy_timeout = {timeout_ms}")
             if not is_busy:
-                self._idle_s = math.inf
+                self._idle_s, self._truncates = math.inf, False
 
     def wal_bytes(self) -> int:
         """Return the current size of the WAL file."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import sqlite3
 import threading
 from collections.abc import AsyncIterator
@@ -17,6 +18,7 @@ from fleettrio.daemon.store.schema import MIGRATIONS, migrate
 from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.writer import GROUP_LIMIT, Writer
 from fleettrio.errors import StoreError
+from tests.support.runtime_host import until
 from tests.unit.daemon.store.rows import NOW, commit, inbox_row, msg_id
 
 TIMEOUT_S = 90.0
@@ -172,10 +174,25 @@ async def test_closed_store_raises_store_error(path: Path) -> None:
         await store.find("abcd")
 
 
-async def test_the_wal_is_emptied_when_idle(store: Store) -> None:
-    await store.submit([commit(n) for n in range(200)], NOW).done()
-    assert store.wal_bytes() > 0
-    with trio.fail_after(TIMEOUT_S):
-        while store.wal_bytes():
-            await trio.to_thread.run_sync(threading.Event().wait, 0.02)
+async def test_the_wal_is_truncated_after_start_up(store):
+    await until(lambda: not store.wal_bytes(), "an empty WAL")
     assert store.size_bytes() > 0
+
+
+async def test_only_pruning_truncates_the_wal_of_a_running_store(store, monkeypatch):
+    async def checkpoint():
+        await until(lambda: store._writer._idle_s == math.inf, "a checkpoint")
+
+    monkeypatch.setattr("fleettrio.daemon.store.writer.IDLE_S", 0.01)
+    monkeypatch.setattr("fleettrio.daemon.store.writer.TRUNCATE_AFTER_S", 0.01)
+    await store.prune(NOW)
+    await checkpoint()
+    await store.submit([commit(n) for n in range(300)], NOW).done()
+    await store.history.update_index(1)
+    await checkpoint()
+    size = store.wal_bytes()
+    await store.submit([commit(300)], NOW).done()
+    assert store.wal_bytes() == size > 0
+    await store.prune(NOW)
+    await checkpoint()
+    assert store.wal_bytes() == 0
