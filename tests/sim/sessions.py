@@ -26,8 +26,8 @@ from fleettrio.core.model.topology import (
     shared_queues,
 )
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDelivery
-from fleettrio.daemon.runtime.executor import InboxRequest, LanePorts, SessionPorts
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
+from fleettrio.daemon.runtime.session_ports import InboxRequest, LanePorts, SessionPorts
 from fleettrio.daemon.runtime.tasks.consume import MAX_BATCH as MAX_CONSUME_BATCH
 from fleettrio.daemon.runtime.tasks.consume import PAUSE_S, Consumer
 from fleettrio.daemon.runtime.tasks.inboxes import Inboxes

@@ -17,7 +17,7 @@ __all__ = ("NO_BACKOFF", "SWITCHED_METRICS", "SWITCHED_SENT_TEXT", "WITHOUT_ENCR
 WITHOUT_QOS = """\
 import contextlib
 from fleettrio.daemon.broker import amqp
-from fleettrio.daemon.runtime import executor
+from fleettrio.daemon.runtime import session_ports
 from fleettrio.daemon.runtime.window import PublishWindow
 
 @contextlib.asynccontextmanager
@@ -25,9 +25,9 @@ async def one_lane(settings, epoch):
     async with amqp.open_session(settings, epoch) as session:
         yield amqp.Lanes(session, session)
 
-assert amqp.open_lanes and executor.lane_of and PublishWindow.publish and PublishWindow.settle
+assert amqp.open_lanes and session_ports.lane_of and PublishWindow.publish and PublishWindow.settle
 amqp.open_lanes = one_lane
-executor.lane_of = lambda kind: executor.Lane.DATA
+session_ports.lane_of = lambda kind: session_ports.Lane.DATA
 PublishWindow.publish = lambda self, messages, now: self._broker.publish([raw for _, raw in messages]) or []
 PublishWindow.settle = lambda self, results, now: None
 """

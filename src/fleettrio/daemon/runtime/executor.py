@@ -20,9 +20,8 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
-import msgspec
 import trio
 
 from fleettrio._util.entropy import random_bytes
@@ -40,10 +39,8 @@ from fleettrio.core.model.events import (
     Event,
     FromCoordinator,
     Injected,
-    LinkActive,
     LoadFailed,
     PublishNotWritten,
-    PublishWritten,
     RefusedArrival,
     SpawnFailed,
     Spooled,
@@ -51,18 +48,15 @@ from fleettrio.core.model.events import (
     StoreFailed,
     TraceRead,
 )
-from fleettrio.core.model.kinds import lane_of
 from fleettrio.core.model.rows import InboxState
-from fleettrio.core.model.tiers import Lane, Tier
 from fleettrio.core.model.unchecked import unchecked
 from fleettrio.core.notify.nudges import Nudged
-from fleettrio.daemon.broker.port import CONTENT_TYPE, BrokerSession, RawPublish
 from fleettrio.daemon.clock import Clock, StallDetector
 from fleettrio.daemon.runtime.calls import PendingCalls
 from fleettrio.daemon.runtime.files.task import FileTask
 from fleettrio.daemon.runtime.outcomes import OutcomeStats
 from fleettrio.daemon.runtime.permissions import PermissionRequests
-from fleettrio.daemon.runtime.window import PublishWindow
+from fleettrio.daemon.runtime.session_ports import BrokerAction, SessionPorts, Sink, publish, settle, to_broker
 from fleettrio.daemon.store.crash_guard import InFlightSlot
 from fleettrio.daemon.store.handoff import Ticket
 from fleettrio.daemon.store.store import Store
@@ -84,35 +78,20 @@ __all__ = (
     "DeliveryAction",
     "DeliveryWorker",
     "Executor",
-    "InboxRequest",
-    "LanePorts",
-    "SessionPorts",
-    "Sink",
     "StoreRequest",
-    "backlog_full",
     "not_delivered",
 )
 
-T_contra = TypeVar("T_contra", contravariant=True)
-
-InboxRequest = do.OpenInbox | do.PauseInbox | do.CloseInbox
 DeliveryAction = do.Reserve | do.Inject | do.Nudge
 """The actions that an agent's delivery task executes."""
 BridgeAction = do.Publish | do.Ack | do.Reject
 StoreRequest = do.Load | do.LoadTrace | do.ProbeStore
-_BrokerAction = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
 _CORE_BUGS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError, ProtocolMisuse)
 _NO_TASK = "the agent's delivery task is still starting"
 
 INTERNAL_ERROR = "internal-error"
 
 log = get_logger("perform")
-
-
-class Sink(Protocol[T_contra]):
-    """A non-blocking work queue. Like a memory channel, it raises `trio.WouldBlock` when it is full."""
-
-    def send_nowait(self, value: T_contra) -> None: ...
 
 
 class DeliveryWorker(Sink[DeliveryAction], Protocol):
@@ -125,37 +104,6 @@ class DeliveryWorker(Sink[DeliveryAction], Protocol):
 
         A successful check also serves as the reservation for the next `Inject`.
         """
-
-
-class LanePorts(msgspec.Struct, frozen=True):
-    """One lane of an open session. A publish passes through `publishes`, to be signed, and `window` to `broker`."""
-
-    broker: BrokerSession
-    publishes: Sink[do.Publish]
-    window: PublishWindow
-
-
-class SessionPorts(msgspec.Struct, frozen=True):
-    """The parts of an open broker session that the executor dispatches actions to."""
-
-    control: LanePorts
-    data: LanePorts
-    inboxes: Sink[InboxRequest]
-    end: Callable[[str], None]
-    dead_letters_denied: bool = False
-    """This host has the `report` grant, but its broker login may not read the dead-letter queue."""
-    dead_letters_error: str = ""
-    """The broker's explanation, if the cluster node of the dead-letter queue is down."""
-
-    @property
-    def broker(self) -> BrokerSession:
-        """The data lane's connections, for inspecting and browsing queues."""
-        return self.data.broker
-
-    def activity(self) -> LinkActive:
-        """Return the event that brings the core up to date before it evaluates confirm deadlines."""
-        received_at = max(self.control.broker.last_received, self.data.broker.last_received)
-        return LinkActive(received_at, self.data.window.progress_at)
 
 
 class Executor:
@@ -216,9 +164,9 @@ class Executor:
         self._deadline_changed = trio.Event()
         self._handled = trio.Event()
         self._sleeping_until: Seconds | None = None
-        to_broker = (do.Republish, do.OpenInbox, do.PauseInbox, do.CloseInbox)
+        to_fleet = (do.Republish, do.OpenInbox, do.PauseInbox, do.CloseInbox)
         self._dispatchers: dict[type[do.Action], Callable[[Any], Event | None]] = {
-            **dict.fromkeys(to_broker, self._to_fleet),
+            **dict.fromkeys(to_fleet, self._to_fleet),
             do.Publish: self._publish,
             **dict.fromkeys((do.Ack, do.Reject), self._settle),
             do.AtCoordinator: self._to_coordinator,
@@ -443,12 +391,12 @@ class Executor:
         """Dispatch a side effect without blocking, and return the follow-up event for the core, if any."""
         return self._dispatchers[type(action)](action)
 
-    def _to_fleet(self, action: _BrokerAction) -> Event | None:
-        return _to_broker(action, self.session, self.gateway.link)
+    def _to_fleet(self, action: BrokerAction) -> Event | None:
+        return to_broker(action, self.session, self.gateway.link)
 
     def _publish(self, action: do.Publish) -> Event | None:
         if not action.bridge_to:
-            return _publish(action, self.session, self.gateway.link)
+            return publish(action, self.session, self.gateway.link)
         assert self._bridge is not None
         try:
             self._bridge.send_nowait(action)
@@ -460,10 +408,10 @@ class Executor:
         if self._bridge is not None and action.tag.epoch == BRIDGE_EPOCH:
             self._bridge.send_nowait(action)
         elif self.session is not None:
-            _settle(action, self.session)
+            settle(action, self.session)
 
     def _to_coordinator(self, action: do.AtCoordinator) -> Event | None:
-        follow_up = _to_broker(action.action, self.coordinator, self.gateway.coordination.link)
+        follow_up = to_broker(action.action, self.coordinator, self.gateway.coordination.link)
         return follow_up and FromCoordinator(follow_up)
 
     def _to_files(self, action: do.FileAction) -> None:
@@ -532,69 +480,9 @@ class Executor:
         return None
 
 
-def _to_broker(action: _BrokerAction, session: SessionPorts | None, link: BrokerLink) -> Event | None:
-    """Dispatch `action` to `session`. `link` is the core's record of that session's publishes."""
-    if isinstance(action, do.Publish):
-        return _publish(action, session, link)
-    if isinstance(action, do.Republish):
-        return _republish(action, session)
-    if session is None:
-        return None
-    if isinstance(action, (do.Ack, do.Reject)):
-        _settle(action, session)
-    else:
-        session.inboxes.send_nowait(action)
-    return None
-
-
 def _is_receipt(action: do.Action) -> bool:
     inner = action.action if type(action) is do.AtCoordinator else action
     return type(inner) is do.Publish and inner.envelope.kind in RECEIPT_KINDS
-
-
-def _settle(action: do.Ack | do.Reject, session: SessionPorts) -> None:
-    broker = session.data.broker if action.tag.epoch == session.data.broker.epoch else session.control.broker
-    (broker.ack if type(action) is do.Ack else broker.reject)(action.tag)
-
-
-def _publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink) -> Event | None:
-    if session is None:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
-    if link.purpose(action.id) is None:
-        return None  # The session ended during the commit, and the core has already failed this publish.
-    lane = session.data if lane_of(action.envelope.kind) is Lane.DATA else session.control
-    try:
-        lane.publishes.send_nowait(action)
-    except trio.WouldBlock:
-        return backlog_full(action.id)
-    except trio.BrokenResourceError:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
-    return None
-
-
-def _republish(action: do.Republish, session: SessionPorts | None) -> Event | None:
-    """Publish an already signed message directly. It needs no commit, so it bypasses the publisher task."""
-    if session is None:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
-    raw = RawPublish(
-        id=action.id,
-        exchange=action.exchange,
-        routing_key=action.routing_key,
-        mandatory=True,
-        persistent=action.persistent,
-        expiration_ms=action.expiration_ms,
-        content_type=CONTENT_TYPE,
-        headers=action.headers,
-        body=action.body,
-    )
-    lane, tier = (session.data, Tier.BULK) if action.lane is Lane.DATA else (session.control, Tier.CONTROL)
-    refused = lane.window.publish([(tier, raw)], Seconds(trio.current_time()))
-    return backlog_full(action.id) if refused else PublishWritten((action.id,))
-
-
-def backlog_full(publish_id: int) -> PublishNotWritten:
-    """Return the event for a publish that its lane has no room for."""
-    return PublishNotWritten(publish_id, "busy", "too many messages are queued for the broker")
 
 
 def not_delivered(action: DeliveryAction, reason: str) -> Event:

@@ -16,7 +16,8 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Event, FromCoordinator, StoreFailed
 from fleettrio.daemon.clock import Clock, StallDetector
 from fleettrio.daemon.runtime.calls import PendingCalls
-from fleettrio.daemon.runtime.executor import Executor, SessionPorts
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.session_ports import SessionPorts
 from fleettrio.daemon.store.crash_guard import InFlightSlot
 from fleettrio.daemon.store.store import Store
 from fleettrio.ids import Gid

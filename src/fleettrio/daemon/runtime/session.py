@@ -46,8 +46,9 @@ from fleettrio.daemon.broker.port import (
 )
 from fleettrio.daemon.runtime.close_cause import session_closed
 from fleettrio.daemon.runtime.distribution import Distributor
-from fleettrio.daemon.runtime.executor import Executor, LanePorts, SessionPorts
+from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
+from fleettrio.daemon.runtime.session_ports import LanePorts, SessionPorts
 from fleettrio.daemon.runtime.tasks.consume import Consumer, HeartbeatPacer
 from fleettrio.daemon.runtime.tasks.dead_letters import run_dead_letters
 from fleettrio.daemon.runtime.tasks.heartbeat import run_heartbeat

@@ -15,7 +15,8 @@ from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.launch.launcher import Launcher
-from fleettrio.daemon.runtime.executor import Executor, SessionPorts
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.session_ports import SessionPorts
 from fleettrio.daemon.runtime.tasks.launch import describe_removal
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.ids import Gid

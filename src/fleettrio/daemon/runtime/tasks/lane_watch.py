@@ -7,8 +7,9 @@ import trio
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S, LinkState
 from fleettrio.core.fleet.presence import ECHO_TIMEOUT_S
 from fleettrio.core.model.events import HeartbeatDue
-from fleettrio.daemon.runtime.executor import Executor, SessionPorts
+from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.realm import Realm
+from fleettrio.daemon.runtime.session_ports import SessionPorts
 from fleettrio.errors import SessionLost
 
 __all__ = ("run_lane_watch",)

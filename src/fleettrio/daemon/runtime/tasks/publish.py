@@ -22,8 +22,8 @@ from fleettrio.core.model.events import PublishNotWritten, PublishSettled, Publi
 from fleettrio.core.model.kinds import tier_of
 from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
 from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
-from fleettrio.daemon.runtime.executor import backlog_full
 from fleettrio.daemon.runtime.realm import Realm
+from fleettrio.daemon.runtime.session_ports import backlog_full
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
