@@ -67,15 +67,16 @@ class Rounds:
         """Add a peer, with its fastest window."""
         self.add(peer.name, lambda count: peers.hop(peer, count, peers.best_window(peer, _TUNING)))
 
-    def run(self, *, same_count: bool = False) -> None:
+    def run(self, *, same_count: bool = False, rounds: int | None = None) -> None:
         """Measure each case once per round. With `same_count`, all cases send as many messages as the fastest."""
+        rounds = rounds or self._context.rounds
         least = max((count for _, count in self._cases.values()), default=0) if same_count else 0
         cases = {
             case: functools.partial(self._measure, case, run, max(count, least))
             for case, (run, count) in self._cases.items()
         }
-        for done, (_, _, outcome) in enumerate(alternate(cases, self._context.rounds), 1):
-            self._context.progress.step(outcome, done, len(cases) * self._context.rounds)
+        for done, (_, _, outcome) in enumerate(alternate(cases, rounds), 1):
+            self._context.progress.step(outcome, done, len(cases) * rounds)
 
     def _measure(self, case: str, run: Callable[[int], HopResult], count: int) -> str:
         try:

@@ -22,6 +22,8 @@ from fleettrio.testing.waiting import wait_until
 __all__ = ("measure",)
 
 ROUND_S = 1.5
+ROUNDS_FACTOR = 4
+"""The 1 KiB comparisons need more rounds: a round's ratio varies by more than the distance to its goal."""
 LARGE_BODY = 256 * 1024
 INBOXES = 100
 _LARGE_WINDOW = 32
@@ -33,7 +35,7 @@ def measure(context: Context) -> Iterator[Row]:
     ours, *_ = hop.implementations()
     with HostPair(context, ours) as pair:
         peers = Peers(context)
-        yield from latency.measure_round_trips(context, {ours: pair}, [BASELINE])
+        yield from latency.measure_round_trips(context, {ours: pair}, [BASELINE], ROUNDS_FACTOR * context.rounds)
         yield from _small_bodies(context, pair, peers)
         yield _large_bodies(context, pair, peers)
         yield _active_inboxes(context, pair)
@@ -43,7 +45,7 @@ def _small_bodies(context: Context, pair: HostPair, peers: Peers) -> Iterator[Ro
     rounds = Rounds(context, ROUND_S)
     rounds.add_pair(pair.implementation, pair)
     rounds.add_peer(peers, BASELINE)
-    rounds.run()
+    rounds.run(rounds=ROUNDS_FACTOR * context.rounds)
     return hop.baseline_rows(rounds, pair.implementation)
 
 

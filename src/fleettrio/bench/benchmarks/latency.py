@@ -66,8 +66,11 @@ def measure(context: Context) -> Iterator[Row]:
 # --- round trips
 
 
-def measure_round_trips(context: Context, pairs: Mapping[str, HostPair], with_peers: Sequence[Peer]) -> Iterator[Row]:
+def measure_round_trips(
+    context: Context, pairs: Mapping[str, HostPair], with_peers: Sequence[Peer], rounds: int | None = None
+) -> Iterator[Row]:
     """Time a 1 KiB request and its 1 KiB reply on each running pair of hosts, in alternation with the peers."""
+    rounds = rounds or context.rounds
     peers, trips, failures = Peers(context), dict[str, list[list[float]]](), dict[str, str]()
     with contextlib.ExitStack() as stack:
         cases: dict[str, Callable[[int], list[float]]] = {}
@@ -89,9 +92,9 @@ def measure_round_trips(context: Context, pairs: Mapping[str, HostPair], with_pe
                 failures[name] = str(error)
                 del cases[name]
         bound = {name: functools.partial(run, CALLS) for name, run in cases.items()}
-        for number, name, found in alternate(bound, context.rounds):
+        for number, name, found in alternate(bound, rounds):
             trips[name].append(found)
-            context.progress.step(f"{name}: {1e3 * quantile(found, 0.5):.2f} ms", number + 1, context.rounds)
+            context.progress.step(f"{name}: {1e3 * quantile(found, 0.5):.2f} ms", number + 1, rounds)
     for pair in pairs.values():
         yield from _round_trip_rows(trips, failures, pair, "stream", with_peers)
         yield from _round_trip_rows(trips, failures, pair, "pull", [peer for peer in with_peers if peer is BASELINE])
