@@ -31,7 +31,7 @@ __all__ = ("main",)
 ALIVE_S = 0.15
 ANSWER_S = 5.0
 PARENT_POLL_S = 2.0
-"""How often a waiting hook checks that its harness is still running."""
+"""The interval at which a waiting hook checks that its harness is still running."""
 RETRY_S = (0.2, 5.0)
 """The initial and maximum delay between reconnection attempts."""
 INPUT_LIMIT = 1024 * 1024

@@ -54,7 +54,7 @@ BRIDGED = "bridged"
 MAX_ENTITIES = 4_096
 """Limit per remote host, so that a hostile peer cannot exhaust memory."""
 MAX_REMOVED_NAMES = 4_096
-"""How many names of removed agents are kept. Older agents, and all after a restart, are shown by gid."""
+"""The number of removed agents whose names are kept. Older ones, and all after a restart, are shown by gid."""
 MAX_EPOCH_AHEAD_MS = 24 * 60 * 60 * 1000
 """An epoch further than this ahead of the wall clock came from a wrong clock."""
 

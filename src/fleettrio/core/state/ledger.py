@@ -28,7 +28,7 @@ from fleettrio.wire.kinds import Kind
 __all__ = ("Ledger", "RecipientQueue", "queue_owner", "urgency")
 
 LOOKAHEAD = 256
-"""How many keys an iterator copies from a queue at first. Few callers read further."""
+"""The number of keys that an iterator copies from a queue at first. Few callers read further."""
 
 _Queue = OrderedDict[Key, InboxRow]
 

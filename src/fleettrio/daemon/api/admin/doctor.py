@@ -126,7 +126,7 @@ class Diagnostics:
             *self._store_problems(),  # first: they also take the host offline
             *self._start_problems(),
             *self._identity_problems(),
-            *([] if self.own_key_is_revoked else self._link_problems()),  # its login may be gone for good
+            *([] if self.own_key_is_revoked else self._link_problems()),  # its login may have been deleted
             *self._coordinator_problems(),
             *(check for check in self._route_checks() if not check.ok),
             *self._trust.logins.problems(),
