@@ -265,6 +265,17 @@ async def test_turn_that_ended_unnoticed_does_not_answer_the_next_message(beta):
         assert [row.re for row in replies] == [first]
 
 
+async def test_reply_of_a_short_turn_does_not_wait_for_the_regular_poll(beta, monkeypatch):
+    monkeypatch.setattr("fleettrio.daemon.runtime.tasks.deliver.BUSY_POLL_S", 3600)
+    pane, turns = ManagedPane(), [Turn(b"the answer", "done")]
+    pane.turns_over = lambda: [turns.pop()] if pane.texts and turns else []
+    async with delivering(beta, pane):
+        task, _ = await beta.send("worker")
+        replies = beta.gateway.ledger.queue(beta.gid("human"))
+        await until(lambda: replies.count, "the reply")
+        assert [row.re for row in replies] == [task]
+
+
 def _arrival(beta: RuntimeHost) -> ev.Arrived:
     me, now = beta.gateway.settings.me, beta.executor.clock.now()
     operator = beta.gateway.roster.entities[beta.gid("human")]

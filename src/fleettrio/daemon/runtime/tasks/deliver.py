@@ -52,6 +52,8 @@ LINE_LIMIT = 400
 WRITE_LIMIT_S = 60.0
 BUSY_POLL_S = 0.5
 """The polling interval while the agent is working or blocked."""
+FIRST_POLL_S = 0.025
+"""The first interval after a delivery to a managed program, whose reply waits for a poll. It grows to `BUSY_POLL_S`."""
 IDLE_POLL_S = 60.0
 """The polling interval while the agent is idle, which only serves to notice that it has exited."""
 AWAY_POLL_S = 1.0
@@ -138,11 +140,13 @@ async def _deliver(
 ) -> None:
     await _report_state(entity.gid, transport, executor)
     await announce_worktree(entity.gid, executor)
+    busy_s = BUSY_POLL_S
     while True:
         current = executor.gateway.roster.entities.get(entity.gid, entity)
         idle_s = transport.poll_interval_s if isinstance(transport, ClientTransport | AcpTransport) else IDLE_POLL_S
-        request = await worker.next(_poll_interval_s(current, executor, idle_s))
+        request = await worker.next(_poll_interval_s(current, executor, busy_s, idle_s))
         if request is None:
+            busy_s = min(1.25 * busy_s, BUSY_POLL_S)
             await _report_state(entity.gid, transport, executor)
         elif isinstance(request, Nudge):
             await nudge(request, transport, executor)
@@ -154,6 +158,7 @@ async def _deliver(
             if worker.managed:  # Report finished turns first, so that their output does not answer this message.
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
                     await _report_turns(entity.gid, worker.managed, executor)
+                busy_s = FIRST_POLL_S
             if await write(request.row, worker.reserved, transport, executor) is DeliveryOutcome.UNCONFIRMED:
                 await _report_state(entity.gid, transport, executor)  # it may be working all the same
 
@@ -184,10 +189,10 @@ async def _report_turns(gid: Gid, transport: ManagedTransport, executor: Executo
         await executor.handle(turn_ended(gid, turn.words, how, executor))
 
 
-def _poll_interval_s(entity: Entity, executor: Executor, idle_s: float) -> float:
+def _poll_interval_s(entity: Entity, executor: Executor, busy_s: float, idle_s: float) -> float:
     """Return how long to wait for work before checking the agent's state again."""
     if entity.status in ("working", "blocked") or executor.gateway.is_turn_ending(entity.gid):
-        return min(BUSY_POLL_S, idle_s)
+        return min(busy_s, idle_s)
     if entity.status == "away":
         away_s = (executor.clock.now().wall - entity.since) / 1000
         return min(max(away_s, AWAY_POLL_S), IDLE_POLL_S if idle_s >= AWAY_POLL_S else idle_s)
