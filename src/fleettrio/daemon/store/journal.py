@@ -56,10 +56,18 @@ def encode_step(at: int, what: str, reason: str = "", detail: str = "", ms: int 
 
 def _expand_steps(row: JournalRow) -> Iterator[JournalRow]:
     """Expand a `steps` entry, whose `detail` holds the lines and whose `ms` is the message's arrival time."""
-    for line in _decode(row.detail):
+    for line in _without_implied_delivery(_decode(row.detail)):
         ms = max(0, line.at - row.ms) if line.ms is None else line.ms
         at, reason, detail = WallMs(line.at), line.reason, line.detail
         yield JournalRow(at, line.what, row.msg_id, row.gid, row.trace_id, row.peer, reason, detail, ms)
+
+
+def _without_implied_delivery(lines: list[_Step]) -> list[_Step]:
+    """Drop the delivery that was recorded with a reply, if a receipt has reported the actual one."""
+    deliveries = [line for line in lines if line.what in ("injected", "drained")]
+    answered_at = {line.at for line in lines if line.what == "answered"}
+    implied = next((line for line in deliveries if line.at in answered_at), None) if len(deliveries) > 1 else None
+    return [line for line in lines if line is not implied]
 
 
 _STEPS = f"SELECT 0, '{STEPS}', msg_id, gid, trace_id, {{}}, '', steps, {{}} AS came FROM {{}} WHERE steps <> '' AND "

@@ -285,6 +285,26 @@ async def test_simultaneous_journal_entries_are_in_causal_order(store: Store) ->
     assert [line.what for line in await store.journal([msg_id(1)])] == ["accepted", "waiting", "held"]
 
 
+@pytest.mark.parametrize(
+    ("changes", "delivery"),
+    [
+        pytest.param([("injected", 1), ("injected", 2)], ("injected", 1), id="push receipt, then reply"),
+        pytest.param([("drained", 1), ("drained", 2)], ("drained", 1), id="pull receipt, then reply"),
+        pytest.param([("injected", 2), ("drained", 1)], ("drained", 1), id="reply, then pull receipt"),
+        pytest.param([("injected", 2)], ("injected", 2), id="reply alone"),
+    ],
+)
+async def test_history_of_an_answered_message_has_one_delivery(store, changes, delivery):
+    records = [RecordSent(sent_row(1, at=NOW))]
+    for state, ms in changes:
+        before = records[-1].row
+        reply = msg_id(2) if ms == 2 else before.answered_by
+        records.append(RecordSent(sent_row(1, state=SentState(state), at=NOW + ms, answered_by=reply), before))
+    await store.submit(records, NOW + 2).done()
+    lines = await store.journal([msg_id(1)])
+    assert [(line.what, line.at - NOW) for line in lines] == [("accepted", 0), delivery, ("answered", 2)]
+
+
 async def test_message_history_survives_pruning_of_its_row(store: Store) -> None:
     arrived, reported = WallMs(NOW - 3 * DAY), WallMs(NOW - 3 * DAY + 40)
     row = inbox_row(1, arrived_at=arrived, at=arrived, expires_at=WallMs(NOW - DAY))
