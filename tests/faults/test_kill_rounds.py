@@ -14,6 +14,7 @@ import pytest
 
 from fleettrio._util.observe import FAILPOINT_EXIT
 from fleettrio.client.connection import ConnectionLost
+from fleettrio.core.model.topology import control_queue
 from fleettrio.schema import MessageView, Send
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
@@ -89,9 +90,20 @@ def test_recipient_crash_neither_duplicates_nor_loses_a_message(pair: Pair, poin
     assert [pair.turns_of(short) for short in shorts] == [0 if point == "R4-injecting" else 1] * ROUNDS
 
 
+def _stop_with_receipts_received(pair):
+    """Stop alpha and return whether no receipt is left for it. One would trigger the next daemon's fail point."""
+    if not pair.alpha.is_up:
+        pair.alpha.up()
+    pair.alpha.ok("ping", "beta", token=pair.operator)  # beta first answers any earlier query
+    pair.alpha.stop()
+    are_sent = _stop_with_receipts_sent(pair.beta)
+    pair.beta.up()
+    return are_sent and not pair.broker.message_count(control_queue("alpha")[0].name, pair.fleet.vhost)
+
+
 def _kill_sender(pair: Pair, point: str, body: str) -> str:
     """Send a message that makes alpha exit at the fail point, and return its id from the store."""
-    pair.alpha.stop()
+    wait_until("alpha has received every receipt", lambda: _stop_with_receipts_received(pair))
     pair.alpha.up({"FLEETTRIO_FAILPOINT": point})
     before = pair.alpha.log.count(f"failpoint {point}: ")
     with pair.alpha.client(pair.operator) as client, contextlib.suppress(ConnectionLost):
