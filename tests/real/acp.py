@@ -18,19 +18,15 @@ class Program:
     """The mode in which it asks for permission, unless it starts in one."""
     login: tuple[str, ...] = ()
     """The variables without which it is not logged in."""
-    reports_errors: bool = True
-    """Whether an error of the model fails the prompt, rather than becomes its answer."""
 
 
 PROGRAMS = {
     "gemini": Program("gemini", "gemini --acp", login=("GEMINI_API_KEY",)),
-    "copilot": Program(
-        "copilot", "copilot --acp", login=("COPILOT_OFFLINE", "COPILOT_PROVIDER_BASE_URL"), reports_errors=False
-    ),
+    "copilot": Program("copilot", "copilot --acp", login=("COPILOT_OFFLINE", "COPILOT_PROVIDER_BASE_URL")),
     "qwen": Program("qwen", "qwen --acp", "default", login=("OPENAI_API_KEY",)),
     "opencode": Program("opencode", "opencode acp"),
     "claude-acp": Program("claude", "claude-agent-acp", "default", login=("ANTHROPIC_API_KEY",)),
-    "codex-acp": Program("codex", "codex-acp", "workspace-write", reports_errors=False),
+    "codex-acp": Program("codex", "codex-acp", "workspace-write"),
 }
 
 
@@ -56,9 +52,7 @@ class AcpClient(Client):
             self.end_processes()
 
     def assert_answer(self, task, text):
-        """Check the task's automatic reply, in which Codex's adapter puts a warning about the model first."""
-        code, ((answer, is_automatic),) = task.result()
-        assert (code, answer.split("\n\n")[-1] if self.harness == "codex" else answer, is_automatic) == (0, text, True)
+        assert task.result() == (0, [(text, True)])
         assert len(self.model.saw(f"SAY {text}")) == 1
 
     def assert_answers(self):

@@ -15,6 +15,8 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.real.harnesses import CLIENTS
 
+STREAM = "claude -p --input-format stream-json --output-format stream-json --verbose --allowedTools Bash"
+
 
 def word():
     return f"w{secrets.token_hex(4)}"
@@ -26,6 +28,17 @@ def fleet(broker, *names):
     for host in hosts.hosts.values():
         del host.env["FLEETTRIO_CLIENTS_TOOLS_WAIT_S"]
     return hosts
+
+
+@contextlib.contextmanager
+def as_stream(client):
+    command = " ".join(("env", *(f"{name}={value}" for name, value in client.env.items()), STREAM))
+    options = ("--name", client.name, "--stream", "--harness", "claude", "--command", command)
+    client.host.ok("attach", *options, cwd=client.work)
+    try:
+        yield
+    finally:
+        client.host.ok("detach", client.name)
 
 
 class Request:

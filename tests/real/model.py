@@ -7,6 +7,7 @@ The newest scripted input since the model's last output decides the response:
     REPLY word      call the reply tool with the name and id that the frame gives
     CALL name       make the tool call that the test stored under this name
     FAIL now        respond with HTTP 400
+    LIMIT word      end the response at the token limit, with a message that contains this word
     STALL word      stream the start of a message that contains this word, and never finish it
 
 Without a script it follows a frame's instruction to read more, or says "done".
@@ -22,7 +23,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 RESULT = "result of a tool: "
-UNFINISHED = "unfinished"
+UNFINISHED, CUT_OFF = "unfinished", "cut-off"
 Json = dict[str, Any]
 
 
@@ -70,7 +71,8 @@ def anthropic(asked, said, tool, arguments):
         delta = {"type": "input_json_delta", "partial_json": json.dumps(arguments)}
     else:
         block, delta = {"type": "text", "text": ""}, {"type": "text_delta", "text": said}
-    stop = {"stop_reason": "tool_use" if tool else "end_turn", "stop_sequence": None}
+    reason = "tool_use" if tool else "max_tokens" if said.startswith(CUT_OFF) else "end_turn"
+    stop = {"stop_reason": reason, "stop_sequence": None}
     begun = message | {"stop_reason": None, "stop_sequence": None, "usage": usage}
     events: list[Json] = [
         {"type": "message_start", "message": begun},
@@ -101,6 +103,9 @@ def responses(asked, said, tool, arguments):
         {"type": "response.output_item.done", "output_index": 0, "item": item},
         {"type": "response.completed", "response": whole},
     ]
+    if said.startswith(CUT_OFF):
+        incomplete = {"status": "incomplete", "incomplete_details": {"reason": "max_output_tokens"}}
+        events[-1] = {"type": "response.incomplete", "response": whole | incomplete}
     if said.startswith(UNFINISHED):
         events[1]["item"] = item | {"content": [], "status": "in_progress"}
         events.insert(
@@ -116,7 +121,7 @@ def chat(asked, said, tool, arguments):
         delta: Json = {"tool_calls": [{"index": 0, "id": name("call"), "type": "function", "function": function}]}
     else:
         delta = {"content": said}
-    end = "tool_calls" if tool else "stop"
+    end = "tool_calls" if tool else "length" if said.startswith(CUT_OFF) else "stop"
     chunks: list[Json] = [
         {"delta": {"role": "assistant", **delta}, "finish_reason": None},
         {"delta": {}, "finish_reason": end},
@@ -126,7 +131,8 @@ def chat(asked, said, tool, arguments):
 
 def gemini(_asked, said, tool, arguments):
     part = {"functionCall": {"name": tool, "args": arguments}} if tool else {"text": said}
-    return [("", {"candidates": [{"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}]})]
+    end = "MAX_TOKENS" if said.startswith(CUT_OFF) else "STOP"
+    return [("", {"candidates": [{"content": {"role": "model", "parts": [part]}, "finishReason": end}]})]
 
 
 def name(kind: str) -> str:
@@ -134,7 +140,7 @@ def name(kind: str) -> str:
 
 
 APIS = {"/messages": anthropic, "/responses": responses, "/chat/completions": chat, ":streamGenerateContent": gemini}
-SCRIPT = re.compile(r"(?:HOLD (\w+) )?(?:(SAY|REPLY|CALL|STALL) ([a-z]\w+)|(FAIL) now)")
+SCRIPT = re.compile(r"(?:HOLD (\w+) )?(?:(SAY|REPLY|CALL|STALL|LIMIT) ([a-z]\w+)|(FAIL) now)")
 REPLY = re.compile(r"([\w-]*fleet_reply)\(id\W+([0-9a-f]{8})")
 READ = re.compile(r"([\w-]*fleet_read)\(id\W+([0-9a-f]{8})(?:\W+offset=(\d+))?")
 
@@ -149,6 +155,8 @@ class Model(ThreadingHTTPServer):
         self.arrivals = {}
         self.calls = {}
         self.replies = {}
+        self.further_cuts = self.cuts_left = 0
+        """How many continuations of a `LIMIT` response end at the limit too."""
         self.gates = collections.defaultdict(threading.Event)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -177,16 +185,22 @@ class Model(ThreadingHTTPServer):
         self.inputs.append(text)
         scripts = list(SCRIPT.finditer(self.script(text)))
         if not scripts:
+            if self.cuts_left and "[fleettrio " not in text:  # a client may ask the model to continue
+                self.cuts_left -= 1
+                return f"{CUT_OFF}-again", "", {}
             if rest := READ.search(text):
                 return call(tools, rest[1], {"id": rest[2], "offset": int(rest[3] or 0)})
             return "done", "", {}
         gate, verb, word, fails = scripts[-1].groups()
+        self.cuts_left = self.further_cuts if verb == "LIMIT" else 0
         if gate:
             self.gates[gate].wait(180)
         if fails:
             return None
         if verb == "SAY":
             return self.replies.get(word, word), "", {}
+        if verb == "LIMIT":
+            return f"{CUT_OFF}-{word}", "", {}
         if verb == "STALL":
             return f"{UNFINISHED}-{word}\n\nand\n", "", {}
         if verb == "CALL":

@@ -125,7 +125,7 @@ class TestEachProgram:
 
     def test_model_error_reaches_the_sender(self, client):
         task = client.send("FAIL now")
-        assert task.result()[0] == (3 if client.program.reports_errors else 0)
+        assert task.result() == (3, [])
         assert "scripted failure" in str(task.output)
         client.assert_answers()
 

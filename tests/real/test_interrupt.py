@@ -1,6 +1,5 @@
 """From another of the operator's hosts: see what each real client is doing, and interrupt it."""
 
-import contextlib
 import secrets
 
 import psutil
@@ -8,12 +7,11 @@ import pytest
 
 from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
-from tests.real.clients import Client, Request, fleet, word
+from tests.real.clients import Client, Request, as_stream, fleet, word
 from tests.real.harnesses import TERMINALS
 from tests.real.model import UNFINISHED, Model
 
 AGENT = "real@desk"
-STREAM = "claude -p --input-format stream-json --output-format stream-json --verbose --allowedTools Bash"
 PANES = [*TERMINALS, "opencode-http"]
 
 
@@ -49,17 +47,6 @@ class Remote:
         text = word()
         assert self.send(f"SAY {text}").result() == (0, [(text, True)])
         assert len(self.model.saw(f"SAY {text}")) == 1
-
-
-@contextlib.contextmanager
-def as_stream(client):
-    command = " ".join(("env", *(f"{name}={value}" for name, value in client.env.items()), STREAM))
-    options = ("--name", client.name, "--stream", "--harness", "claude", "--command", command)
-    client.host.ok("attach", *options, cwd=client.work)
-    try:
-        yield
-    finally:
-        client.host.ok("detach", client.name)
 
 
 @pytest.fixture(scope="module")

@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
+import collections
 import json
 import os
 import subprocess
 
 import trio
 
+from fleettrio._util.answers import MAX_BODY_BYTES, OUTPUT_LIMIT, fit_answer, shorten
+from fleettrio.acp.answer import Answer, text_of
 from fleettrio.acp.approvals import Approvals, Request, title_of
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object
 from fleettrio.acp.lines import LineReader, emit, record
 from fleettrio.acp.session import LOG_IN, Session, open_session
-from fleettrio.integrations.acp.clients import REFUSAL_NOTICE, extra_arguments, is_fleet_tool
+from fleettrio.integrations.acp.clients import REFUSAL_NOTICE, SideChannel, extra_arguments, is_fleet_tool, is_subagent
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.programs import mcp_command
-from fleettrio.transports.text.stream_dialects import MAX_RESULT_CHARS
 
 __all__ = ("run_adapter",)
 
 MAX_CALLS = 64
 """The limit for remembered tool calls, and for open permission requests."""
+MAX_CALL_IDS = 1_024
+QUIET_S = 0.25
+"""How long the text must pause after the end of a turn. Some programs send its last chunks after their response."""
+_MAX_PROBLEM = 10_000
 _EXIT_S = 1.0
 """Timeout for the rest of the output after the program's exit, or for its exit after the output ends."""
 
@@ -64,12 +70,17 @@ class _Adapter:
         self._approvals = Approvals(command, nursery)
         self.session: Session | None = None
         self._in_turn = self._is_cancelled = False
-        self._answer = self._refused = ""
-        """The text since the last tool call, and the title of the last call that was refused."""
+        self._answer, self._side = Answer(), SideChannel()
+        self._chunks = 0
+        self._refused = ""
+        """The title of the last call that was refused."""
+        self._last_key = ""
+        self._last_call: Json = {}
         self._task = ""
         """The short id of the latest message."""
-        self._message_id: object = None
         self._calls: dict[str, Json] = {}
+        self._call_ids = collections.deque[str](maxlen=MAX_CALL_IDS)
+        """The calls that have started, including those of earlier turns, which may still be running."""
         self._requests: dict[str, Request] = {}
         """The open permission requests, by their JSON-RPC id in JSON form."""
 
@@ -99,7 +110,8 @@ class _Adapter:
     async def _run_turn(
         self, session: Session, text: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        self._in_turn, self._is_cancelled, self._answer, self._refused = True, False, "", ""
+        self._in_turn, self._is_cancelled, self._refused = True, False, ""
+        self._answer, self._side = Answer(self._answer.message_id), SideChannel()
         self._calls.clear()
         emit("began", interruptible=True)  # some programs send no update until the model answers
         emit("session", id=session.id)  # one without a prompt may not be restorable
@@ -109,24 +121,47 @@ class _Adapter:
             end = await self._agent.call(
                 "session/prompt", sessionId=session.id, prompt=[{"type": "text", "text": text}]
             )
-            problem = "" if end.get("stopReason") == "end_turn" else f"the agent stopped: {end.get('stopReason')}"
+            reason = end.get("stopReason")
+            problem = (
+                ""
+                if reason == "end_turn"
+                else OUTPUT_LIMIT
+                if reason == "max_tokens"
+                else f"the agent stopped: {reason}"
+            )
         except AgentError as error:
             problem = f"{LOG_IN}: {error}" if error.needs_login else str(error) or "the agent reported an error"
         self._in_turn = False
         self._cancel_requests()
-        answer = self._answer.strip()
+        try:
+            seen = -1
+            while seen != self._chunks:
+                seen = self._chunks
+                await trio.sleep(QUIET_S)
+                await trio.lowlevel.checkpoint()  # on a busy machine, the reader may have been woken just now too
+        finally:  # the program may exit right after its response
+            self._report(problem or self._side.problem)
+
+    def _report(self, problem: str) -> None:
+        """Write the turn's result. Text is not an answer if it only announced a call that was refused or failed."""
+        answer, is_before_call = self._answer.text, self._answer.is_before_call
         if self._is_cancelled:
-            problem = "interrupted"
-        elif self._refused and (problem or answer in ("", REFUSAL_NOTICE)):
-            problem = f"permission was refused for: {self._refused}"
+            answer, problem = "", "interrupted"
+        elif self._refused and (problem or is_before_call or answer.strip() in ("", REFUSAL_NOTICE)):
+            answer, problem = "", f"permission was refused for: {self._refused}"
         elif self._refused:
             answer += f"\n\n[permission was refused for: {self._refused}]"
+        elif is_before_call and not problem and self._last_call.get("status") == "failed":
+            problem = f"its last tool call failed: {title_of(self._last_call)}"
         record(f"[turn failed: {problem}]" if problem else "[turn ended]")
-        emit("result", text=answer, problem=problem[:MAX_RESULT_CHARS])
+        answer = fit_answer(answer.encode("utf-8", "replace"), MAX_BODY_BYTES).decode()
+        emit("result", text=answer, problem=shorten(problem.strip(), _MAX_PROBLEM))
 
     def handle(self, message: Json) -> None:
         """Act on a request or notification from the program."""
         params, session = as_object(message.get("params")), self.session
+        if self._is_own(params):
+            self._side.observe(message["method"], params)
         match message["method"]:
             case "session/request_permission" if "id" in message:
                 self._on_permission_request(message["id"], params)
@@ -139,14 +174,16 @@ class _Adapter:
                 request.withdraw()
 
     def _on_update(self, session: Session, params: Json) -> None:
-        update, is_own = as_object(params.get("update")), params.get("sessionId") == session.id
+        update, is_own = as_object(params.get("update")), self._is_own(params)
         match update:
-            case {"sessionUpdate": "agent_message_chunk", "content": {"text": str(text)}} if is_own:
-                is_next = self._answer and (update.get("messageId") or self._message_id) != self._message_id
-                self._message_id = update.get("messageId") or self._message_id
-                text = f"\n\n{text}" if is_next and not self._answer.endswith("\n\n") else text
-                self._answer = (self._answer + text)[-MAX_RESULT_CHARS:]
-                record(text, is_fragment=True)
+            case {"sessionUpdate": "agent_message_chunk", "content": dict(block)} if is_own and not is_subagent(update):
+                self._chunks += 1
+                is_answer = not self._side.takes(text := text_of(block))
+                if is_answer:
+                    self._answer.add(text, update.get("messageId"))
+                record(text, is_fragment=is_answer)
+            case {"sessionUpdate": "notice", "title": title}:
+                record(f"[{update.get('severity')}] {title} {update.get('description') or ''}".rstrip())
             case {"sessionUpdate": "tool_call" | "tool_call_update"}:
                 self._track(params, update)
             case {"sessionUpdate": "current_mode_update" | "config_option_update"} if is_own:
@@ -162,14 +199,33 @@ class _Adapter:
         call = before | {name: value for name, value in update.items() if value is not None}
         call["_meta"] = as_object(before.get("_meta")) | as_object(update.get("_meta"))
         is_over = call.get("status") in ("completed", "failed")
-        self._calls[key] = {"title": call.get("title")} if is_over else call
+        self._calls[key] = {"title": call.get("title"), "is_over": True} if is_over else call
         if len(self._calls) > MAX_CALLS:
             del self._calls[next(iter(self._calls))]
-        if is_new:
-            self._answer = ""
+        if self._starts_call(key, update, known) and self._is_own(params) and not is_subagent(call):
+            self._answer.on_call()
+            self._last_key = key
+        if key == self._last_key:
+            self._last_call = call
         if is_new or title_of(call) != title_of(before) or call.get("status") == "failed":
             record(f"[tool{' failed' * (call.get('status') == 'failed')}] {title_of(call)}")
         return call
+
+    def _starts_call(self, key: str, update: Json, known: Json) -> bool:
+        """Return whether an update or a permission request is the first word of a call. Some programs repeat it."""
+        match update.get("sessionUpdate"):
+            case "tool_call_update":
+                return False
+            case "tool_call":
+                is_start = not known or "is_over" in known
+            case _:
+                is_start = not known and key not in self._call_ids
+        if is_start:
+            self._call_ids.append(key)
+        return is_start
+
+    def _is_own(self, params: Json) -> bool:
+        return self.session is not None and params.get("sessionId") == self.session.id
 
     def _on_permission_request(self, number: object, params: Json) -> None:
         request = Request(self._track(params, as_object(params.get("toolCall"))), params.get("options"))

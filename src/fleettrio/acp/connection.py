@@ -11,7 +11,9 @@ from typing import Any
 
 import trio
 
+from fleettrio._util.answers import shorten
 from fleettrio.acp.lines import MAX_LINE_BYTES, LineReader, LineTooLong, record
+from fleettrio.transports.text.stream_dialects import strip_terminal_codes
 
 __all__ = ("AUTH_REQUIRED", "AgentError", "Connection", "Failure", "Json", "as_object", "objects")
 
@@ -84,15 +86,15 @@ class Connection:
 
 def _parse(line: bytes) -> Json:
     """Parse a message. Banners and log lines are only recorded, but a damaged message may be an awaited response."""
-    text = line.decode("utf-8", "replace").strip()
+    text = strip_terminal_codes(line).decode("utf-8", "replace").strip()
     try:
         message = as_object(json.loads(text))
     except (ValueError, RecursionError):
         if text.startswith('{"') or '"jsonrpc"' in text:
-            raise Failure(f"the program wrote a malformed message: {text[:_MAX_QUOTED]}") from None
+            raise Failure(f"the program wrote a malformed message: {shorten(text, _MAX_QUOTED)}") from None
         message = {}
     if text and not message.keys() & {"jsonrpc", "method", "id"}:
-        record(f"[not ACP] {text[:_MAX_QUOTED]}")
+        record(f"[not ACP] {shorten(text, _MAX_QUOTED)}")
     return message
 
 

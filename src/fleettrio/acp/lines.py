@@ -50,4 +50,4 @@ def emit(kind: str, **fields: object) -> None:
 
 def record(text: str, *, is_fragment: bool = False) -> None:
     """Add text to what `peek` shows. Unless it is a fragment of the agent's answer, it gets lines of its own."""
-    emit("text" if is_fragment else "note", text=text[-_MAX_RECORD:])
+    emit("text" if is_fragment else "note", text=text if len(text) <= _MAX_RECORD else f"…{text[-_MAX_RECORD:]}")

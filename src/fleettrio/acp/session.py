@@ -9,6 +9,7 @@ import trio
 
 from fleettrio import __version__
 from fleettrio.acp.connection import AUTH_REQUIRED, AgentError, Connection, Failure, Json, as_object, objects
+from fleettrio.integrations.acp.clients import EXTENSIONS
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
 
@@ -18,6 +19,8 @@ VERSION = 1
 INITIALISE_S, SESSION_S = 120.0, 300.0
 LOG_IN = "the program is not logged in; log in with its own command"
 _NOT_ACP = "check that the command has the option that selects ACP, such as --acp"
+_CAPABILITIES = {"session": {"notices": {}}, "_meta": EXTENSIONS}
+"""A program that cannot send notices puts its warnings into the answer."""
 
 
 @dataclasses.dataclass
@@ -69,7 +72,9 @@ async def _initialise(agent: Connection) -> Json:
     with trio.move_on_after(INITIALISE_S):
         client = {"name": "fleettrio", "version": __version__}
         try:
-            hello = await agent.call("initialize", protocolVersion=VERSION, clientCapabilities={}, clientInfo=client)
+            hello = await agent.call(
+                "initialize", protocolVersion=VERSION, clientCapabilities=_CAPABILITIES, clientInfo=client
+            )
         except AgentError as error:
             raise Failure(f"the program refused the ACP handshake ({error}); {_NOT_ACP}") from None
         if (version := hello.get("protocolVersion")) != VERSION:

@@ -10,7 +10,7 @@ Invariants:
 2. It starts in a few milliseconds, usually without `site` (see `hook_script`). It imports only built-in modules: no
    `json`, `re`, `os` or `__future__` and, from fleettrio, only `locations`. Text is therefore sent as base64, and the
    response is parsed by searching for quotes. Input is parsed only if it is too large for the daemon, in order to drop
-   its largest fields.
+   its largest fields or shorten the final output.
 3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
@@ -34,8 +34,10 @@ PARENT_POLL_S = 2.0
 """The interval at which a waiting hook checks that its harness is still running."""
 RETRY_S = (0.2, 5.0)
 """The initial and maximum delay between reconnection attempts."""
-INPUT_LIMIT = 1024 * 1024
+INPUT_LIMIT = 1472 * 1024
 """The maximum number of input bytes to forward. The daemon would refuse a longer line."""
+OUTPUT_FIELDS = ("last_assistant_message", "output", "words")
+"""The harnesses' names for the agent's final output."""
 READ_LIMIT = 16 * 1024 * 1024
 """Input of more than this many bytes is ignored, because parsing it would take too long."""
 ANSWER_LIMIT = 4 * 1024 * 1024
@@ -257,16 +259,17 @@ def _read_stdin() -> bytes:
 def _drop_largest_fields(payload: bytes) -> bytes:
     """Drop the largest fields of a JSON object, usually a tool result, until it fits in `INPUT_LIMIT`.
 
-    Raise ValueError if the input is not a JSON object.
+    The final output is cut instead, with a mark. Raise ValueError if the input is not a JSON object.
     """
     from json import JSONDecoder
 
     text, at, fields = payload.decode(), 0, list[bytes]()
     decode = JSONDecoder().raw_decode
     while text[begin := _skip(" \t\r\n{,", text, at)] != "}":
-        _, at = decode(text, begin)
-        _, at = decode(text, _skip(" \t\r\n:", text, at))
-        fields.append(text[begin:at].encode())
+        name, at = decode(text, begin)
+        value, at = decode(text, _skip(" \t\r\n:", text, at))
+        is_output = name in OUTPUT_FIELDS and isinstance(value, str)
+        fields.append(_output_field(name, value) if is_output else text[begin:at].encode())
     kept, size = list[bytes](), 1
     for field in sorted(fields, key=len):
         size += len(field) + 1
@@ -274,6 +277,18 @@ def _drop_largest_fields(payload: bytes) -> bytes:
             break
         kept.append(field)
     return b"{" + b",".join(kept) + b"}"
+
+
+def _output_field(name: str, output: str) -> bytes:
+    """Encode the final output so that it leaves room for the small fields."""
+    from json import dumps
+
+    from fleettrio._util.answers import MAX_BODY_BYTES, fit_answer
+
+    data, limit = output.encode("utf-8", "replace"), MAX_BODY_BYTES
+    while len(value := dumps(fit_answer(data, limit).decode(), ensure_ascii=False).encode()) > INPUT_LIMIT - 65_536:
+        limit = limit * 3 // 4
+    return b'"%s":%s' % (name.encode(), value)
 
 
 def _skip(characters: str, text: str, at: int) -> int:

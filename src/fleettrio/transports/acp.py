@@ -135,8 +135,8 @@ class AcpTransport(StreamTransport):
                 self._requests[named] = _Request(text, is_approvable)
             case {"type": "unblocked", "request": str(named), "allowed": bool(allowed)} if named in self._requests:
                 self._requests.pop(named).is_allowed = allowed
-            case {"type": "result", "problem": str(problem)} if problem and self._child.in_turn:
-                self._end_turn(Turn(None, "error", one_line(problem, _MAX_PROBLEM)))
+            case {"type": "result", "text": str(text), "problem": str(problem)} if problem and self._child.in_turn:
+                self._end_turn(Turn(text.encode("utf-8", "replace"), "error", one_line(problem, _MAX_PROBLEM)))
             case _:
                 super()._on_line(line)
 

@@ -31,11 +31,12 @@ from fleettrio.identity.private_files import make_private_folder
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.process import TAIL_BYTES, open_output
 from fleettrio.transports.session_files import read_tail
+from fleettrio.transports.text.stream_dialects import SKIPPED
 
 __all__ = ("MAX_NOTE", "ChildProcess", "OutputOverflow")
 
-MAX_LINE_BYTES = 4 * 1024 * 1024
-"""Longer output lines are discarded."""
+MAX_LINE_BYTES, _END_BYTES = 8 * 1024 * 1024, 64 * 1024
+"""A longer output line loses all but its ends. The largest body fits, however it is escaped."""
 TRUNCATE_ABOVE_BYTES, MAX_OUTPUT_BYTES = 4 * 1024 * 1024, 64 * 1024 * 1024
 """The output size above which the file is truncated between turns, and the unread size that raises `OutputOverflow`."""
 MAX_READ_BYTES, _CHUNK_BYTES = 4 * 1024 * 1024, 256 * 1024
@@ -199,7 +200,7 @@ class ChildProcess:
                     self._offset = output.seek(self._offset - len(self._partial_line))
                     self._partial_line = b""
                 elif len(self._partial_line) > MAX_LINE_BYTES:
-                    self._partial_line = b""
+                    self._partial_line = self._partial_line[:_END_BYTES] + SKIPPED + self._partial_line[-_END_BYTES:]
                 yield from complete
             self.has_unread_output = bool(output.read(1))
             is_read = not self._partial_line and not self.has_unread_output

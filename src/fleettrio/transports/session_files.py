@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.answers import OUTPUT_LIMIT, omission
 from fleettrio.ids import WallMs
 from fleettrio.transports.base import AgentState
 
@@ -24,7 +25,7 @@ _LIMIT = 512 * 1024
 _MARK = b'"[Request interrupted by user'
 _MAX_MARK_BYTES = 100
 """Longer content only quotes the mark."""
-_HISTORY_LIMIT = 8 * _LIMIT
+_HISTORY_LIMIT = 16 * _LIMIT
 """A saved hook event may be followed by further turns."""
 _COPILOT_ENDS = ("abort", "session.error", "session.start", "session.resume", "session.shutdown")
 _STATES = {"idle": AgentState.IDLE, "busy": AgentState.WORKING, "waiting": AgentState.BLOCKED}
@@ -38,6 +39,8 @@ class Report(msgspec.Struct, frozen=True):
     turn: str = ""
     how: str = "interrupt"
     output: str | None = None
+    problem: str = ""
+    """Why the output is unfinished."""
 
 
 class _Payload(msgspec.Struct):
@@ -62,11 +65,18 @@ class _HookInput(msgspec.Struct, frozen=True):
     timestamp: WallMs = WallMs(0)
 
 
+class _CopilotUsage(msgspec.Struct, rename="camel", frozen=True):
+    interaction_type: object = None
+    finish_reason: object = None
+
+
 class _CopilotData(msgspec.Struct, rename="camel"):
     hook_type: str = ""
     input: _HookInput = _HookInput()
     content: object = None
     summary: object = None
+    chunk_index: object = None
+    usage: _CopilotUsage | None = None
 
 
 class _CopilotEvent(msgspec.Struct):
@@ -189,10 +199,22 @@ def report_at_hook(path: str, stamp: int) -> Report | None:
     before, found, _ = read_tail(path, _HISTORY_LIMIT).rpartition(b'"timestamp":%d' % stamp)
     if not found:
         return None
-    kinds = ("assistant.message", "session.task_complete", "user.message")
-    last = next((event for event in _copilot_events(before) if event.type in kinds and not event.subagent), None)
-    output = None if last is None or last.type == "user.message" else last.data.content or last.data.summary
-    return Report(AgentState.IDLE, WallMs(stamp), how="done", output=output if isinstance(output, str) else None)
+    pieces: list[object] = []
+    is_cut: list[bool] = []  # for each response, newest first; Copilot continues a cut one, but does not record it
+    has_more = True
+    for event in (event for event in _copilot_events(before) if not event.subagent):
+        if event.type == "user.message" or (len(is_cut) > 1 and not has_more):
+            break
+        if event.type in ("assistant.message", "session.task_complete") and has_more:
+            pieces.insert(0, event.data.content or event.data.summary)
+            has_more = bool(event.data.chunk_index)  # a response can be split into several messages
+        elif event.data.usage and event.data.usage.interaction_type == "conversation-agent":
+            is_cut.append(event.data.usage.finish_reason == "length")
+    output = "\n\n".join(piece for piece in pieces if piece and isinstance(piece, str))
+    if output and any(is_cut[1:2]):
+        output = omission("Copilot did not keep the beginning, which reached the token limit").lstrip() + output
+    problem = OUTPUT_LIMIT if any(is_cut[:1]) else ""
+    return Report(AgentState.IDLE, WallMs(stamp), how="done", output=output or None, problem=problem)
 
 
 def _copilot_events(data: bytes) -> Iterator[_CopilotEvent]:

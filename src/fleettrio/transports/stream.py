@@ -18,16 +18,18 @@ import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+import msgspec
 import trio
 
 from fleettrio._util.observe import get_logger
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses.final_message import FinalMessage
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.child_process import ChildProcess, OutputOverflow
 from fleettrio.transports.process import find_program
 from fleettrio.transports.steering import SteeringError
-from fleettrio.transports.text.stream_dialects import STREAM_JSON, Dialect, TurnStarted
+from fleettrio.transports.text.stream_dialects import STREAM_JSON, Dialect, TurnStarted, parse_object
 
 __all__ = ("StreamTransport",)
 
@@ -68,6 +70,7 @@ class StreamTransport:
         self._dialect = dialect
         self._turn_s = turn_s
         self._finished: list[Turn] = []
+        self._final = FinalMessage()
         self._was_alive = self._child.is_alive
         self._started_at = float("-inf")
         self._restart_delay_s, self._not_before = MIN_RESTART_DELAY_S, float("-inf")
@@ -243,8 +246,12 @@ class StreamTransport:
         return True
 
     def _on_line(self, line: bytes) -> None:
+        if self._dialect is STREAM_JSON:
+            self._final.observe(parse_object(line))
         match self._dialect.decode(line):
             case Turn() as turn if self._child.in_turn:
+                if turn.words and (whole := self._final.whole(turn.words.decode())):
+                    turn = msgspec.structs.replace(turn, words=whole.encode("utf-8", "replace"))
                 self._end_turn(turn)
             case TurnStarted(is_interruptible):
                 self._began = True
@@ -257,5 +264,5 @@ class StreamTransport:
             log.warning("cannot save the program's state", program=self._program, problem=str(error))
         if self._is_interrupting and turn.how == "error":
             turn = Turn(None, "interrupt")
-        self._last_end = turn.how
+        self._last_end, self._final = turn.how, FinalMessage()
         self._finished = [*self._finished, turn][-_MAX_FINISHED_TURNS:]

@@ -46,6 +46,22 @@ def test_a_failed_turn_gives_its_cause_and_the_queued_task_succeeds(make, task, 
     assert (agent.view().problem, len(agent.processes())) == ("", 2)
 
 
+def test_a_long_answer_arrives_byte_for_byte(make):
+    agent, text = make().started(), "".join(f"  {number} é\r\n" for number in range(20_000))
+    (agent.folder / "report").write_bytes(text.encode())
+    assert agent.ask("quote report") == (0, text)
+
+
+def test_a_turn_that_stops_at_a_limit_gives_its_text_so_far(make):
+    code, detail = make().started().ask("stop max_tokens")
+    assert (code, "max_tokens" in detail, "a partial answer" in detail) == (FAILED, True, True)
+
+
+@pytest.mark.parametrize("verb", ["title", "finish"])
+def test_neither_a_terminal_code_nor_an_immediate_exit_loses_the_answer(make, verb):
+    assert make().started().ask(f"{verb} all of it") == (0, "all of it")
+
+
 def test_output_that_is_not_a_message_is_only_shown(make):
     agent = make().started()
     assert agent.ask("write banner") == (0, "written")

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from fleettrio._util.answers import MAX_BODY_BYTES
 from fleettrio.errors import ConfigError
 from fleettrio.testing.agents.room import BOUND_S, SOURCE, StandIn, until
 from fleettrio.testing.transport_case import framed
@@ -266,6 +267,7 @@ async def test_missing_program_is_reported(agent: StreamAgent) -> None:
         (LINES.decode, b'{"type":"result","text":"yes","more":1}', Turn(b"yes", "done")),
         (LINES.decode, b'{"type":"result","error":true}', Turn(None, "error")),
         (LINES.decode, b'{"type":"result","text":7}', Turn(None, "error")),
+        (LINES.decode, b'\x1b]0;ready\x07\x1b[0m{"type":"result","text":"yes"}\x1b[?25h', Turn(b"yes", "done")),
         (LINES.decode, b'{"type":7}', None),
         (LINES.decode, b'[{"type":"result"}]', None),
         (LINES.decode, b"\xff\xfe not JSON", None),
@@ -286,12 +288,34 @@ def test_output_line_is_parsed_or_ignored(read: Callable[[bytes], object], line:
     assert read(line) == expected
 
 
-def test_long_final_output_keeps_its_end() -> None:
-    turn = LINES.decode(json.dumps({"type": "result", "text": "x" * 200_000 + " all green"}).encode())
-    assert isinstance(turn, Turn)
-    assert turn.words is not None
-    assert turn.words.endswith(b" all green")
-    assert len(turn.words) < 60_000
+async def turn_of(agent, dialect, *events):
+    """Return the turn of a program that answers its message with these events."""
+    (agent.folder / "events").write_text("".join(json.dumps(event) + "\n" for event in events))
+    transport = agent.open(dialect=dialect, argv=["sh", "-c", "read -r _; cat events; read -r _"])
+    await transport.deliver(await reserve(transport), framed())
+    (turn,) = await wait_for_turns(transport)
+    return turn
+
+
+@pytest.mark.parametrize(("dialect", "key"), [(LINES, "text"), (STREAM_JSON, "result")], ids=["lines", "json"])
+@pytest.mark.parametrize("character", ["x", "\x01"])
+async def test_the_largest_body_arrives_whole(agent, dialect, key, character):
+    text = character * MAX_BODY_BYTES
+    assert await turn_of(agent, dialect, {"type": "result", key: text}) == Turn(text.encode(), "done")
+
+
+@pytest.mark.parametrize("keys", [("type", "result"), ("result", "type")])
+async def test_a_result_that_is_too_long_to_read_fails_the_turn(agent, keys):
+    fields = {"type": "result", "result": "x" * 2 * child_process.MAX_LINE_BYTES}
+    turn = await turn_of(agent, STREAM_JSON, {key: fields[key] for key in keys})
+    assert (turn.words, turn.how, bool(turn.detail)) == (None, "error", True)
+
+
+async def test_an_answer_that_was_continued_after_the_token_limit_is_joined(agent):
+    pieces = [("assistant", "Do not merge. "), ("user", "Output token limit hit. Resume"), ("assistant", "Tests pass.")]
+    events = [{"type": kind, "message": {"content": [{"type": "text", "text": text}]}} for kind, text in pieces]
+    turn = await turn_of(agent, STREAM_JSON, *events, {"type": "result", "result": "Tests pass."})
+    assert turn == Turn(b"Do not merge. Tests pass.", "done")
 
 
 async def test_agent_stays_idle_if_its_state_file_cannot_be_written(agent: StreamAgent) -> None:

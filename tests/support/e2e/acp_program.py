@@ -97,6 +97,20 @@ class Agent:
         for chunk in (text[:2], text[2:]):
             await self.client.session_update(self.session, chunk_of(chunk))
 
+    async def do_quote(self, name):
+        text = (FOLDER / name).read_bytes().decode()
+        for start in range(0, len(text), 4_000):
+            await self.client.session_update(self.session, chunk_of(text[start : start + 4_000]))
+
+    async def do_finish(self, text):
+        """Exit as soon as the response is written."""
+        await self.do_say(text)
+        asyncio.get_running_loop().call_later(0.02, os._exit, 0)
+
+    async def do_title(self, text):
+        os.write(1, b"\x1b]0;ready\x07")
+        await self.do_say(text)
+
     async def do_history(self, _):
         await self.do_say(",".join((FOLDER / self.session).read_text().splitlines()))
 

@@ -188,7 +188,7 @@ def test_hook_forwards_its_input_and_prints_the_response(home: Path) -> None:
     assert stamp.removeprefix(b"STAMP=").isdigit()
 
 
-@pytest.mark.parametrize("size", [1_100_000, 6_000_000])
+@pytest.mark.parametrize("size", [1_600_000, 6_000_000])
 def test_oversized_input_loses_only_its_largest_fields(home: Path, size: int) -> None:
     daemon = Daemon(home, HELLO, answer(b"go on"))
     small = {"hook_event_name": "PostToolUse", "session_id": "s", "cwd": "/räume", "tool_input": {"a": [1, "}"]}}
@@ -199,6 +199,21 @@ def test_oversized_input_loses_only_its_largest_fields(home: Path, size: int) ->
 
     event = json.loads(base64.b64decode(json.loads(daemon.received[1])["params"]["input"]))
     assert event == {**small, "agent_id": None}
+
+
+@pytest.mark.parametrize("name", ["last_assistant_message", "output", "words"])
+@pytest.mark.parametrize(
+    ("output", "is_whole"), [("é" * 524_288, True), ("x" * 2_000_000, False), ("\n" * 1_000_000, False)], ids=range(3)
+)
+def test_oversized_input_keeps_the_final_output_or_marks_its_cut(home, name, output, is_whole):
+    daemon = Daemon(home, HELLO, answer(b""))
+    run(home, "claude", given=json.dumps({name: output, "session_id": "s"}).encode())
+    daemon.close()
+
+    event = json.loads(base64.b64decode(json.loads(daemon.received[1])["params"]["input"]))
+    kept, mark, _ = event[name].partition("\n\n[incomplete: ")
+    assert (kept == output, not mark, output.startswith(kept)) == (is_whole, is_whole, True)
+    assert (event["session_id"], len(kept) > 500_000, len(daemon.received[1]) < 2 << 20) == ("s", True, True)
 
 
 @pytest.mark.parametrize("given", [b"{" * 2_000_000, b'{"a":' * 400_000, b"[" * 2_000_000, b"x" * 20_000_000])

@@ -26,6 +26,7 @@ from collections.abc import Callable, Collection, Iterable
 
 import msgspec
 
+from fleettrio._util.answers import fit_answer, shorten
 from fleettrio.core.agents.turns import Turn, Turns
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
@@ -42,7 +43,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL, ReceiptQueue
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope
@@ -246,6 +247,8 @@ class ReplyTracker:
         self._turns.end(event.gid, event.turn)
         turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
         how = "typed" if turn in agent.typed and event.how == _DONE else event.how
+        if event.problem:
+            how = _failure(event, shows_output=turn not in agent.typed and self._reply_mode(event.gid) == AUTO)
         if turn in agent.typed:
             agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
         if turn == agent.turn:
@@ -359,6 +362,14 @@ class ReplyTracker:
         return [RecordInbox(marked, row, may_wait=True)]  # committed with the reply, which follows it
 
 
+def _failure(event: TurnEnded, *, shows_output: bool) -> str:
+    """Describe a failed turn, with as much of its unfinished output as a receipt holds."""
+    detail = f"{END_DETAILS[event.how]}: {event.problem}"
+    if shows_output and event.final_output:
+        detail += f"; it had written: {' '.join(event.final_output.decode('utf-8', 'replace').split())}"
+    return shorten(detail, MAX_SINGLE_DETAIL)
+
+
 class AutoReplier:
     """Sends the final message of a turn as a REPLY marked `auto`.
 
@@ -386,12 +397,12 @@ class AutoReplier:
         self._body_limit = body_limit
 
     def send(self, task: InboxRow, text: bytes, msg_id: MsgId, now: Now) -> list[Action]:
-        """Send `text`, truncated to the body limit, as the reply to `task`."""
+        """Send `text` as the reply to `task`. Beyond the body limit it is cut, with a mark."""
         entity = self._roster.entities.get(task.gid)
         is_local = task.from_host == self._me.host
         if entity is None or (is_local and task.sender not in self._roster.entities):
             return []
-        body = text[: self._body_limit].decode("utf-8", "ignore").encode()
+        body = fit_answer(text, self._body_limit)
         envelope = message(
             self._me,
             Kind.REPLY,

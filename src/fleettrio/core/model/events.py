@@ -334,6 +334,8 @@ class TurnEnded(Event, frozen=True):
     ids: tuple[MsgId, ...] = ()
     turn: str = ""
     """Empty from a transport that runs one turn at a time and reports its end in order: it ends all open tasks."""
+    problem: str = ""
+    """The cause of an error, as one line for the sender. `final_output` is then what the agent had written so far."""
 
 
 class Steered(Event, frozen=True):

@@ -21,6 +21,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from fleettrio._util.answers import shorten
 from fleettrio.core.fleet.link import ForReceipt
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
@@ -68,7 +69,7 @@ def reason_of(row: InboxRow) -> str:
     return row.reason or (row.held if row.state is InboxState.WAITING else "")
 
 
-def outcome_of(row: InboxRow, *, mode: str, stop_detail: int = MAX_BATCH_DETAIL) -> OutcomeEntry:
+def outcome_of(row: InboxRow, *, mode: str, room: int = MAX_BATCH_DETAIL) -> OutcomeEntry:
     """Convert a ledger row to an OUTCOME entry. A message queued for a pull client is reported as `held`."""
     state = str(row.state)
     if mode == "pull" and row.state in (InboxState.WAITING, InboxState.OFFERED):
@@ -79,7 +80,7 @@ def outcome_of(row: InboxRow, *, mode: str, stop_detail: int = MAX_BATCH_DETAIL)
         leaf=row.leaf,
         state=ENDED if is_ended(row) else state,
         reason=reason_of(row),
-        detail=row.detail[: stop_detail if row.kind == Kind.STOP else MAX_BATCH_DETAIL],
+        detail=shorten(row.detail, room if row.kind == Kind.STOP or is_ended(row) else MAX_BATCH_DETAIL),
         via=row.via,
         at=row.at,
         stale=row.stale[: MAX_BATCH_DETAIL - min(MAX_BATCH_DETAIL, len(row.detail))],
@@ -248,16 +249,15 @@ class ReceiptQueue:
             envelope = control(self._me, Kind.INJECTED, host, trace_id=first.trace_id, now=now, re=first.msg_id)
             return self._links.publish(purpose, envelope, injected.to_bytes())
         if len(rows) == 1 and first.state is InboxState.FAILED:
-            detail = first.detail[:MAX_SINGLE_DETAIL]
+            detail = shorten(first.detail, MAX_SINGLE_DETAIL)
             failed = Failed(gid=first.gid, leaf=first.leaf, reason=first.reason, detail=detail, at=first.at)
             envelope = control(self._me, Kind.FAILED, host, trace_id=first.trace_id, now=now, re=first.msg_id)
             return self._links.publish(purpose, envelope, failed.to_bytes())
-        # The result of a STOP says what was kept and where, so it may use the room of absent entries.
+        # The result of a STOP and the cause of a failed turn can be long, so they may use the room of absent entries.
         room = min(MAX_SINGLE_DETAIL, MAX_BATCH_DETAIL * MAX_RECEIPTS_PER_BATCH // len(rows))
         outcome = Outcome(
             fates=tuple(
-                outcome_of(self.as_sent(row), mode=self._roster.delivery_mode(row.gid), stop_detail=room)
-                for row in rows
+                outcome_of(self.as_sent(row), mode=self._roster.delivery_mode(row.gid), room=room) for row in rows
             )
         )
         envelope = control(self._me, Kind.OUTCOME, host, trace_id=first.trace_id, now=now, re=first.msg_id)

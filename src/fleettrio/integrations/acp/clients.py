@@ -2,21 +2,78 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import os
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 
-__all__ = ("REFUSAL_NOTICE", "extra_arguments", "is_fleet_tool")
+__all__ = ("EXTENSIONS", "REFUSAL_NOTICE", "SideChannel", "extra_arguments", "is_fleet_tool", "is_subagent")
 
+EXTENSIONS = {"github.com/copilot": {"events": ["assistant.usage", "session.error", "session.info", "session.warning"]}}
+"""The `_meta` of the client's capabilities, which subscribes to what `SideChannel` reads."""
 REFUSAL_NOTICE = "Info: Operation cancelled by user"
 """The text that Copilot sends in place of an answer when a refused permission ends its turn."""
+_MAX_PROBLEM = 10_000
 _QUALIFIED = re.compile(rf"mcp__{MCP_NAME}__(?:fleet_[a-z]+|claim)")
 _COPILOT = re.compile(r"copilot(?:@[^/]+)?")
 """The program, or the last part of its npm package, which `npx` takes with a version."""
+
+
+@dataclasses.dataclass
+class SideChannel:
+    """Tells a program's own errors and notices from the model's text, within one turn.
+
+    Copilot and `codex-acp` send them as message chunks and then end the turn normally. Each says so beforehand, in an
+    extension of its own.
+    """
+
+    problem: str = ""
+    """Why the turn has failed, whatever its stop reason."""
+    _is_reporting: bool = False
+    _echo: str = ""
+
+    def observe(self, method: str, params: Mapping[str, Any]) -> None:
+        """Apply a notification about the agent's own session."""
+        match method, params:
+            case "session/update", {"update": {"_meta": {"codex": {"threadStatus": {"type": status}}}}}:
+                if status in ("systemError", "active"):
+                    self._is_reporting = status == "systemError"
+                    self.problem = "the program failed: " * self._is_reporting
+            case "github.com/copilot/sessionEvent", {"type": str(kind), "data": dict(data)}:
+                is_own = not params.get("agentId")
+                if kind == "assistant.usage":
+                    if is_own and data.get("interactionType") == "conversation-agent":
+                        self.problem = OUTPUT_LIMIT * (data.get("finishReason") == "length")
+                    return
+                self._echo = f"{kind.removeprefix('session.').capitalize()}: {data.get('message')}"
+                if is_own and kind == "session.error":
+                    self.problem = self._echo
+
+    def takes(self, text: str) -> bool:
+        """Return whether this chunk of a message comes from the program itself."""
+        if self._is_reporting:
+            self.problem = (self.problem + text)[:_MAX_PROBLEM]
+        elif text and text == self._echo:
+            self._echo = ""
+            return True
+        return self._is_reporting
+
+
+def is_subagent(update: Mapping[str, Any]) -> bool:
+    """Return whether an update comes from a subagent that shares the agent's session."""
+    match update.get("_meta"):
+        case (
+            {"claudeCode": {"parentToolUseId": str()}}
+            | {"parentToolCallId": str()}  # Qwen
+            | {"github.com/copilot": {"agentId": str()}}
+        ):
+            return True
+    return False
 
 
 def extra_arguments(argv: Sequence[str], server: Sequence[str]) -> list[str]:

@@ -57,6 +57,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     prompt: str = ""
     final_output: str | None = None
     """The agent's final output in this turn."""
+    problem: str = ""
+    """Why that output is unfinished, although the harness has ended the turn normally."""
     transcript: str = ""
     stamp: int = 0
     """The event's Unix time in milliseconds, if the input must be completed from the transcript."""
@@ -130,6 +132,8 @@ class Dialect(abc.ABC):
 
     Returns None if the transcript does not record that output yet.
     """
+    whole_output: Callable[[bytes, float, str], str | None] | None = None
+    """Likewise complete an output of which the hook may report only the end."""
 
     def read(self, data: bytes) -> HookEvent:
         """Parse hook input. Raises `Unreadable` unless it is a JSON object."""

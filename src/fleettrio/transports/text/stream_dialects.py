@@ -14,26 +14,34 @@ stream-json --output-format stream-json --verbose`. `lines` is for custom script
 from __future__ import annotations
 
 import json
+import re
 import secrets
 from typing import Any, Protocol
 
 import msgspec
 
+from fleettrio._util.answers import shorten
 from fleettrio.transports.base import Text, Turn
 
 __all__ = (
     "LINES",
-    "MAX_RESULT_CHARS",
+    "SKIPPED",
     "STREAM_JSON",
     "Dialect",
     "TurnStarted",
     "dialect_of",
     "encode_line",
     "parse_object",
+    "strip_terminal_codes",
 )
 
-MAX_RESULT_CHARS = 48 * 1024
-"""Longer final output is cut from the front, because its end usually contains the conclusion."""
+SKIPPED = b"\0[skipped]\0"
+"""Stands for the middle of an output line that is too long to read."""
+_RESULT = re.compile(rb'"type"\s*:\s*"result"')
+_TERMINAL_CODE = re.compile(
+    rb"\x1b(?:[\]P_^X][^\x07\x1b]*(?:\x07|\x1b\\)|\[[0-?]*[ -/]*[@-~]|[ -/]*[0-~])|\x07|\A\xef\xbb\xbf"
+)
+"""A control string such as a window title, a control sequence, another escape sequence, a bell or a byte order mark."""
 _MAX_SUMMARY = 200
 
 
@@ -70,7 +78,7 @@ class _Lines:
                 return TurnStarted(event.get("interruptible") is True)
             case "result":
                 return _turn(event.get("text"), failed=event.get("error", False))
-        return None
+        return _oversized_result(line)
 
     def encode_interrupt(self) -> bytes:
         return encode_line({"type": "interrupt"})
@@ -96,7 +104,7 @@ class _StreamJson:
                 return _turn(event.get("result"), failed=event.get("is_error", False))
             case "system" | "assistant" | "user" | "stream_event":
                 return TurnStarted()
-        return None
+        return _oversized_result(line)
 
     def encode_interrupt(self) -> bytes:
         request = {"subtype": "interrupt"}
@@ -116,9 +124,9 @@ def _describe_block(block: object) -> str:
         case {"type": "text", "text": str(text)}:
             return text
         case {"type": "tool_use", "name": str(name), "input": arguments}:
-            return f"[{name}] {json.dumps(arguments, ensure_ascii=False)[:_MAX_SUMMARY]}"
+            return f"[{name}] {shorten(json.dumps(arguments, ensure_ascii=False), _MAX_SUMMARY)}"
         case {"type": "tool_result", "content": str(text)}:
-            return f"  -> {text[:_MAX_SUMMARY]}"
+            return f"  -> {shorten(text, _MAX_SUMMARY)}"
     return ""
 
 
@@ -136,17 +144,27 @@ def encode_line(message: object) -> bytes:
 
 
 def parse_object(line: bytes) -> dict[str, Any]:
-    """Parse a line as a JSON object, tolerating lone surrogates. Return {} for anything else."""
+    """Parse a line as a JSON object, tolerating lone surrogates and terminal codes. Return {} for anything else."""
     try:
-        event = json.loads(line)
+        event = json.loads(strip_terminal_codes(line))
     except (ValueError, RecursionError):
         return {}
     return event if isinstance(event, dict) else {}
 
 
+def strip_terminal_codes(line: bytes) -> bytes:
+    """Remove what a program's plugins write for a terminal. Valid JSON contains none of it."""
+    has_codes = b"\x1b" in line or b"\x07" in line or line.startswith(b"\xef")
+    return _TERMINAL_CODE.sub(b"", line) if has_codes else line
+
+
+def _oversized_result(line: bytes) -> Turn | None:
+    if SKIPPED in line and _RESULT.search(line):
+        return Turn(None, "error", "its result is too long to read; ask for it as a file")
+    return None
+
+
 def _turn(output: object, *, failed: object) -> Turn:
     text = output if isinstance(output, str) else ""
     is_malformed = output is not None and not isinstance(output, str)
-    return Turn(
-        text[-MAX_RESULT_CHARS:].encode("utf-8", "replace") or None, "error" if failed or is_malformed else "done"
-    )
+    return Turn(text.encode("utf-8", "replace") or None, "error" if failed or is_malformed else "done")

@@ -102,13 +102,13 @@ class HookDeliverer:
         if ids := self._executor.nonces.delivered(nonces, gid):
             await self._executor.handle(HookDeliveryObserved(gid, ids, turn))
 
-    async def turn_ended(self, gid: Gid, output: bytes | None, how: str, turn: str = "") -> None:
+    async def turn_ended(self, gid: Gid, output: bytes | None, how: str, turn: str = "", problem: str = "") -> None:
         """Report the end of a turn, with the agent's final output (see `core.model.events.TurnEnded`).
 
         Call this before the turn's last hook fetches messages. Those fetched so far belong to this turn, and later ones
         to the next.
         """
-        await self._executor.handle(turn_ended(gid, output, how, self._executor, turn))
+        await self._executor.handle(turn_ended(gid, output, how, self._executor, turn, problem))
 
     async def reply_reminder(self, gid: Gid) -> str:
         """Return a reminder of the agent's unanswered messages, or an empty string if its turn may end."""

@@ -37,7 +37,13 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.spool import Spool
-from fleettrio.daemon.api.hooks.transcript import TAIL_BYTES, TranscriptWatcher, output_before_hook, when_recorded
+from fleettrio.daemon.api.hooks.transcript import (
+    ANSWER_TAIL_BYTES,
+    TAIL_BYTES,
+    TranscriptWatcher,
+    output_before_hook,
+    when_recorded,
+)
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
@@ -142,6 +148,11 @@ class _Call:
     program: int
     at: float
     """The monotonic time at which the hook started."""
+
+    @property
+    def wall(self) -> float:
+        """`at` as a Unix time."""
+        return time.time() - (time.monotonic() - self.at)
 
     @property
     def dialect(self) -> Dialect:
@@ -333,22 +344,37 @@ class HookMethods:
     # --- events
 
     async def _complete(self, call: _Call) -> _Call:
-        """Add the transcript's path and the final output to an event with a `stamp`.
+        """Add the transcript's path and the final output to an event with a `stamp`, or else the rest of its output.
 
         A prompt also waits for the transcript while a turn seems to be running, since an interrupt may have ended that.
         """
         gid, event, states = call.entity.gid, call.event, self._executor.agent_states
-        if not event.stamp or event.is_subagent:
+        if event.is_subagent:
             return call
-        path, output = event.transcript, None
+        if not event.stamp:
+            return await self._complete_output(call) if event.kind is EventType.TURN_ENDED else call
+        path, output, problem = event.transcript, None, ""
         if not path:
             env = await trio.to_thread.run_sync(environment_of, call.connection.pid or call.entity.process)
             path = call.dialect.find_transcript(event.session, env)
         is_in_turn = event.kind is EventType.PROMPT and states.reported_state(gid) is AgentState.WORKING
         if is_in_turn or event.kind is EventType.TURN_ENDED:
-            output = await output_before_hook(path, event.stamp, waits=call.connection is not _SAVED)
+            output, problem = await output_before_hook(path, event.stamp, waits=call.connection is not _SAVED)
             await states.refresh_file(gid)
-        return dataclasses.replace(call, event=msgspec.structs.replace(event, transcript=path, final_output=output))
+        problem = problem if event.kind is EventType.TURN_ENDED else ""
+        event = msgspec.structs.replace(event, transcript=path, final_output=output, problem=problem)
+        return dataclasses.replace(call, event=event)
+
+    async def _complete_output(self, call: _Call) -> _Call:
+        find, path, output = call.dialect.whole_output, call.event.transcript, call.event.final_output
+        if find is None or not path or not output:
+            return call
+        whole = await when_recorded(
+            path,
+            lambda: find(read_tail(path, ANSWER_TAIL_BYTES), call.wall, output),
+            waits=call.connection is not _SAVED,
+        )
+        return dataclasses.replace(call, event=msgspec.structs.replace(call.event, final_output=whole or output))
 
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
@@ -389,9 +415,8 @@ class HookMethods:
         if (find := call.dialect.unreported_prompts) is None:
             return
         path, output = call.event.transcript, call.event.final_output or ""
-        ended_at = time.time() - (time.monotonic() - call.at)
         prompts = await when_recorded(
-            path, lambda: find(read_tail(path, TAIL_BYTES), ended_at, output), waits=call.connection is not _SAVED
+            path, lambda: find(read_tail(path, TAIL_BYTES), call.wall, output), waits=call.connection is not _SAVED
         )
         for prompt in prompts or ():
             event = msgspec.structs.replace(call.event, kind=EventType.PROMPT, prompt=prompt)
@@ -482,9 +507,9 @@ class HookMethods:
 
     async def _end_turn(self, gid: Gid, step: Step) -> None:
         if end := step.end:
-            await self._deliverer.turn_ended(
-                gid, end.final_output.encode() if end.final_output else None, ENDS[end.kind], step.turn
-            )
+            output = end.final_output.encode("utf-8", "replace") if end.final_output else None
+            how = "error" if end.problem else ENDS[end.kind]
+            await self._deliverer.turn_ended(gid, output, how, step.turn, end.problem)
 
     async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
         """Take and frame the messages that may be delivered at this event, after `notes`."""

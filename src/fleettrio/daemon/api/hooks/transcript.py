@@ -18,7 +18,14 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.transports.session_files import read_tail, report_at_hook
 
-__all__ = ("TranscriptWatcher", "output_before_hook", "run_transcript_watcher", "when_recorded")
+__all__ = (
+    "ANSWER_TAIL_BYTES",
+    "TAIL_BYTES",
+    "TranscriptWatcher",
+    "output_before_hook",
+    "run_transcript_watcher",
+    "when_recorded",
+)
 
 MAX_SEARCHES = 256
 SEARCH_TIMEOUT_S = 30.0
@@ -26,6 +33,8 @@ SEARCH_TIMEOUT_S = 30.0
 POLL_S = 0.25
 TAIL_BYTES = 1024 * 1024
 """The number of bytes to search at the end of a transcript."""
+ANSWER_TAIL_BYTES = 8 * TAIL_BYTES
+"""The same for the pieces of a long answer, between which a transcript may repeat each request."""
 RECORD_S, RECORD_POLL_S = 3.0, 0.03
 """Copilot CLI writes its transcript about 0.1 s late. The hook waits 5 s for its answer."""
 _INPUTS = (b"hook_additional_context", b'"type":"response_item"', b'"type":"user.message"', b'"type":"tool.execution_')
@@ -88,10 +97,10 @@ async def run_transcript_watcher(
         await trio.sleep(POLL_S)
 
 
-async def output_before_hook(path: str, stamp: int, *, waits: bool) -> str | None:
-    """Wait until the transcript records the hook call at `stamp`, and return the turn's last output before it."""
+async def output_before_hook(path: str, stamp: int, *, waits: bool) -> tuple[str | None, str]:
+    """Wait until the transcript records the hook call at `stamp`. Return the last output before it, and any problem."""
     report = await when_recorded(path, lambda: report_at_hook(path, stamp), waits=waits)
-    return report.output if report else None
+    return (report.output, report.problem) if report else (None, "")
 
 
 async def when_recorded(path: str, find: Callable[[], _T | None], *, waits: bool) -> _T | None:

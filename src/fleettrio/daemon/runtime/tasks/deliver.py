@@ -15,7 +15,6 @@ import secrets
 import trio
 
 from fleettrio._util.observe import failpoint, get_logger
-from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.core.model.actions import Nudge, Reserve
 from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected, SessionSeen
@@ -185,8 +184,7 @@ async def _report_turns(gid: Gid, transport: ManagedTransport, executor: Executo
     if isinstance(transport, AcpTransport) and known is not None and transport.session not in ("", known.session):
         await executor.handle(SessionSeen(gid, transport.session, ""))
     for turn in transport.turns_over():
-        how = f"{END_DETAILS[turn.how]}: {turn.detail}" if turn.detail else turn.how
-        await executor.handle(turn_ended(gid, turn.words, how, executor))
+        await executor.handle(turn_ended(gid, turn.words, turn.how, executor, problem=turn.detail))
 
 
 def _poll_interval_s(entity: Entity, executor: Executor, busy_s: float, idle_s: float) -> float:

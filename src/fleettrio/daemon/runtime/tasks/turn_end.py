@@ -9,7 +9,9 @@ from fleettrio.ids import Gid
 __all__ = ("turn_ended",)
 
 
-def turn_ended(gid: Gid, output: bytes | None, how: str, executor: Executor, turn: str = "") -> TurnEnded:
+def turn_ended(
+    gid: Gid, output: bytes | None, how: str, executor: Executor, turn: str = "", problem: str = ""
+) -> TurnEnded:
     """Return a `TurnEnded` with a new message id for each automatic reply that the final output may become."""
     count = executor.gateway.open_task_count(gid)
-    return TurnEnded(gid, output, how, tuple(executor.new_msg_id() for _ in range(count)), turn)
+    return TurnEnded(gid, output, how, tuple(executor.new_msg_id() for _ in range(count)), turn, problem)

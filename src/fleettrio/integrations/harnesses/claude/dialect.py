@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
+from fleettrio.integrations.harnesses.final_message import whole_output
 
 __all__ = ("Claude",)
 
@@ -35,6 +36,7 @@ class Claude(CommandDialect):
     context_events = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop")
     turn_field = "prompt_id"
     questions = ("AskUserQuestion", "ExitPlanMode")
+    whole_output = staticmethod(whole_output)
 
     def shows_dialog(self, event: HookEvent) -> bool:
         """A subagent's dialog opens only after its hooks have exited."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.dialogs import describe
 
@@ -47,6 +48,7 @@ class OpenCode(Dialect):
             turn=fields.text("message"),
             prompt=fields.text("prompt"),
             final_output=fields.text_or_none("words"),
+            problem=OUTPUT_LIMIT if fields.text("finish") == "length" else "",
             api="" if fields.text("api") == _NO_SERVER else fields.text("api"),
             is_subagent=bool(fields.text("parent")),
             call=fields.text("id"),

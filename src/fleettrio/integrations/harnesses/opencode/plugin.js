@@ -10,7 +10,8 @@ import { spawn } from "node:child_process"
 
 const HOOK = JSON.parse(process.env.FLEETTRIO_HOOK || '["fleettrio-hook"]')
 const LIMIT_MS = 8000
-const MAX_CHARS = 262144 // limit on a reported prompt or final output
+const MAX_CHARS = 262144 // limit on a reported prompt
+const MAX_OUTPUT_CHARS = 2097152 // above every body limit, so the reply marks the cut
 
 // opencode can load the plugin from two places and initialise it again, after which only some instances get events.
 const shared = (globalThis[Symbol.for("fleettrio.state")] ??= {
@@ -86,7 +87,8 @@ export const Fleettrio = async ({ client, serverUrl }) => {
       const event = isStopped ? "session.interrupted" : error ? "session.error" : "session.idle"
       turns.delete(sessionID)
       for (const [id, call] of calls) if (call.turn === turn) calls.delete(id)
-      await tell(event, sessionID, { message: turn.id, words: text(answer?.parts) })
+      const words = text(answer?.parts, MAX_OUTPUT_CHARS)
+      await tell(event, sessionID, { message: turn.id, words, finish: answer?.info.finish })
       if (!(await parentOf(sessionID))) awaitMessage(sessionID, turn.prompt).catch(() => {})
     },
     "session.error": ({ sessionID, error }) => {
@@ -147,12 +149,12 @@ const behind = (output, sessionID, context) => {
   }
 }
 
-const text = (parts) =>
+const text = (parts, limit = MAX_CHARS) =>
   (parts ?? [])
     .filter((part) => part.type === "text" && !part.synthetic)
     .map((part) => part.text)
     .join("\n")
-    .slice(0, MAX_CHARS)
+    .slice(0, limit)
 
 // Run the hook and collect its output. Never rejects. Without a limit, it does not keep opencode from exiting.
 // With `onReported` it may wait for a decision, which it announces on its standard error.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 
 __all__ = ("Pi",)
@@ -41,6 +42,7 @@ class Pi(Dialect):
             turn=fields.text("turn"),
             prompt=fields.text("prompt"),
             final_output=fields.text_or_none("output"),
+            problem=OUTPUT_LIMIT if fields.text("stop_reason") == "length" else "",
             is_clear=name == "session_shutdown" and fields.text("reason") != "quit",
         )
 

@@ -10,7 +10,8 @@ import { randomUUID } from "node:crypto"
 const { hook: HOOK, server: SERVER } = JSON.parse(process.env.FLEETTRIO_PI)
 const LIMIT_MS = 8000
 const BUSY_POLL_MS = 200
-const MAX_CHARS = 262144 // limit on a reported prompt or final output
+const MAX_CHARS = 262144 // limit on a reported prompt
+const MAX_OUTPUT_CHARS = 2097152 // above every body limit, so the reply marks the cut
 const TYPE = "fleettrio"
 const FRAME = /^\[fleettrio \w+\] /
 
@@ -29,7 +30,7 @@ export default function (pi) {
   }
 
   const reportEnd = (event, { id, answer, isAborted }) =>
-    report(event, { turn: id, stop_reason: isAborted ? "aborted" : answer?.stopReason, output: text(answer) })
+    report(event, { turn: id, stop_reason: isAborted ? "aborted" : answer?.stopReason, output: text(answer, MAX_OUTPUT_CHARS) })
 
   // The previous turn's end comes second, so that the daemon does not see the agent idle and deliver another task.
   const begin = async (event, prompt) => {
@@ -134,10 +135,10 @@ export default function (pi) {
 
 const note = (content) => ({ customType: TYPE, content, display: true })
 
-const text = (message) => {
+const text = (message, limit = MAX_CHARS) => {
   const content = message?.content ?? []
   const parts = typeof content === "string" ? [content] : content.flatMap((part) => part.text ?? [])
-  return parts.join("\n").slice(0, MAX_CHARS)
+  return parts.join("\n").slice(0, limit)
 }
 
 // Run the hook. `done` never rejects.

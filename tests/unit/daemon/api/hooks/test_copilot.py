@@ -88,6 +88,21 @@ def test_final_output_is_that_of_the_hooks_own_turn(name, output):
     assert report_at_hook(str(TRANSCRIPT), read(name).stamp).output == output
 
 
+@pytest.mark.parametrize("reasons", ["stop", "length stop", "length", "length tool_calls stop"])
+def test_a_response_that_reached_the_token_limit_is_reported(tmp_path, reasons):
+    usages = [{"usage": {"interactionType": "conversation-agent", "finishReason": one}} for one in reasons.split()]
+    events = [("user.message", {}), *(("session.usage_record", usage) for usage in usages)]
+    events += [("assistant.message", {"content": text, "chunkIndex": index}) for index, text in enumerate("ab")]
+    lines = [json.dumps({"type": kind, "timestamp": "2027-01-01T00:00:00Z", "data": data}) for kind, data in events]
+    (path := tmp_path / "events.jsonl").write_text("\n".join([*lines, '"timestamp":7']))
+    report = report_at_hook(str(path), 7)
+    assert report.output.endswith("a\n\nb")
+    assert (report.output.startswith("[incomplete: "), bool(report.problem)) == (
+        reasons == "length stop",
+        reasons == "length",
+    )
+
+
 @pytest.mark.parametrize(
     ("mark", "number", "expected"),
     [

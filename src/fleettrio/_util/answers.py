@@ -1,0 +1,28 @@
+"""The size limit of an agent's answer, and the marks that show where text is missing.
+
+`fleettrio-hook` imports this module, so it has no imports.
+"""
+
+__all__ = ("MAX_BODY_BYTES", "OUTPUT_LIMIT", "fit_answer", "omission", "shorten")
+
+MAX_BODY_BYTES = 1024 * 1024
+"""The highest body limit that a host can set. No answer is cut below this size before it becomes a reply."""
+OUTPUT_LIMIT = "the model reached its output limit (max_tokens)"
+
+
+def omission(what: str) -> str:
+    """Return the paragraph that stands in for a missing part of an answer."""
+    return f"\n\n[incomplete: {what}]\n\n"
+
+
+def fit_answer(answer: bytes, limit: int) -> bytes:
+    """Return a UTF-8 answer whole if it has at most `limit` bytes, and otherwise its beginning and a mark."""
+    if len(answer) <= limit:
+        return answer
+    mark = omission(f"the rest of the answer exceeds the limit of {limit} bytes; ask for it as a file").encode()
+    return answer[: limit - len(mark)].decode("utf-8", "ignore").encode() + mark
+
+
+def shorten(text: str, limit: int) -> str:
+    """Return `text` in at most `limit` characters. If it is cut, it ends with an ellipsis."""
+    return text if len(text) <= limit else text[: limit - 1] + "…"

@@ -1,0 +1,95 @@
+"""Rebuild an answer that Claude Code reports only in part.
+
+After a response reaches the token limit, Claude Code asks the model to go on, and then reports only the last piece. The
+others are in its transcript and its `stream-json` output, whose records have the same form.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from datetime import datetime
+from typing import Any
+
+from fleettrio._util.answers import MAX_BODY_BYTES
+
+__all__ = ("FinalMessage", "whole_output")
+
+_GO_ON = "Output token limit hit."
+
+
+class FinalMessage:
+    """Collects the text of the latest message and of those that it continues."""
+
+    def __init__(self) -> None:
+        self._text = ""
+        self._id: object = None
+        self._is_continued = False
+
+    def observe(self, record: Mapping[str, Any]) -> None:
+        """Apply the next record."""
+        if _starts_over(record):
+            self._text, self._is_continued = "", False
+        elif _is_own(record, "user"):
+            self._is_continued = True
+        elif _is_own(record, "assistant"):
+            message = record["message"]
+            if not self._is_continued and (self._id is None or message.get("id") != self._id):
+                self._text = ""
+            self._text = (self._text + _text_of(message))[: 4 * MAX_BODY_BYTES]
+            self._id, self._is_continued = message.get("id"), message.get("stop_reason") == "max_tokens"
+
+    def whole(self, output: str) -> str | None:
+        """Return the text that ends with the reported `output`, or None if the records so far do not tell."""
+        if self._text.strip() in ("", output.strip()):
+            return output
+        if len(self._text) > MAX_BODY_BYTES or self._text.rstrip().endswith(output.strip()):
+            return self._text
+        return self._text + output if self._is_continued else None
+
+
+def whole_output(transcript: bytes, until: float, output: str) -> str | None:
+    """Complete the `output` of the turn that ended at the Unix time `until`. Return None if the transcript lags."""
+    records = []
+    for record in _records_before(transcript, until):
+        if _starts_over(record):
+            break
+        records.append(record)
+    message = FinalMessage()
+    for record in reversed(records):
+        message.observe(record)
+    return message.whole(output)
+
+
+def _records_before(transcript: bytes, until: float) -> Iterator[Mapping[str, Any]]:
+    """Yield the records that have a time, newest first."""
+    end = len(transcript)
+    while end > 0:
+        start = transcript.rfind(b"\n", 0, end - 1) + 1
+        line, end = transcript[start:end], start
+        try:
+            record = json.loads(line)
+            is_earlier = datetime.fromisoformat(record["timestamp"]).timestamp() <= until
+        except (ValueError, RecursionError, LookupError, TypeError):
+            continue
+        if is_earlier:
+            yield record
+
+
+def _starts_over(record: Mapping[str, Any]) -> bool:
+    """Return whether this is a prompt or a tool's result, after which the earlier text is not part of the answer."""
+    return _is_own(record, "user") and not _text_of(record["message"]).startswith(_GO_ON)
+
+
+def _is_own(record: Mapping[str, Any], kind: str) -> bool:
+    is_subagent = record.get("isSidechain") or record.get("parent_tool_use_id")
+    return record.get("type") == kind and isinstance(record.get("message"), dict) and not is_subagent
+
+
+def _text_of(message: Mapping[str, Any]) -> str:
+    match message.get("content"):
+        case str(text):
+            return text
+        case list(blocks):
+            return "".join(str(one.get("text")) for one in blocks if isinstance(one, dict) and "text" in one)
+    return ""
