@@ -32,9 +32,9 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy
 
+import importlib
 import os
 
-import nacl._sodium
 # Importing the bindings initialises libsodium, which selects the fastest code for this processor.
 import nacl.bindings
 

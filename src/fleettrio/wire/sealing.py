@@ -19,10 +19,10 @@ from operator import attrgetter
 
 import msgspec
 from nacl import bindings as sodium
-from nacl._sodium import ffi, lib  # type: ignore[import-not-found]
 from nacl.exceptions import CryptoError
 
 from fleettrio._accel import leaf_of
+from fleettrio._accel.cipher import decrypt, encrypt
 from fleettrio._util.entropy import random_bytes
 from fleettrio.errors import Undecryptable, WireError
 from fleettrio.wire.envelope import Envelope, decode_envelope, encode_envelope
@@ -69,11 +69,6 @@ _KEY_CACHE_SIZE = 4096
 _TOO_SHORT = "the encrypted body is too short"
 _DAMAGED = "the encrypted body is damaged, or belongs to another message"
 
-# PyNaCl's wrappers of these two functions spend more on checking their arguments than on a 1 KiB message. libsodium
-# checks no sizes, so the callers must pass a whole key and nonce, and a buffer that holds the result.
-_encrypt, _decrypt = lib.crypto_aead_xchacha20poly1305_ietf_encrypt, lib.crypto_aead_xchacha20poly1305_ietf_decrypt
-_BYTES, _NULL, _allocate, _view = ffi.typeof("unsigned char[]"), ffi.NULL, ffi.new, ffi.buffer
-
 
 def new_blind() -> bytes:
     return random_bytes(16)
@@ -110,10 +105,7 @@ class Sealer:
         outer_header, nonce = encode_envelope(outer), sodium.randombytes(_NONCE_BYTES)
         padding = bytes(-(_LENGTHS.size + len(header) + len(body)) % _BLOCK_BYTES)
         plain = b"".join((_LENGTHS.pack(len(header), len(body)), header, body, padding))
-        ciphertext = _allocate(_BYTES, len(plain) + _TAG_BYTES)
-        if _encrypt(ciphertext, _NULL, plain, len(plain), outer_header, len(outer_header), _NULL, nonce, key):
-            raise CryptoError("encryption failed")
-        return outer_header, b"".join((entries, nonce, _view(ciphertext)))
+        return outer_header, b"".join((entries, nonce, encrypt(plain, outer_header, nonce, key)))
 
 
 def _new_content_key(readers: Iterable[bytes]) -> tuple[bytes, bytes]:
@@ -160,12 +152,12 @@ class Opener:
         prefix, key = self._latest
         text_at = len(prefix) + _NONCE_BYTES
         nonce, ciphertext = sealed[len(prefix) : text_at], sealed[text_at:]
-        if (size := len(ciphertext)) < _TAG_BYTES + _LENGTHS.size:
+        if len(ciphertext) < _TAG_BYTES + _LENGTHS.size:
             raise Undecryptable(_TOO_SHORT)
-        decrypted = _allocate(_BYTES, size - _TAG_BYTES)
-        if _decrypt(decrypted, _NULL, _NULL, ciphertext, size, outer_header, len(outer_header), nonce, key):
-            raise Undecryptable(_DAMAGED)
-        plain = _view(decrypted)
+        try:
+            plain = decrypt(ciphertext, outer_header, nonce, key)
+        except CryptoError:
+            raise Undecryptable(_DAMAGED) from None
         header_size, body_size = _LENGTHS.unpack_from(plain)
         body_at = _LENGTHS.size + header_size
         header, body = plain[_LENGTHS.size : body_at], plain[body_at : body_at + body_size]

@@ -61,3 +61,10 @@ def test_missing_libsodium_function_falls_back_to_pure_python() -> None:
     )
     assert implementation == "pure"
     assert "crypto_sign_ed25519_verify_detached" in problem
+
+
+def test_another_size_of_the_hash_state_falls_back_to_pure_python() -> None:
+    implementation, problem = selected_implementation(
+        "import nacl.bindings", "nacl.bindings.crypto_generichash_STATEBYTES = 448"
+    )
+    assert (implementation, "448" in problem) == ("pure", True)

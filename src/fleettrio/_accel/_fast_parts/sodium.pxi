@@ -1,4 +1,5 @@
 # Load libsodium's functions from the library bundled with PyNaCl. The system's copy may differ or be missing.
+# That library is private to PyNaCl. Anything unexpected must raise ImportError, which selects `_pure`.
 
 cdef extern from "dlfcn.h" nogil:
     void *dlopen(const char *path, int flags)
@@ -35,10 +36,16 @@ cdef void *_find(void *library, const char *name) except NULL:
 
 cdef int _open_sodium() except -1:
     global sodium_verify, sodium_hash, sodium_hash_init, sodium_hash_update, sodium_hash_final
-    cdef bytes path = os.fsencode(nacl._sodium.__file__)
+    state_bytes = getattr(nacl.bindings, "crypto_generichash_STATEBYTES", None)
+    if state_bytes != HASH_STATE:
+        raise ImportError(f"the hash state of PyNaCl's library has {state_bytes} bytes instead of {<int> HASH_STATE}")
+    file = getattr(importlib.import_module("nacl._sodium"), "__file__", None)
+    if not isinstance(file, str):
+        raise ImportError("cannot find PyNaCl's library: nacl._sodium has no file")
+    cdef bytes path = os.fsencode(file)
     cdef void *library = dlopen(path, RTLD_NOW)
     if library == NULL:
-        raise ImportError(f"cannot open PyNaCl's library: {nacl._sodium.__file__}")
+        raise ImportError(f"cannot open PyNaCl's library: {file}")
     sodium_verify = <verify_function> _find(library, b"crypto_sign_ed25519_verify_detached")
     sodium_hash = <hash_function> _find(library, b"crypto_generichash_blake2b")
     sodium_hash_init = <hash_init_function> _find(library, b"crypto_generichash_blake2b_init")

@@ -150,7 +150,7 @@ def _count_sealing() -> dict[str, int]:
 
         setattr(sealing, attribute, counted)
 
-    for name, attribute in (("seals", "_encrypt"), ("opens", "_decrypt"), ("keys", "_new_content_key")):
+    for name, attribute in (("seals", "encrypt"), ("opens", "decrypt"), ("keys", "_new_content_key")):
         count(name, attribute)
     return counts
 
