@@ -22,6 +22,11 @@ def release_0_2(tmp_path_factory):
     return install(unpack("0.2", tmp_path_factory.mktemp("release-0.2-")))
 
 
+@pytest.fixture(scope="session")
+def release_0_3(tmp_path_factory):
+    return install(unpack("0.3", tmp_path_factory.mktemp("release-0.3-")))
+
+
 @pytest.fixture(params=RELEASES)
 def released(request):
     """Each release in turn. Select some with `parametrize("released", ["0.2"], indirect=True)`."""

@@ -3,6 +3,7 @@
 Parts that the tree lacks are left out, so a removed part shows as the absence of all its items.
 """
 
+import hashlib
 import importlib
 import inspect
 import json
@@ -182,6 +183,14 @@ def metrics():
         yield from (f"metric {name}{{{label}}}" for label in ("", *re.findall(r"\w+", labels)))
 
 
+def migrations():
+    """Identify each store migration by all its statements, because a released schema may not even be extended."""
+    steps = find("fleettrio.daemon.store.schema:MIGRATIONS", "fleettrio.store.schema:MIGRATIONS")
+    for version, statements in enumerate(steps, 1):
+        text = " ".join(";".join(statements).split())
+        yield f"schema {version} {hashlib.sha256(text.encode()).hexdigest()}"
+
+
 if __name__ == "__main__":
-    parts = imports, programs, commands, settings, methods, routes, metrics
+    parts = imports, programs, commands, settings, methods, routes, metrics, migrations
     print("\n".join(sorted({item for part in parts for item in part()})))

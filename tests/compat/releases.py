@@ -1,10 +1,17 @@
 """The released commits, and hosts that change from one installation to another."""
 
+import pytest
+
 from fleettrio.bench import releases
 from fleettrio.testing.fleet import Fleet
 from tests.architecture.sources import ROOT
 
 BODY = "two lines\nwith ünïcode\n"
+SCHEMAS = {"0.1": 6, "0.2": 7, "0.3": 8}
+"""The store schema of each release."""
+BEFORE_0_3 = ("0.1", "0.2")
+"""The releases without encryption, attachments, steering, calls, batches and replaced hosts."""
+before_0_3 = pytest.mark.parametrize("released", BEFORE_0_3, indirect=True)
 
 
 def unpack(release, folder):

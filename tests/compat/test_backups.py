@@ -1,4 +1,4 @@
-"""The releases' backups hold only a store. They still restore, and a released home can be rebuilt after an upgrade."""
+"""The store-only backups of release 0.2.0 still restore, and a released home can be rebuilt after an upgrade."""
 
 import shutil
 

@@ -3,7 +3,7 @@
 import pytest
 
 from fleettrio.client.connection import CallFailed
-from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.releases import ReleasedFleet, before_0_3, restart_with
 from tests.support.e2e.calls import attach, call, send, take, wait_state
 
 pytestmark = pytest.mark.slow
@@ -21,6 +21,7 @@ def complete_call(caller, worker, body, **fields):
     assert [answer.body for answer in waited.answers] == [b"done"]
 
 
+@before_0_3
 def test_calls_loops_and_budgets_with_a_released_host(broker, released, current):
     with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
         new, old = fleet["alpha"], fleet["beta"]

@@ -1,4 +1,4 @@
-"""The releases cannot decrypt. They get plaintext only where that is safe, and never deliver ciphertext."""
+"""Releases before 0.3.0 cannot decrypt. They get plaintext only where that is safe, and never deliver ciphertext."""
 
 import contextlib
 import dataclasses
@@ -11,7 +11,6 @@ from types import SimpleNamespace
 import pytest
 
 from fleettrio._accel import decode_header, leaf_of
-from fleettrio.bench.releases import RELEASES
 from fleettrio.client.connection import CallFailed
 from fleettrio.core.model.topology import CONTROL, DLX, MSG, InboxQueue, inbox_queue
 from fleettrio.daemon.store.schema import backup_path
@@ -23,7 +22,7 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.bodies import Failed
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.sealing import Sealer
-from tests.compat.releases import restart_with
+from tests.compat.releases import BEFORE_0_3, SCHEMAS, restart_with
 from tests.support.e2e.broker_admin import replace_queue
 from tests.support.e2e.calls import (
     attach,
@@ -44,7 +43,6 @@ from tests.support.e2e.wiretap import TappedBroker, withheld
 
 pytestmark = pytest.mark.slow
 
-SCHEMAS = {"0.1": 6, "0.2": 7}
 REQUIRED = {"FLEETTRIO_HOST_ENCRYPTION": "required"}
 
 
@@ -54,7 +52,7 @@ class MixedFleet(Fleet):
         allow_spawn(self, self["old"], self["new"])
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=BEFORE_0_3)
 def release(request):
     return request.param
 

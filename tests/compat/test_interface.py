@@ -1,4 +1,4 @@
-"""Everything that a release offered to programs and scripts still exists."""
+"""Everything that a release offered to programs and scripts still exists, and its store schema is unchanged."""
 
 import re
 import shutil
@@ -12,10 +12,10 @@ from fleettrio.bench.releases import RELEASES
 from fleettrio.testing.hosts import clean_environment
 from tests.architecture.sources import ROOT
 from tests.compat.public_interface import STABLE
-from tests.compat.releases import unpack
+from tests.compat.releases import SCHEMAS, unpack
 
 FIRST_KINDS = {"command", "config", "exit", "json", "module", "python", "request", "result", "script", "tool"}
-KINDS = {"0.1": FIRST_KINDS, "0.2": FIRST_KINDS | {"http", "metric"}}
+KINDS = FIRST_KINDS | {"http", "metric"}
 
 
 def interface(tree):
@@ -32,9 +32,10 @@ def now():
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_released_interface_still_exists(now, release, tmp_path):
     before = interface(unpack(release, tmp_path))
-    assert {item.split()[0] for item in before} == KINDS[release]
+    assert {item.split()[0] for item in before} - {"schema"} == (FIRST_KINDS if release == "0.1" else KINDS)
+    assert sum(item.startswith("schema ") for item in before) == SCHEMAS[release]
     removed = sorted(before - now)
-    assert not removed, "\n".join(["removed since the release:", *removed])
+    assert not removed, "\n".join(["removed or changed since the release:", *removed])
 
 
 def test_every_documented_stable_module_is_compared():
@@ -63,3 +64,11 @@ def test_removals_are_detected(tmp_path):
     for name, old, new in REMOVALS.values():
         (tmp_path / name).write_text((tmp_path / name).read_text().replace(old, new))
     assert before - interface(tmp_path) >= {*REMOVALS, "python fleettrio.local.typist:Typist"}
+
+
+@pytest.mark.slow
+def test_an_addition_to_a_released_schema_is_detected(tmp_path):
+    before = interface(unpack("0.3", tmp_path))
+    file = tmp_path / "src/fleettrio/daemon/store/schema.py"
+    file.write_text(file.read_text().replace("_V7, _V8)", "_V7, (*_V8, 'CREATE TABLE more(key)'))"))
+    assert [item.split()[:2] for item in before - interface(tmp_path)] == [["schema", "8"]]

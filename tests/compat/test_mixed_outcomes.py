@@ -15,7 +15,9 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(
-    ("released", "upgraded"), [("0.1", "alpha"), ("0.1", "beta"), ("0.2", "beta")], indirect=["released"]
+    ("released", "upgraded"),
+    [("0.1", "alpha"), ("0.1", "beta"), ("0.2", "beta"), ("0.3", "beta")],
+    indirect=["released"],
 )
 def test_claims_and_hold_reasons_between_releases(broker, released, current, upgraded):
     with (

@@ -2,13 +2,13 @@
 
 import pytest
 
-from tests.compat.releases import ReleasedFleet, restart_with
+from tests.compat.releases import ReleasedFleet, before_0_3, restart_with
 from tests.support.e2e.calls import attach, call, send, take, wait_state
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("released", ["0.1", "0.2"], indirect=True)
+@before_0_3
 def test_workers_on_a_released_host_serve_a_pool(broker, released, current):
     with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]

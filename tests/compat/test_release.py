@@ -31,7 +31,9 @@ def python(installation, *arguments, given="", env=None):
 
 
 @pytest.mark.parametrize(
-    ("released", "shutdown"), [("0.1", "stop"), ("0.1", "kill"), ("0.2", "kill")], indirect=["released"]
+    ("released", "shutdown"),
+    [("0.1", "stop"), ("0.1", "kill"), ("0.2", "kill"), ("0.3", "kill")],
+    indirect=["released"],
 )
 def test_a_released_home_keeps_its_agents_tokens_messages_and_claims(fleet, current, shutdown):
     alpha, beta = fleet["alpha"], fleet["beta"]

@@ -13,7 +13,7 @@ from tests.support.e2e.machines import invite, machine
 pytestmark = pytest.mark.slow
 
 
-def test_a_released_host_follows_a_replacement(broker, released, release_0_1, current):
+def test_a_released_host_follows_a_replacement(broker, released, release_0_1, release_0_2, current):
     with (
         ReleasedFleet(broker, "alpha", "beta", "gamma", env={"PYTHONPATH": str(released)}) as fleet,
         machine("gamma") as new,
@@ -27,7 +27,7 @@ def test_a_released_host_follows_a_replacement(broker, released, release_0_1, cu
 
         line = invite(alpha, "gamma", "--replace", "--user", fleet.logins["gamma"][0])
         join = ("join", line, "--password-file", str(old.password_file), "--json")
-        if released != release_0_1:  # which has no `join`
+        if released == release_0_2:  # 0.1.0 has no `join`
             assert new.cli(*join, env={"PYTHONPATH": str(released)}).json()["reason"] == "outdated"
         new.ok(*join)
         if released == release_0_1:

@@ -11,6 +11,7 @@ from fleettrio._util.build_id import build_id
 from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
+from tests.compat.releases import before_0_3
 from tests.support.e2e.calls import call, take
 from tests.support.e2e.responders import new_agent, responding
 
@@ -80,6 +81,7 @@ def test_installed_dashboard_asks_for_a_restart(host):
         assert fleet_error(origin, token) is None
 
 
+@before_0_3
 def test_send_waits_for_its_reply_and_a_batch_sends_nothing(host):
     (name, worker), (_, lead) = new_agent(host), new_agent(host)
     with host.popen("send", name, "one", "--wait", "--json", "--timeout", "60", token=lead) as waiting:
@@ -90,7 +92,7 @@ def test_send_waits_for_its_reply_and_a_batch_sends_nothing(host):
     assert take(host, worker, 0) == []
 
 
-@pytest.mark.parametrize("released", ["0.2"], indirect=True)
+@pytest.mark.parametrize("released", ["0.2", "0.3"], indirect=True)
 def test_python_request_waits_for_its_reply(host):
     (name, worker), (_, lead) = new_agent(host), new_agent(host)
     with responding(host, worker), fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=lead) as client:

@@ -8,7 +8,9 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(
-    ("released", "is_set_up_again"), [("0.1", False), ("0.1", True), ("0.2", True)], indirect=["released"]
+    ("released", "is_set_up_again"),
+    [("0.1", False), ("0.1", True), ("0.2", True), ("0.3", True)],
+    indirect=["released"],
 )
 def test_released_setup_is_recognised(released, current, tmp_path, is_set_up_again):
     with Fleet(None, "alpha", env={"PYTHONPATH": str(released), "HOME": str(tmp_path)}) as fleet:
