@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pty
 import signal
 import socket
 import subprocess
@@ -14,9 +15,9 @@ from fleettrio._util.locks import lock_holder
 from fleettrio._util.processes import environment_of, is_running
 from fleettrio.cli.admin.managed_broker import broker_pid
 from fleettrio.client.connection import ConnectionLost, DaemonMissing
-from fleettrio.errors import FAILED, NO_BROKER, USAGE
+from fleettrio.errors import FAILED, NO_BROKER, STOPPED, USAGE
 from fleettrio.testing.fleet import Fleet
-from fleettrio.testing.hosts import Host, clean_environment, end_process
+from fleettrio.testing.hosts import COMMAND, Host, clean_environment, end_process
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.support.e2e.calls import attach
@@ -135,20 +136,30 @@ def test_unreachable_manager_installs_nothing_and_does_not_block_other_commands(
     assert (systemd.enabled(), list(systemd.units.glob("*.service"))) == ([], [])
 
 
-def test_running_host_depends_on_a_login_only_with_consent(desk, systemd):
+def test_install_without_a_terminal_warns_about_logouts_and_proceeds(desk, systemd):
     systemd.refuses_lingering.touch()
     desk.ok("up")
     pid = daemon_pid(desk)
-    refused = desk.cli("service", "install")
-    assert (refused.code, "enable-linger" in refused.err) == (USAGE, True)
-    assert (daemon_pid(desk), systemd.units.exists()) == (pid, False)
-
-    desk.ok("service", "install", "--yes")
+    assert "enable-linger" in desk.ok("service", "install").err
     assert services(desk)["daemon"]["pid"] == daemon_pid(desk) != pid
     assert desk.ok("service", "status", "--json").json()["starts_at_boot"] is False
     assert "enable-linger" in desk.ok("service", "install").err
     desk.ok("service", "uninstall")
     assert "enable-linger" in desk.ok("service", "install").err  # nothing was running
+
+
+@pytest.mark.parametrize(("options", "typed", "code"), [([], b"n\n", STOPPED), ([], b"y\n", 0), (["--yes"], b"n\n", 0)])
+def test_install_at_a_terminal_asks_before_a_running_host_depends_on_a_login(desk, systemd, options, typed, code):
+    systemd.refuses_lingering.touch()
+    desk.ok("up")
+    pid = daemon_pid(desk)
+    controller, terminal = pty.openpty()
+    with open(controller, "wb", buffering=0) as keyboard, open(terminal, "rb") as stdin:
+        keyboard.write(typed)
+        env = {**desk.env, "FLEETTRIO_TOKEN": desk.operator_token}
+        done = subprocess.run([*COMMAND, "service", "install", *options], env=env, stdin=stdin, capture_output=True)
+    assert (done.returncode, b"enable-linger" in done.stderr) == (code, True)
+    assert (daemon_pid(desk) != pid, systemd.units.exists()) == (code == 0, code == 0)
 
 
 def test_install_waits_until_a_connected_host_has_connected_again(systemd, broker):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import sys
 from collections.abc import Mapping
 
 import click
@@ -14,7 +15,6 @@ from fleettrio.bridge.amq.root import Root
 from fleettrio.cli.admin.daemon import start_host
 from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker, wait_for_stop
 from fleettrio.cli.admin.managed_broker import broker_pid
-from fleettrio.cli.admin.setup import confirm
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
@@ -82,8 +82,9 @@ def install(yes: bool) -> int:
     link = _broker_link()
     if advice := manager.enable_start_at_boot():
         warn(advice)
-        if manager.kind == "systemd" and not manager.installed() and (link or courier_pid or broker_pid(paths)):
-            confirm("Replace the running programs with services that stop when you log out?", yes=yes)
+        is_first = manager.kind == "systemd" and not manager.installed()
+        if not yes and sys.stdin.isatty() and is_first and (link or courier_pid or broker_pid(paths)):
+            click.confirm("Replace the running programs with services that stop when you log out?", abort=True)
 
     make_private_folder(paths.state_dir)
     _write_services(manager, wanted)
