@@ -7,6 +7,7 @@ import pathlib
 import click
 
 from fleettrio.bench import BENCHMARKS, HEADLINE
+from fleettrio.cli.common.pipes import output_pipe
 
 __all__ = ("bench",)
 
@@ -23,7 +24,10 @@ _ROUNDS, _HEADLINE_ROUNDS = 7, 3
 @click.argument("kind", metavar="[KIND]", type=click.Choice([HEADLINE, *BENCHMARKS, "all", _PLOT]), required=False)
 @click.argument("files", metavar="[CSV]...", nargs=-1, type=click.Path(path_type=pathlib.Path))
 @click.option(
-    "--json", "json_file", type=click.Path(path_type=pathlib.Path), help="Write the results to this file as JSON."
+    "--json",
+    "json_file",
+    type=click.Path(allow_dash=True),
+    help="Write the results to this file as JSON; - is standard output.",
 )
 @click.option(
     "--compare",
@@ -49,7 +53,7 @@ _ROUNDS, _HEADLINE_ROUNDS = 7, 3
 def bench(
     kind: str | None,
     files: tuple[pathlib.Path, ...],
-    json_file: pathlib.Path | None,
+    json_file: str | None,
     compare: pathlib.Path | None,
     rounds: int | None,
     record: bool,
@@ -103,7 +107,9 @@ def bench(
 
     names = list(BENCHMARKS) if kind == "all" else [kind]
     rounds = rounds or (_HEADLINE_ROUNDS if kind == HEADLINE else _ROUNDS)
-    return run_bench(names, rounds=rounds, json=json_file, compare=compare, is_recorded=record, profile=profile)
+    with output_pipe(json_file or "", is_binary=False) as pipe:
+        json = pipe or (None if json_file is None else pathlib.Path(json_file))
+        return run_bench(names, rounds=rounds, json=json, compare=compare, is_recorded=record, profile=profile)
 
 
 def _plot(files: tuple[pathlib.Path, ...], out: pathlib.Path) -> int:

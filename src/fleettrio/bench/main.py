@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import pathlib
 from collections.abc import Callable, Iterator, Sequence
-from typing import cast
+from typing import BinaryIO, cast
 
 import msgspec
 
@@ -30,7 +30,7 @@ def run_bench(
     names: Sequence[str],
     *,
     rounds: int = ROUNDS,
-    json: pathlib.Path | None = None,
+    json: pathlib.Path | BinaryIO | None = None,
     compare: pathlib.Path | None = None,
     is_recorded: bool = False,
     profile: pathlib.Path | None = None,
@@ -42,7 +42,7 @@ def run_bench(
     replaces its recorded results. Raises FleetTrioError if a benchmark cannot run or a file is unusable.
     """
     earlier = read_results(compare) if compare else None
-    if json is not None:
+    if isinstance(json, pathlib.Path):
         _check_writable(json)
     folder = _results_folder() if is_recorded else None
     rows: list[Row] = []
@@ -65,7 +65,8 @@ def run_bench(
         raise
     _show(names, rows, metadata)
     if json is not None:
-        json.write_bytes(msgspec.json.format(msgspec.json.encode(Run(results=rows, environment=metadata)), indent=1))
+        write = json.write_bytes if isinstance(json, pathlib.Path) else json.write
+        write(msgspec.json.format(msgspec.json.encode(Run(results=rows, environment=metadata)), indent=1))
     return _report_regressions(rows, earlier.results) if earlier else 0
 
 

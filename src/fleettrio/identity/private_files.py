@@ -105,7 +105,7 @@ def read_secret(path: Path) -> bytes:
     target = Path(os.path.realpath(path))
     quoted = shlex.quote(str(target))
     try:
-        found = target.stat()
+        found = path.stat()  # the real path of an unnamed pipe does not exist
         folders = {folder: folder.stat() for folder in (path.parent, target.parent)}
     except FileNotFoundError:
         raise ConfigError([f"{target} does not exist"], hint=f"create it, then run: chmod 600 {quoted}") from None

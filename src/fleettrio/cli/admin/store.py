@@ -5,13 +5,18 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
+import shutil
+import stat
+from typing import BinaryIO
 
 import click
 
+from fleettrio._util.files import flush_to_disk
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, warn
+from fleettrio.cli.common.pipes import input_pipe, output_pipe
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.daemon.store import backup as backups
 from fleettrio.daemon.store.health import StoreHealth
@@ -32,41 +37,72 @@ __all__ = ("backup", "fix_store", "restore")
 _IN_DOUBT = "older messages to agents may have been delivered already, so they end as unconfirmed instead"
 
 
-@click.command(epilog="\b\nExample:\n  fleettrio backup ~/backups/fleettrio-$(date +%F).db")
-@click.argument("file", type=click.Path(dir_okay=False, path_type=pathlib.Path))
+@click.command(
+    epilog="\b\nExamples:\n"
+    "  fleettrio backup ~/backups/fleettrio-$(date +%F).db\n"
+    "  fleettrio backup - | gpg --symmetric > desk.db.gpg"
+)
+@click.argument("file", type=click.Path(dir_okay=False, readable=False, allow_dash=True))
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
 @click.option(
     "--store-only", is_flag=True, help="Leave out the keys and settings. Such a file cannot rebuild the host."
 )
-def backup(file: pathlib.Path, force: bool, store_only: bool) -> int:
+def backup(file: str, force: bool, store_only: bool) -> int:
     """Save this host's keys, settings and store to FILE.
 
     The daemon can keep running. `fleettrio restore` rebuilds the host from FILE on any machine, including its managed
     broker. Attached files are left out. FILE is not encrypted, and anyone who can read it can act as this host, so
-    keep it private.
+    keep it private. If FILE is -, the backup goes to standard output and all messages go to standard error.
     """
+    with output_pipe(file, is_binary=True) as pipe:
+        _back_up(pipe or pathlib.Path(file), force=force, store_only=store_only)
+    return 0
+
+
+def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) -> None:
     paths, key = _this_host()
-    target = file.resolve()
     if not paths.store.exists():
         raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
     collected = None if store_only else Collector(paths)
-    if _is_reserved(paths, target) or (collected and target in collected.sources):
-        raise FleetTrioError(f"{file} is reserved for this host's own files", hint="choose another folder or name")
-    if target.exists() and not (force and target.is_file()):
-        raise FleetTrioError(f"{file} exists", hint="choose another name, or overwrite a regular file with --force")
-    backups.back_up(paths.store, target, key.host, collected.contents.encode() if collected else b"")
-    found = target.stat()
+    files = collected.contents.encode() if collected else b""
+    if isinstance(file, pathlib.Path):
+        target = file.resolve()
+        if _is_reserved(paths, target) or (collected and target in collected.sources):
+            raise FleetTrioError(f"{file} is reserved for this host's own files", hint="choose another folder or name")
+        if target.exists() and not (force and target.is_file()):
+            hint = "choose another name, or overwrite a regular file with --force"
+            raise FleetTrioError(f"{file} exists", hint=hint)
+        backups.back_up(paths.store, target, key.host, files)
+        found = target.stat()
+        place, size = str(target), found.st_size
+    else:
+        with backups.open_unnamed_backup(paths.store, key.host, files) as source:
+            _write_stream(source, file)
+            place, size = file.name if isinstance(file.name, str) else "standard output", source.tell()
+        found = os.fstat(file.fileno())
     what = "the keys, settings and store" if collected else "the store"
-    echo(f"backed up {what} of {key.host} to {target} ({found.st_size / 2**20:.1f} MiB)")
+    echo(f"backed up {what} of {key.host} to {place} ({size / 2**20:.1f} MiB)")
+    is_file = stat.S_ISREG(found.st_mode)
     if collected:
         power = f"act as {key.host}" + (" and change the fleet" if paths.owner_key_file.exists() else "")
-        echo(f"  keep it private (mode 0600): it is not encrypted, and a reader can {power}", indent="  ")
+        mode = " (mode 0600)" if is_file else ""
+        echo(f"  keep it private{mode}: it is not encrypted, and a reader can {power}", indent="  ")
         echo("  attached files are not included")
         for warning in collected.warnings:
             warn(warning)
-    if found.st_mode & 0o077:
-        warn(f"other users can access {target}, because its file system does not keep mode 0600")
-    return 0
+    if is_file and found.st_mode & 0o077:
+        warn(f"other users can access {place}, because it could not be given mode 0600")
+
+
+def _write_stream(source: BinaryIO, stream: BinaryIO) -> None:
+    """Copy a backup to a stream. If the shell has redirected that to a file, make the file private and durable."""
+    if is_file := stat.S_ISREG(os.fstat(stream.fileno()).st_mode):
+        with contextlib.suppress(OSError):  # the caller warns about the mode
+            os.fchmod(stream.fileno(), 0o600)
+    shutil.copyfileobj(source, stream)
+    stream.flush()
+    if is_file:
+        flush_to_disk(stream.fileno())
 
 
 def _is_reserved(paths: Paths, target: pathlib.Path) -> bool:
@@ -75,36 +111,52 @@ def _is_reserved(paths: Paths, target: pathlib.Path) -> bool:
     return is_store or any(target.is_relative_to(path.resolve()) for path in own)
 
 
-@click.command(epilog="\b\nExample:\n  fleettrio down && fleettrio restore backup.db && fleettrio up")
-@click.argument("file", type=click.Path(dir_okay=False, path_type=pathlib.Path))
-def restore(file: pathlib.Path) -> int:
+@click.command(
+    epilog="\b\nExamples:\n"
+    "  fleettrio down && fleettrio restore backup.db && fleettrio up\n"
+    "  gpg --decrypt desk.db.gpg | fleettrio restore -"
+)
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
+def restore(file: str) -> int:
     """Rebuild this host, or replace its store, from a backup.
 
     Stop the daemon first. An empty home gets the backup's keys, settings and store. A home that is in use keeps its
     settings and any newer keys, and its present store is kept under another name. Messages that were sent before the
     restore may have been delivered already, so they are never injected: they end as unconfirmed, and pull clients get
-    them marked as repeats. To downgrade, restore the copy store.db.vN and then install the older release.
+    them marked as repeats. To downgrade, restore the copy store.db.vN and then install the older release. If
+    FILE is -, the backup is read from standard input.
     """
-    paths = resolve_paths(os.environ)
-    require_operator(paths)
-    source = file.resolve()
-    if not source.is_file():
-        raise FleetTrioError(f"there is no file {file}", hint="name a file that `fleettrio backup` wrote")
-    _require_stopped(paths)
-    if files := backups.read_files(source):
-        restorer = Restorer(paths, decode_contents(files, source), source, backups.stored_host(paths.store))
-        kept = backups.restore(paths.store, source, restorer.key.host, restorer.key.solo, restorer.write)
-        _print_files(paths, restorer, source)
+    with input_pipe(file) as pipe:
+        paths = resolve_paths(os.environ)
+        require_operator(paths)
+        if not (pipe or os.path.isfile(file)):
+            raise FleetTrioError(f"there is no file {file}", hint="name a file that `fleettrio backup` wrote")
+        _require_stopped(paths)
+        if pipe:
+            name = pathlib.Path("/dev/stdin" if file == "-" else file)
+            with backups.spooled(pipe, paths.store, name) as source:
+                _restore(paths, source, name)
+        else:
+            source = pathlib.Path(file).resolve()
+            _restore(paths, source, source)
+    return 0
+
+
+def _restore(paths: Paths, source: pathlib.Path, name: pathlib.Path) -> None:
+    """Restore the file `source`, which the user knows as `name`."""
+    if files := backups.read_files(source, name):
+        restorer = Restorer(paths, decode_contents(files, name), name, backups.stored_host(paths.store))
+        kept = backups.restore(paths.store, source, restorer.key.host, restorer.key.solo, restorer.write, name=name)
+        _print_files(paths, restorer, name)
     elif key := read_host_key(paths):
-        kept = backups.restore(paths.store, source, key.host, key.solo)
-        echo(f"restored the store of {key.host} from {source}")
+        kept = backups.restore(paths.store, source, key.host, key.solo, name=name)
+        echo(f"restored the store of {key.host} from {name}")
     else:
         raise FleetTrioError(
-            f"{file} holds only a store, and there is no host key in {paths.keys_dir}",
+            f"{name} holds only a store, and there is no host key in {paths.keys_dir}",
             hint="first restore a backup that has the keys, or copy the keys folder back (docs/reference/backup.md)",
         )
     _print_outcome(paths, kept, is_in_doubt=True)
-    return 0
 
 
 def _print_files(paths: Paths, restorer: Restorer, source: pathlib.Path) -> None:

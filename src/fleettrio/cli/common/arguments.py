@@ -119,7 +119,16 @@ def _is_path(param: click.Parameter) -> bool:
     return isinstance(param.type, click.Path | click.File) or param.metavar in _PATH_METAVARS
 
 
+def _accepts_dash(param: click.Parameter) -> bool:
+    """Return whether the command decides what `-` means. Lists of paths are never written to, and report each path."""
+    if param.multiple or param.nargs != 1 or param.metavar == "PANE":
+        return True
+    return isinstance(param.type, click.File) or getattr(param.type, "allow_dash", False)
+
+
 def _path(param: click.Parameter, value: str, ctx: click.Context) -> str:
+    if value == "-" and not _accepts_dash(param):
+        raise click.BadParameter("this cannot be standard input or output; give a path, such as ./-", ctx, param)
     path = expand_home(value)
     is_inside = path not in ("", "-") and not path.startswith(("/", "../")) and param.metavar != "PANE"
     if is_inside and not working_directory():

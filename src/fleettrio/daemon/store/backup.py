@@ -5,6 +5,7 @@ Invariants:
 2. A store that is replaced is renamed, never deleted.
 3. A backup carries a mark, so that a daemon that opens it makes it safe first (`store.rollback`).
 4. A backup is a valid store. The host's keys and settings are in one extra table, which a store in use never has.
+5. While a backup waits for a pipe, its file has no name, so a killed command leaves no keys behind.
 """
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
@@ -15,10 +16,13 @@ import contextlib
 import hashlib
 import os
 import secrets
+import shutil
 import sqlite3
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import BinaryIO
 
 from fleettrio._util.files import sync_files, sync_folder
 from fleettrio.daemon.clock import SystemClock
@@ -33,7 +37,16 @@ from fleettrio.daemon.store.schema import MIGRATIONS, clear_index, schema_versio
 from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 
-__all__ = ("back_up", "drafted", "read_files", "replace_store", "restore", "stored_host")
+__all__ = (
+    "back_up",
+    "drafted",
+    "open_unnamed_backup",
+    "read_files",
+    "replace_store",
+    "restore",
+    "spooled",
+    "stored_host",
+)
 
 _NOT_A_BACKUP = "name a file that `fleettrio backup` wrote"
 
@@ -41,22 +54,49 @@ _NOT_A_BACKUP = "name a file that `fleettrio backup` wrote"
 def back_up(store: Path, target: Path, host: str, files: bytes = b"") -> None:
     """Write a consistent, compact copy of the store and `files` to `target`, replacing it. May raise `StoreError`."""
     with drafted(target, f"backing up {store} to {target}") as draft:
-        with open_read_only(store) as source, _copy(source, store, draft, host) as copy:
-            if files:
-                copy.execute(f"CREATE TABLE {FILES_TABLE}(data BLOB NOT NULL, sha256 BLOB NOT NULL)")
-                copy.execute(f"INSERT INTO {FILES_TABLE} VALUES (?, ?)", (files, hashlib.sha256(files).digest()))
+        _write_backup(store, draft, host, files)
         os.replace(draft, target)
         sync_folder(target.parent)
 
 
-def read_files(backup: Path) -> bytes:
-    """Return the `files` of a backup, which are empty if it holds only a store. May raise `StoreError`."""
-    with _open_backup(backup) as source:
+def open_unnamed_backup(store: Path, host: str, files: bytes = b"") -> BinaryIO:
+    """Return what `back_up` would write, as an open file that is already deleted. May raise `StoreError`."""
+    with drafted(store, f"backing up {store} in its folder") as draft:
+        _write_backup(store, draft, host, files)
+        return draft.open("rb")
+
+
+def _write_backup(store: Path, draft: Path, host: str, files: bytes) -> None:
+    with open_read_only(store) as source, _copy(source, store, draft, host) as copy:
+        if files:
+            copy.execute(f"CREATE TABLE {FILES_TABLE}(data BLOB NOT NULL, sha256 BLOB NOT NULL)")
+            copy.execute(f"INSERT INTO {FILES_TABLE} VALUES (?, ?)", (files, hashlib.sha256(files).digest()))
+
+
+@contextlib.contextmanager
+def spooled(stream: BinaryIO, store: Path, name: Path) -> Iterator[Path]:
+    """Yield a temporary file next to the store with all of `stream`, because SQLite cannot read a pipe."""
+    make_private_folder(store.parent)
+    with drafted(store, f"restoring {name}") as draft:
+        with tempfile.TemporaryFile(dir=store.parent) as unnamed, draft.open("wb") as named:
+            shutil.copyfileobj(stream, unnamed)
+            unnamed.seek(0)
+            shutil.copyfileobj(unnamed, named)
+        yield draft
+
+
+def read_files(backup: Path, name: Path | None = None) -> bytes:
+    """Return the `files` of a backup, which are empty if it holds only a store.
+
+    May raise `StoreError`, which calls the backup `name`.
+    """
+    name = name or backup
+    with _open_backup(backup, name) as source:
         if not source.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (FILES_TABLE,)).fetchone():
             return b""
         files, digest = source.execute(f"SELECT data, sha256 FROM {FILES_TABLE}").fetchone() or (None, None)
         if not isinstance(files, bytes) or hashlib.sha256(files).digest() != digest:
-            raise damaged(f"{backup} is damaged: its keys and settings no longer match their hash")
+            raise damaged(f"{name} is damaged: its keys and settings no longer match their hash")
         return files
 
 
@@ -69,17 +109,24 @@ def stored_host(store: Path) -> str:
 
 
 def restore(
-    store: Path, backup: Path, host: str, solo: str = "", write_files: Callable[[], None] = lambda: None
+    store: Path,
+    backup: Path,
+    host: str,
+    solo: str = "",
+    write_files: Callable[[], None] = lambda: None,
+    *,
+    name: Path | None = None,
 ) -> Path | None:
     """Replace the store by `backup`, and return the new path of the old store, if there was one.
 
     Raise `StoreError`, and change nothing, if a daemon is running or `backup` is damaged or from another host. A
     backup from the host's own fleet `solo` is accepted under any host id, because joining a fleet can change the id.
-    `write_files` is called after these checks, while no daemon can open the store.
+    `write_files` is called after these checks, while no daemon can open the store. Errors call the backup `name`.
     """
+    name = name or backup
     make_private_folder(store.parent)
-    with hold_lock(store), drafted(store, f"restoring {backup}") as draft:
-        with _open_backup(backup) as source, _copy(source, backup, draft, host, solo) as copy:
+    with hold_lock(store), drafted(store, f"restoring {name}") as draft:
+        with _open_backup(backup, name) as source, _copy(source, name, draft, host, solo) as copy:
             clear_index(copy)  # VACUUM may renumber rows
             secure_restored(copy, len(MIGRATIONS), SystemClock().wall())
         write_files()
@@ -87,17 +134,23 @@ def restore(
 
 
 @contextlib.contextmanager
-def _open_backup(backup: Path) -> Iterator[sqlite3.Connection]:
+def _open_backup(backup: Path, name: Path) -> Iterator[sqlite3.Connection]:
     """Open a file that is to be restored. Turn failures into `StoreError`."""
     has_wal = backup.with_name(f"{backup.name}-wal").exists()
     try:
         # Without `immutable`, SQLite cannot open a plain copy of a store in a read-only folder.
         with open_read_only(backup, "" if has_wal else "&immutable=1") as source:
-            if not schema_version(source, backup):
-                raise StoreError(f"{backup} is empty", reason="foreign")
+            if not schema_version(source, name):
+                raise StoreError(f"{name} is empty", reason="foreign")
+            # SQLite notices missing pages, but fills up a partial one with zeros.
+            (size,) = source.execute(
+                "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
+            ).fetchone()
+            if not has_wal and backup.stat().st_size < size:
+                raise damaged(f"{name} is damaged: its end is missing")
             yield source
     except (*STATEMENT_ERRORS, StoreError) as error:
-        problem = error if isinstance(error, StoreError) else store_error(error, f"restoring {backup}")
+        problem = error if isinstance(error, StoreError) else store_error(error, f"restoring {name}")
         if problem.reason in ("corrupt", "foreign"):
             problem.hint = _NOT_A_BACKUP
         raise problem from None
