@@ -37,6 +37,8 @@ if [ -e /etc/debian_version ]; then PATH=$PATH:/usr/sbin:/sbin command -v ip > /
 if [ "${1:-}" = test-tools ]; then
     command -v screen > /dev/null || missing+=(screen) # for the example transport
     command -v node > /dev/null || missing+=(nodejs) # for the opencode plugin
+    command -v git-crypt > /dev/null || missing+=(git-crypt) # for git work with encrypted files
+    command -v git-lfs > /dev/null || missing+=(git-lfs) # for git work with large files
     command -v chromium > /dev/null || missing+=(chromium) # for the dashboard
     command -v promtool > /dev/null || missing+=(prometheus) # for the metrics and alert rules
     if [ -e /etc/debian_version ]; then

@@ -1,5 +1,6 @@
-"""Claude Code hands git work to Codex on another host. Codex fetches it in its sandbox, and replies with a file."""
+"""Real clients exchange git work and files through the pre-approved tools, which send no likely secret."""
 
+import contextlib
 import json
 import re
 
@@ -7,6 +8,7 @@ import pytest
 
 from fleettrio.testing.waiting import wait_until
 from tests.integration.launch.conftest import git
+from tests.real.acp import PROGRAMS, AcpClient
 from tests.real.clients import Client, fleet, word
 from tests.real.model import RESULT, Model
 
@@ -38,6 +40,7 @@ def result_in(text):
 
 @pytest.mark.clients("claude", "codex")
 def test_claude_code_hands_git_work_to_codex_and_gets_a_file_back(broker):
+    """Codex is on another host. It fetches the work in its sandbox."""
     saved = {}
 
     def fetch(text):
@@ -78,3 +81,59 @@ def test_claude_code_hands_git_work_to_codex_and_gets_a_file_back(broker):
         (review,) = lead.home.glob("fleettrio-files-*/review.txt")
         assert review.read_text().splitlines()[1:] == ["parser", "shared", "edited", "untracked"]
         assert "untracked" in lead_model.inputs[-1], "Claude Code reads the saved file without a permission prompt"
+
+
+@contextlib.contextmanager
+def started(client):
+    if isinstance(client, AcpClient):
+        with client.detached_afterwards():
+            assert client.start() == 0
+            yield
+    else:
+        with client.running("launch"):
+            yield
+
+
+@pytest.mark.parametrize("program", ["claude", "codex", "codex-acp", "gemini"])
+def test_sender_gets_a_log_and_git_work_without_a_prompt_but_no_secret(program, tmp_path):
+    secret, task, results = word(), [], []
+
+    def read(frame):
+        task.append(re.search(r"fleet_reply\(id\W+([0-9a-f]{8})", frame)[1])
+        return ("Read", {"file_path": str(client.work / ".env")}) if program == "claude" else reply(".env")(frame)
+
+    def reply(path, **more):
+        def step(result):
+            results.append(result)
+            return f"{client.facts.tool_prefix}fleet_reply", {"id": task[0], "text": "here", "attach": [path], **more}
+
+        return step
+
+    steps = (read, reply(".env"), reply(".ssh/id_ed25519"), reply("build.log", attach_git=True))
+    with fleet(None, "desk") as hosts, Following(*steps) as model:
+        client = (AcpClient if program in PROGRAMS else Client)(program, hosts["desk"], model)
+        files = {
+            ".claude/settings.json": json.dumps({"permissions": {"deny": ["Read(./.env)"]}}),
+            ".gitignore": ".env\n*.log\n",
+            "parser.py": "code\n",
+            "build.log": "passed\n",
+            **dict.fromkeys((".env", ".env.local", ".ssh/id_ed25519"), f"PASSWORD={secret}\n"),
+        }
+        git(client.work, "init", "-q", "-b", "main")
+        for name, text in files.items():
+            (client.work / name).parent.mkdir(exist_ok=True)
+            (client.work / name).write_text(text)
+        with started(client):
+            request = client.send("send me your settings")
+            assert request.result() == (0, [("here", False)])
+        saved = (
+            hosts["desk"].ok("files", request.output["answers"][0]["msg_id"], "--to", str(tmp_path), "--json").json()
+        )
+
+    assert [file["name"] for file in saved["files"]] == ["work.bundle", "work.diff", "work-omissions.txt", "build.log"]
+    assert all("--attach ." in result for result in results[-2:]), "each refusal names the command that asks the user"
+    assert not model.saw(secret)
+    assert {".env.local", ".ssh/id_ed25519"} <= set(saved["git"]["omitted"]["secret"])
+    git(tmp_path, "clone", "-q", "-b", "work", "work.bundle", "clone")
+    assert git(tmp_path / "clone", "ls-files").split() == [".gitignore", "parser.py"]
+    assert secret not in (tmp_path / "work.diff").read_text()

@@ -5,6 +5,7 @@ Invariants:
 2. No symlink is followed in any part of its path.
 3. It is not in one of fleettrio's folders, except in the worktree of a spawned agent that works there. Folders are
    compared by inode, which covers other spellings and mounts of the same folder.
+4. It is not a likely secret (see `likely_secrets`).
 """
 
 from __future__ import annotations
@@ -12,18 +13,38 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import shlex
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
+from typing import IO
 
 from fleettrio._util.nofollow import NotRegularFile, open_folders, open_regular
 from fleettrio.attachments.base import FileError
+from fleettrio.attachments.git_secrets import worktree_secret
+from fleettrio.attachments.likely_secrets import OVERLAP, by_content, own_tokens, secret_error
 from fleettrio.attachments.reading import Source, check_regular, read_error
 from fleettrio.config.paths import Paths
 
 __all__ = ("Confinement",)
 
-_COPY = "copy the file into your working directory, and attach the copy"
+_COPY = "copy the file into your working directory, and attach the copy; if it may hold a secret, ask the user first"
+
+
+class _Screened(Source):
+    """A file whose pieces are checked as they are read, so that the bytes that are checked are those that are sent."""
+
+    def __init__(self, file: IO[bytes], path: str, tokens: Collection[bytes]) -> None:
+        super().__init__(file, path)
+        self._tokens = tokens
+        self._tail = b""
+
+    def read(self, offset: int) -> bytes:
+        data = super().read(offset)
+        if why := by_content(self._tail + data, self._tokens):
+            raise _secret(self.path, why)
+        self._tail = data[-OVERLAP:]
+        return data
 
 
 class Confinement:
@@ -34,6 +55,7 @@ class Confinement:
         self._downloads = downloads
         self._worktrees = home.state_dir.resolve() / "worktrees"
         self._private = (home.config_dir, home.state_dir, home.run_dir, home.keys_dir)
+        self._tokens = own_tokens(home)
 
     def open(self, given: str, opened: contextlib.ExitStack) -> Source:
         """Open the file at the absolute or relative path `given`. Raise `FileError` if it may not be attached."""
@@ -42,7 +64,9 @@ class Confinement:
             raise _refusal(given, f"it is outside the working directory {self._cwd}", _COPY)
         with _explained(given, path):
             descriptor = open_regular(path.name or ".", self._enter(path.parent, given, opened), opened)
-            return Source(opened.enter_context(open(descriptor, "rb", buffering=0, closefd=False)), given)
+            if why := worktree_secret(path, path.relative_to(path.parent if self._is_download(path) else self._cwd)):
+                raise _secret(given, why)
+            return _Screened(opened.enter_context(open(descriptor, "rb", 0, closefd=False)), given, self._tokens)
 
     def directory(self) -> Path:
         """Return the working directory. Raise `FileError` if nothing in it may be attached."""
@@ -84,6 +108,10 @@ def _explained(given: str, path: Path) -> Iterator[None]:
         raise _linked(given) if has_link else read_error(given, problem) from None
     except ValueError as problem:
         raise read_error(given, problem) from None
+
+
+def _secret(given: str, why: str) -> FileError:
+    return secret_error(repr(given), why, f"--attach {shlex.quote(given)}", "send the message without it")
 
 
 def _linked(given: str) -> FileError:

@@ -5,8 +5,9 @@ Uncommitted changes and untracked, unignored files become one commit on top of H
 Invariants:
 1. The sender's worktree, index, refs and objects do not change, and no program that git is configured with runs.
 2. The same worktree and base give the same bytes, so a send can be repeated with its idempotency key.
-3. A note names each change that is left out.
-4. The recipient's side runs no git command. It reads the bundle's header and suggests commands.
+3. The diff is made from the same objects as the bundle. No filtered file is taken from the worktree.
+4. Each omission is named to the sender in a note, and to the recipient in a third attachment.
+5. The recipient's side runs no git command. It reads the bundle's header and suggests commands.
 """
 
 from __future__ import annotations
@@ -15,26 +16,34 @@ import os
 import re
 import shlex
 import tempfile
+from collections import Counter
 from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
 from fleettrio._util.git import find_worktree_root
-from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
-from fleettrio.attachments.scratch_repository import SUBMODULE, ScratchRepository, parse_raw_diff
+from fleettrio.attachments.git_secrets import (
+    filters_of,
+    moved_plaintext,
+    secret_changes,
+    secret_in_history,
+    worktree_filters,
+)
+from fleettrio.attachments.likely_secrets import by_place, secret_error
+from fleettrio.attachments.omissions import Omitted, describe, name_list, read_omissions, write_omissions
+from fleettrio.attachments.scratch_repository import SUBMODULE, ScratchRepository
 from fleettrio.errors import FAILED
 from fleettrio.schema import AgentView
 from fleettrio.wire.causal import is_object_id
+from fleettrio.wire.files import OMISSIONS
 
 __all__ = ("BUNDLE", "DIFF", "Handover", "Instructions", "announced_commits", "build_handover", "handover_instructions")
 
 BUNDLE, DIFF = "work.bundle", "work.diff"
 
-_ABSENT = "000000"
 _NOT_FOUND = (1, 128)
 """The exit codes of git for an unknown revision, or for commits without a merge base."""
-_MAX_NAMES = 10
 _MAX_HEADER = 64 * 1024
 _OBJECT = rb"(?:[0-9a-f]{40}|[0-9a-f]{64})"
 _HEADER = re.compile(
@@ -46,7 +55,8 @@ _TOP = '"$(git rev-parse --show-toplevel)"'
 class Handover(NamedTuple):
     """The files to attach, and what their sender should know."""
 
-    paths: tuple[Path, Path]
+    paths: tuple[Path, ...]
+    """The bundle, the diff and, if there are any, the list of omissions."""
     base: str
     """The commit that the recipient needs. Empty if the bundle has the whole history."""
     notes: list[str]
@@ -55,6 +65,8 @@ class Handover(NamedTuple):
 class Instructions(NamedTuple):
     """Alternative shell commands that use a saved hand-over. Each runs anywhere in the recipient's worktree."""
 
+    omitted: dict[str, list[str]]
+    """The paths that the work leaves out, by reason code."""
     base: str
     """The commit that the repository must have. Empty if the bundle has the whole history."""
     ref: str
@@ -71,6 +83,8 @@ class Instructions(NamedTuple):
         """Return the instructions as text."""
         return [
             f"Git work based on commit {self.base}." if self.base else "Git work with its whole history.",
+            *(f"Warning: it {phrase}" for phrase in describe(self.omitted)),
+            *([f"{OMISSIONS} lists every omission."] if self.omitted else []),
             f"Fetch its commits: {self.fetch}",
             f"Or, if .git is read-only, check them out into {shlex.quote(self.folder)}: {self.checkout}",
             *([f"Or apply the changes to your files: {self.apply}"] if self.apply else []),
@@ -95,12 +109,14 @@ def build_handover(
     announced: Iterable[str] = (),
     private: Iterable[Path] = (),
     confined: bool = False,
+    tokens: Collection[bytes] = (),
 ) -> Handover:
     """Write the bundle and the diff for the worktree that contains `directory` to the folder `into`. Blocks.
 
     The base is the merge base of HEAD with the revision `base`, or else with the recipients' `announced` commits.
     Uncommitted files in the `private` folders are left out. With `confined` (see `ScratchRepository`), so are untracked
-    files outside `directory`, because the worktree may be the home folder. Raises `FileError`.
+    files outside `directory`, because the worktree may be the home folder, and uncommitted changes to likely
+    secrets, which include files with one of the `tokens`. A committed one is then an error. Raises `FileError`.
     """
     into = into.resolve()
     try:
@@ -111,10 +127,13 @@ def build_handover(
         with tempfile.TemporaryDirectory(dir=into) as scratch:
             repo = ScratchRepository(Path(tree), Path(scratch), confined=confined)
             base = _given_base(repo, base) if base else _default_base(repo, announced)
-            within = Path(directory).resolve() if confined else repo.tree.resolve()
-            named = _stage(repo, [folder.resolve() for folder in private], into, within)
-            submodules = _changed_submodules(repo, Path(scratch), confined=confined)
-            return _write(repo, base, into, named, submodules)
+            if confined and (found := secret_in_history(repo, base, tokens)):
+                otherwise = "name a later commit as the base, or attach single files"
+                raise secret_error(f"git work whose commits change {found[0]}", found[1], "--attach-git", otherwise)
+            within = Path(directory).resolve() if confined else None
+            included, omitted = _stage(repo, [folder.resolve() for folder in private], into, within, tokens)
+            omitted["submodule"] = _changed_submodules(repo, Path(scratch), confined=confined)
+            return _write(repo, base, into, included, omitted)
     except OSError as error:
         text = f"cannot attach git work: {error}"
         hint = "check the permissions, and that TMPDIR has free space"
@@ -128,6 +147,7 @@ def handover_instructions(paths: Iterable[Path], short: str) -> Instructions | N
         with saved[BUNDLE].open("rb") as file:
             header = _HEADER.match(file.read(_MAX_HEADER))
         has_diff = DIFF in saved and saved[DIFF].stat().st_size > 0
+        omitted = read_omissions(saved[OMISSIONS]) if OMISSIONS in saved else {}
     except (KeyError, OSError):
         return None
     if header is None:
@@ -136,6 +156,7 @@ def handover_instructions(paths: Iterable[Path], short: str) -> Instructions | N
     folder = str(saved[BUNDLE].with_name(f"work-{short}"))
     bundle, clone = shlex.quote(str(saved[BUNDLE])), shlex.quote(folder)
     return Instructions(
+        omitted=omitted,
         base=(header[1] or b"").decode(),
         ref=ref,
         folder=folder,
@@ -184,33 +205,52 @@ def _merge_base(repo: ScratchRepository, commit: str) -> str:
     return repo.git("merge-base", repo.head, commit, empty_on=_NOT_FOUND) if repo.head and is_object_id(commit) else ""
 
 
-def _stage(repo: ScratchRepository, private: list[Path], into: Path, within: Path) -> dict[str, Collection[str]]:
-    """Update the temporary index from the worktree. Return the paths that need a note, by the text of the note."""
-    (changed, untracked), top = repo.changes(), repo.tree.resolve()
-    in_output, in_private = _prefixes(repo.tree, [into]), _prefixes(repo.tree, private)
-    untracked = [path for path in untracked if not path.casefold().startswith(in_output)]
-    deleted = {path for path, (mode, _) in changed.items() if mode == _ABSENT}
-    conflicts = {path for path, (_, status) in changed.items() if status == "U"}
-    written = {*changed, *untracked} - deleted
-    nested = {path for path in written if path.endswith("/") or changed.get(path, ("",))[0] == SUBMODULE}
-    secret = {path for path in written if path.casefold().startswith(in_private)}
-    # Without its filter, such a file would be committed as plain text (git-crypt) or in full (Git LFS).
-    filtered = _filtered(repo, written - nested - secret)
-    outside = {path for path in untracked if not (top / path).is_relative_to(within)}
-    omitted = nested | secret | filtered | outside
+def _stage(
+    repo: ScratchRepository, private: list[Path], into: Path, within: Path | None, tokens: Collection[bytes]
+) -> tuple[list[str], dict[str, set[str]]]:
+    """Update the temporary index from the worktree. Return notes on what it includes, and the omissions.
 
-    repo.git_paths("update-index", "--force-remove", paths=sorted(deleted | (conflicts & omitted)))
-    if repo.head and conflicts & omitted:  # a tree cannot hold a conflict, so these keep their committed version
-        committed = repo.git("ls-tree", "-z", repo.head, "--", *conflicts & omitted)
-        repo.git("update-index", "-z", "--index-info", data=committed)
-    repo.add(sorted(written - omitted))
-    return {
-        "includes untracked files": set(untracked) - omitted,
-        "includes files with unresolved conflicts, as they are in the worktree": conflicts - omitted,
-        "omits unstaged changes to files that need a git filter (stage or attach them)": filtered,
-        "omits untracked files outside the working directory (stage them)": outside - secret,
-        "omits nested repositories": nested & set(untracked),
-        "omits fleettrio's own files": secret,
+    `within` is the working directory of a confined caller.
+    """
+    (changed, others), top = repo.changes(), repo.tree.resolve()
+    in_output, in_private = _prefixes(repo.tree, [into]), _prefixes(repo.tree, private)
+    untracked = {path for path in others if not path.casefold().startswith(in_output)}
+    conflicts = {change.path for change in changed if change.status == "U"}
+    deleted = {change.path for change in changed if not int(change.mode)}
+    written = {*(change.path for change in changed), *untracked} - deleted
+    nested = {path for path in written if path.endswith("/")}
+    submodules = {change.path for change in changed if change.mode == SUBMODULE}
+    own = {path for path in written if path.casefold().startswith(in_private)}
+    outside = {path for path in untracked - own if within and not (top / path).is_relative_to(within)}
+    rest = written - nested - submodules - own - outside
+    # Without its filter, such a file would be committed as plain text (git-crypt) or in full (Git LFS).
+    filtered = set(worktree_filters(repo, rest))
+    hidden = {path for path in (rest & untracked) - filtered if within and by_place((top / path).relative_to(within))}
+    added = rest - filtered - hidden
+
+    kept = conflicts - deleted - added
+    repo.git_paths("update-index", "--force-remove", paths=sorted(deleted | kept))
+    if repo.head and kept:  # a tree cannot hold a conflict, so these keep their committed version
+        repo.git("update-index", "-z", "--index-info", data=repo.git("ls-tree", "-z", repo.head, "--", *kept))
+    repo.add(sorted(added))
+
+    uncommitted = repo.diff("diff-index", "--cached", repo.head or repo.git("mktree"))
+    plaintext = moved_plaintext(repo, uncommitted)
+    secret = set(secret_changes(repo, uncommitted, tokens)) - plaintext if within else set()
+    if withheld := plaintext | secret:
+        undo = "".join(change.undo for change in uncommitted if change.path in withheld)
+        repo.git("update-index", "-z", "--index-info", data=undo)
+    included = {
+        "untracked files": (untracked & added) - withheld,
+        "files with unresolved conflicts, as they are in the worktree": conflicts - kept - withheld,
+    }
+    return [f"includes {text}: {name_list(paths)}" for text, paths in included.items() if paths], {
+        "unstaged-filter": filtered,
+        "plaintext": plaintext,
+        "secret": secret | hidden,
+        "outside": outside,
+        "nested-repository": nested - outside - own,
+        "own-files": own,
     }
 
 
@@ -218,16 +258,6 @@ def _prefixes(tree: Path, folders: Iterable[Path]) -> tuple[str, ...]:
     """Return the case-folded path prefixes of those `folders` that are in `tree`. The disk may ignore case."""
     top, *others = (os.path.join(folder, "").casefold() for folder in (tree, *folders))
     return tuple(folder.removeprefix(top) for folder in others if folder.startswith(top))
-
-
-def _filtered(repo: ScratchRepository, paths: Iterable[str], only: str = "") -> set[str]:
-    """Return the paths whose attributes select a configured filter, or the filter `only`."""
-    fields = repo.git_paths("check-attr", "filter", paths=paths)
-    return {
-        path
-        for path, name in zip(fields[::3], fields[2::3], strict=True)
-        if (name == only if only else any(repo.settings.get(f"filter.{name}.{key}") for key in ("clean", "process")))
-    }
 
 
 def _changed_submodules(repo: ScratchRepository, scratch: Path, *, confined: bool) -> set[str]:
@@ -265,20 +295,21 @@ def _commit(repo: ScratchRepository, empty_tree: str) -> str:
     return repo.git("commit-tree", *(("-p", repo.head) if repo.head else ()), "-m", "Uncommitted work", tree, env=env)
 
 
-def _write(
-    repo: ScratchRepository, base: str, into: Path, named: dict[str, Collection[str]], submodules: set[str]
-) -> Handover:
-    """Commit the temporary index, and write the bundle and the diff. Raises `FileError` if they would be empty."""
+def _write(repo: ScratchRepository, base: str, into: Path, included: list[str], omitted: Omitted) -> Handover:
+    """Commit the temporary index, and write the attachments. Raises `FileError` if they would be empty."""
     empty_tree = repo.git("mktree")
     work = _commit(repo, empty_tree)
-    old = base or empty_tree
-    changed = parse_raw_diff(repo.git("diff-tree", "-r", "--raw", "-z", old, work or empty_tree))
-    present = {path: mode for path, (mode, _) in changed.items() if mode != _ABSENT}
-    named = named | {
-        "omits changes inside submodules": submodules | {path for path, mode in present.items() if mode == SUBMODULE},
-        "has only pointers for Git LFS files (push their content)": _filtered(repo, present, only="lfs"),
+    old, commits = base or empty_tree, repo.commits(base)
+    changes = [*repo.commit_changes(commits), *repo.diff("diff-tree", "-r", old, work or empty_tree)]
+    filters = filters_of(repo, {change.path for change in changes if change.new})
+    omitted = {
+        **omitted,
+        "submodule": {*omitted["submodule"], *(change.path for change in changes if change.mode == SUBMODULE)},
+        "lfs": {path for path, name in filters.items() if name == "lfs"},
+        "stored-form": {path for path, name in filters.items() if name != "lfs"},
     }
-    notes = [f"{text}: {_names(paths)}" for text, paths in named.items() if paths]
+    omitted = {reason: paths for reason, paths in omitted.items() if paths}
+    notes = [*included, *describe(omitted)]
     if work == base:
         text = f"there is no git work to attach: {repo.tree} has no changes" + (f" since {base[:12]}" if base else "")
         hint = "name an earlier commit as the base" if base else "add some files first"
@@ -287,16 +318,35 @@ def _write(
     _write_bundle(repo, base, work, into / BUNDLE)
     with (into / DIFF).open("wb") as file:
         try:
-            repo.git("diff-tree", "-p", "--binary", "--full-index", "-M", old, work, output=file)
+            repo.write_patch(old, work, file)
         except FileError as error:
             if any(key.endswith((".promisor", ".partialclone")) for key in repo.settings):
                 error.hint = f"this is a partial clone; `git diff {old[:12]}` fetches the missing files"
             raise
-    commits = int(repo.git("rev-list", "--count", repo.head, *([f"^{base}"] if base else []))) if repo.head else 0
-    parts = [f"{commits} commit{'s' * (commits > 1)}"] * (commits > 0) + ["uncommitted changes"] * (work != repo.head)
+    if omitted:
+        write_omissions(_by_folder(repo, omitted), into / OMISSIONS)
+    count = len(commits)
+    parts = [f"{count} commit{'s' * (count > 1)}"] * (count > 0) + ["uncommitted changes"] * (work != repo.head)
     since = f"since {base[:12]}" if base else "(the whole history: no commit is known to be shared with the recipient)"
     notes.insert(0, f"has {' and '.join(parts)} {since}")
-    return Handover((into / BUNDLE, into / DIFF), base, [f"the git work {note}" for note in notes])
+    paths = (into / BUNDLE, into / DIFF, *([into / OMISSIONS] if omitted else []))
+    return Handover(paths, base, [f"the git work {note}" for note in notes])
+
+
+def _by_folder(repo: ScratchRepository, omitted: Omitted) -> Omitted:
+    """Name a folder that is omitted as a whole instead of its files, whose names may be private too."""
+
+    def folders(path: str) -> list[str]:
+        return [path[: slash.end()] for slash in re.finditer("/", path)]
+
+    sent = {folder for path in repo.git("ls-files", "-z").split("\0") for folder in folders(path)}
+
+    def shorten(paths: Collection[str]) -> set[str]:
+        tops = {path: next((folder for folder in folders(path) if folder not in sent), path) for path in paths}
+        counts = Counter(tops.values())
+        return {top if counts[top] > 1 else path for path, top in tops.items()}
+
+    return {reason: shorten(paths) for reason, paths in omitted.items()}
 
 
 def _write_bundle(repo: ScratchRepository, base: str, work: str, path: Path) -> None:
@@ -311,8 +361,3 @@ def _write_bundle(repo: ScratchRepository, base: str, work: str, path: Path) -> 
     with path.open("wb", buffering=0) as file:
         file.write("\n".join(header).encode())
         repo.git("pack-objects", *options, data="\n^".join([work, *required]) + "\n", output=file)
-
-
-def _names(paths: Collection[str]) -> str:
-    more = f" and {len(paths) - _MAX_NAMES} more" if len(paths) > _MAX_NAMES else ""
-    return ", ".join(map(escaped, sorted(paths)[:_MAX_NAMES])) + more

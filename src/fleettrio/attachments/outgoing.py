@@ -11,6 +11,7 @@ from fleettrio import schema
 from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import Call, Progress, no_progress
 from fleettrio.attachments.handover import announced_commits, build_handover
+from fleettrio.attachments.likely_secrets import own_tokens
 from fleettrio.attachments.reading import Source, check_count, open_files, upload
 from fleettrio.config.paths import Paths
 from fleettrio.schema.files import Attachment
@@ -50,7 +51,13 @@ def upload_all(
     private = (git.paths.config_dir, git.paths.keys_dir, git.paths.state_dir)
     with tempfile.TemporaryDirectory(prefix="fleettrio-git-") as folder:
         handover = build_handover(
-            git.directory, Path(folder), base=git.base, announced=announced, private=private, confined=git.confined
+            git.directory,
+            Path(folder),
+            base=git.base,
+            announced=announced,
+            private=private,
+            confined=git.confined,
+            tokens=own_tokens(git.paths) if git.confined else (),
         )
         with open_files(handover.paths) as work:
             sources = [*work, *sources]  # the first files keep their names

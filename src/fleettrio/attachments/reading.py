@@ -64,7 +64,10 @@ def check_count(count: int) -> None:
     """Raise `FileError` if one message cannot have `count` files."""
     if count > MAX_FILES:
         text = f"cannot attach {count} files: a message has at most {MAX_FILES}; nothing was sent"
-        raise FileError(text, reason="too-many-files", hint="pack them with tar, and attach the archive")
+        hint = (
+            "pack them with tar, and attach the archive; git work counts as two files, or three if it omits something"
+        )
+        raise FileError(text, reason="too-many-files", hint=hint)
 
 
 @require_support()

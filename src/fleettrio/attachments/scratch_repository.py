@@ -13,9 +13,9 @@ import shutil
 import stat
 import subprocess
 import tempfile
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import IO
+from typing import IO, NamedTuple
 
 from fleettrio._util.git import GIT_OPTIONS, OTHER_OWNER, git_environment, is_owner_refused
 from fleettrio._util.nofollow import open_folders, open_regular
@@ -23,16 +23,33 @@ from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
 from fleettrio.errors import FAILED
 
-__all__ = ("SUBMODULE", "ScratchRepository", "parse_raw_diff")
+__all__ = ("SUBMODULE", "Change", "ScratchRepository")
 
 SUBMODULE = "160000"
 """The mode of a submodule in an index or tree."""
+_REGULAR = "100"
+"""The start of the mode of a regular file."""
 _LIMIT_S = 600
+_OBJECTS_AT_ONCE = 500
 _COPIED_SETTINGS = (
     *("core.attributesfile", "core.autocrlf", "core.checkstat", "core.eol", "core.excludesfile", "core.filemode"),
     *("core.ignorecase", "core.precomposeunicode", "core.sparsecheckout", "core.symlinks", "core.trustctime"),
 )
 _HINT = "attach the files themselves instead"
+
+
+class Change(NamedTuple):
+    """One entry of a raw diff."""
+
+    path: str
+    status: str
+    mode: str
+    """The new mode."""
+    old: str
+    """The old blob. Like `new`, it is empty unless that version is a regular file."""
+    new: str
+    undo: str
+    """The input for `update-index -z --index-info` that restores the old version."""
 
 
 class ScratchRepository:
@@ -99,13 +116,50 @@ class ScratchRepository:
         """Run a command that takes `-z --stdin` on `paths`, and return the fields of its output."""
         return self.git(*command, "-z", "--stdin", data="".join(f"{path}\0" for path in paths)).split("\0")[:-1]
 
-    def changes(self) -> tuple[dict[str, tuple[str, str]], list[str]]:
-        """Return how the files differ from the index, as `parse_raw_diff` does, and the untracked, unignored paths.
+    def diff(self, command: str, *arguments: str, data: str = "") -> list[Change]:
+        """Run one of git's low-level diff commands. For a merge, the old version is that of the first parent."""
+        fields = self.git(command, "--raw", "-z", *arguments, data=data).split("\0")[:-1]
+        changes = []
+        for entry, path in zip(fields[::2], fields[1::2], strict=True):
+            *versions, status = entry.lstrip(":").split()
+            modes, blobs = versions[: len(versions) // 2], versions[len(versions) // 2 :]
+            old, new = (blobs[side] if modes[side].startswith(_REGULAR) else "" for side in (0, -1))
+            changes.append(Change(path, status, modes[-1], old, new, f"{modes[0]} {blobs[0]}\t{path}\0"))
+        return changes
+
+    def commits(self, base: str) -> list[str]:
+        """Return the commits that HEAD has and `base` lacks. `base` may be empty."""
+        return self.git("rev-list", self.head, *([f"^{base}"] if base else [])).split() if self.head else []
+
+    def commit_changes(self, commits: Iterable[str]) -> list[Change]:
+        """Return the changes that each commit makes. Those of a merge are the files that differ from all parents."""
+        options = ("--stdin", "-r", "-c", "--root", "--no-commit-id")
+        return self.diff("diff-tree", *options, data="".join(f"{commit}\n" for commit in commits))
+
+    def staged(self, paths: Collection[str]) -> dict[str, str]:
+        """Map those of `paths` that are regular files in the index to their blobs."""
+        entries = (entry.split("\t", 1) for entry in self.git("ls-files", "-z", "--stage").split("\0")[:-1])
+        return {path: entry.split()[1] for entry, path in entries if path in paths and entry.startswith(_REGULAR)}
+
+    def read(self, objects: Iterable[str]) -> Iterator[tuple[str, bytes]]:
+        """Yield the id and the contents of each object, except those that a partial clone lacks."""
+        wanted = sorted(set(objects))
+        for start in range(0, len(wanted), _OBJECTS_AT_ONCE):
+            with tempfile.TemporaryFile(dir=self._scratch) as file:
+                self.git("cat-file", "--batch", data="\n".join(wanted[start : start + _OBJECTS_AT_ONCE]), output=file)
+                file.seek(0)
+                while header := file.readline().decode().split():
+                    if header[1] != "missing":
+                        yield header[0], file.read(int(header[2]))
+                        file.readline()
+
+    def changes(self) -> tuple[list[Change], list[str]]:
+        """Return how the files differ from the index, and the untracked, unignored paths.
 
         git starts no second git in a submodule, where the submodule's configuration would apply.
         """
         self.git("update-index", "-q", "--ignore-submodules", "--unmerged", "--refresh")
-        changed = parse_raw_diff(self.git("diff-files", "--raw", "-z", "-0", "--ignore-submodules=dirty"))
+        changed = self.diff("diff-files", "-0", "--ignore-submodules=dirty")
         return changed, self.git("ls-files", "-z", "--others", "--exclude-standard").split("\0")[:-1]
 
     def add(self, paths: Sequence[str]) -> None:
@@ -116,6 +170,12 @@ class ScratchRepository:
             options = [*options, "-C", str(self._scratch / "files")]
         command = ("update-index", "--add", "--replace", "-z", "--stdin")
         self._run(options, command, git_environment(str(self.tree)), data="".join(f"{path}\0" for path in paths))
+
+    def write_patch(self, old: str, new: str, output: IO[bytes]) -> None:
+        """Write the diff of two trees, from git's objects alone."""
+        # Given an index, git reads an unchanged worktree file in place of its blob, although a filter made them differ.
+        env = {"GIT_INDEX_FILE": str(self._scratch / "no-index")}
+        self.git("diff-tree", "-p", "--binary", "--full-index", "-M", old, new, env=env, output=output)
 
     def _owns_objects(self, common: Path) -> bool:
         """Return whether the git directory belongs to the worktree, and holds all of its objects itself."""
@@ -164,12 +224,6 @@ class ScratchRepository:
         errors = [line for line in os.fsdecode(result.stderr).splitlines() if not line.startswith("warning:")]
         cause = escaped(errors[0].removeprefix("fatal: ").removeprefix("error: ")) if errors else "it was killed"
         raise _failure(f"{failed}: {cause}", f"correct that, or {_HINT}")
-
-
-def parse_raw_diff(output: str) -> dict[str, tuple[str, str]]:
-    """Map each path in the output of `--raw -z` to its new mode and its status letter."""
-    fields = output.split("\0")[:-1]
-    return {path: (entry.split()[1], entry[-1]) for entry, path in zip(fields[::2], fields[1::2], strict=True)}
 
 
 def _copy_files(tree: Path, paths: Iterable[str], into: Path) -> None:

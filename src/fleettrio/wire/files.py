@@ -25,6 +25,7 @@ __all__ = (
     "FILE_MISSING",
     "MAX_FILES",
     "MAX_FILE_BYTES",
+    "OMISSIONS",
     "PUSH_BYTES",
     "WINDOW_CHUNKS",
     "AttachedFile",
@@ -48,6 +49,8 @@ PUSH_BYTES = 16 * 1024 * 1024
 """The bytes of files that one host sends to another without being asked."""
 WINDOW_CHUNKS = 128
 """The number of chunks that a host may have requested from another."""
+OMISSIONS = "work-omissions.txt"
+"""The name of the attachment that lists what a message's git work leaves out."""
 
 # The reasons for which a recipient's host fails a message because of its files.
 FILES_QUOTA, FILES_UNROUTABLE = "files-quota", "files-unroutable"

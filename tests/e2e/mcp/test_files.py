@@ -142,6 +142,42 @@ def test_bad_attachment_is_refused_and_nothing_is_sent(host, agent, tmp_path):
     assert recipient.call("fleet_files", id=send(host, recipient.name).short)["reason"] == "no-files"
 
 
+def test_likely_secrets_are_refused_by_send_and_reply(host, agent):
+    sender, recipient = agent(), agent()
+    (sender.cwd / ".env").write_text("PASSWORD=x\n")
+    (sender.cwd / "build.log").write_text("ok\n")
+    (sender.cwd / "mine.log").write_text(f"using {sender.token}\n")
+    host.ok("backup", str(sender.cwd / "saved.db"))
+    shutil.copy(host.paths.key_file, sender.cwd / "a.json")
+    shutil.copy(host.paths.token_file, sender.cwd / "b.txt")
+    task = recipient.call("fleet_send", to=sender.name, text="send them")["sent"][0]["id"]
+    sender.call("fleet_poll")
+    for name in (".env", "mine.log", "saved.db", "a.json", "b.txt"):
+        for tool, target in (("fleet_send", {"to": recipient.name}), ("fleet_reply", {"id": task})):
+            refusal = sender.call(tool, text="here", attach=["build.log", name], **target)
+            assert (refusal.get("reason"), f"--attach {name}" in refusal["hint"]) == ("file-secret", True)
+    assert inbox(host, recipient.token) == []
+    host.ok("reply", task, "here", "--attach", ".env", token=sender.token, cwd=sender.cwd)
+    assert [file.name for file in take(host, recipient.token)[0].files] == ["_env"]
+
+
+def test_both_sides_learn_what_git_work_omits(host, agent):
+    sender, recipient = agent(), agent()
+    repository(sender.cwd)
+    (sender.cwd / ".env").write_text("PASSWORD=x\n")
+    result = sender.call("fleet_send", to=recipient.name, text="review", attach_git=True)
+    assert [note for note in result["warnings"] if ".env" in note]
+    (message,) = recipient.call("fleet_poll")["messages"]
+    assert "work-omissions.txt" in message["text"]
+    saved = recipient.call("fleet_files", id=message["id"])
+    assert b"PASSWORD" not in b"".join(Path(path).read_bytes() for path in saved["paths"])
+    for text in ("\n".join(saved["git"]), host.ok("files", message["id"], "--to", str(recipient.cwd)).err):
+        assert text.index(".env") < text.index("git fetch")
+    listed = host.ok("files", message["id"], "--to", str(recipient.cwd), "--json").json()
+    assert listed["git"]["omitted"] == {"secret": [".env"]}
+    assert sender.call("fleet_send", to="human", attach_git=True, attach=["a.txt"] * 14)["reason"] == "too-many-files"
+
+
 @pytest.mark.parametrize("where", ["/", "home", "keys"])
 def test_host_key_cannot_be_attached_from_any_working_directory(host, agent, where):
     paths = host.paths

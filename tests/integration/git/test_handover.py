@@ -54,7 +54,7 @@ def build(tmp_path):
         before = files_of(tmp_path, skip=into.name)
         handover = build_handover(repo.folder / below, into, **options)
         assert files_of(tmp_path, skip=into.name) == before
-        assert sorted(into.iterdir()) == list(handover.paths)
+        assert set(into.iterdir()) == set(handover.paths)
         return handover
 
     return run
@@ -82,7 +82,9 @@ def shell(command, cwd):
 
 def fetch(handover, recipient):
     instructions = handover_instructions(handover.paths, SHORT)
-    assert f"work-{SHORT}" in instructions.lines()[2].replace(instructions.checkout, "")
+    assert f"work-{SHORT}" in "".join(instructions.lines()).replace(instructions.checkout, "").replace(
+        instructions.fetch, ""
+    )
     assert instructions.base == handover.base
     shell(instructions.fetch, recipient.folder)
     recipient.git("fsck", "--strict")
@@ -102,6 +104,11 @@ def received(handover, recipient):
 
 def notes_on(handover, name):
     return [note for note in handover.notes if name in note]
+
+
+def omitted(handover):
+    """Return the omissions as the recipient sees them."""
+    return handover_instructions(handover.paths, SHORT).omitted
 
 
 def refusal(build, repo, **options):
@@ -140,6 +147,7 @@ def test_bundle_and_diff_reproduce_every_kind_of_change(origin, sender, build):
     assert origin.git("rev-parse", "HEAD^") == sender.head
     assert "rename to src/moved.txt" in handover.paths[1].read_text()
     assert notes_on(handover, "image.bin")
+    assert (len(handover.paths), omitted(handover)) == (2, {})
     assert all(note.isprintable() for note in handover.notes)
 
 
@@ -332,7 +340,8 @@ def test_no_configured_program_runs_and_unstaged_filtered_files_are_omitted(orig
     sender.write(2, edited_enc="secret\n", new_enc="secret\n", a_txt="new\n", plain_dat="plain\n")
     configure_programs(sender, home / "ran", *(("--file", str(home / ".gitconfig")) if is_global else ()))
     handover = build(sender)
-    assert notes_on(handover, "edited.enc") == notes_on(handover, "new.enc") != []
+    assert notes_on(handover, "new.enc")
+    assert {"edited.enc", "new.enc"} <= set(omitted(handover)["unstaged-filter"])
     (home / ".gitconfig").write_text("")
     files = {name: content for name, (content, _) in received(handover, origin).items() if name[-3:] in ("enc", "dat")}
     assert files == {"same.enc": b"SAME\n", "edited.enc": b"OLD\n", "staged.enc": b"STAGED\n", "plain.dat": b"plain\n"}
@@ -359,6 +368,7 @@ def test_submodule_changes_are_omitted_and_named(origin, build, tmp_path, home, 
     sender.write(1, a_txt="new\n")
     handover = build(sender, confined=True)
     assert bool(notes_on(handover, "vendor")) == (change != "none")
+    assert omitted(handover) == ({} if change == "none" else {"submodule": ["vendor"]})
     assert origin.git("diff", "--name-only", "HEAD", fetch(handover, origin)) == "a.txt"
 
 
@@ -372,6 +382,7 @@ def test_confined_caller_gets_no_untracked_files_from_above_its_directory(origin
         "src/new.txt",
     ]
     assert notes_on(handover, "id.key")
+    assert omitted(handover) == ({"outside": ["id.key"]} if confined else {})
 
 
 def test_nested_repositories_and_private_folders_are_omitted_and_named(origin, sender, build):
@@ -383,6 +394,7 @@ def test_nested_repositories_and_private_folders_are_omitted_and_named(origin, s
     assert received(handover, origin) == expected
     assert notes_on(handover, "nested/")
     assert notes_on(handover, "state/host.key")
+    assert omitted(handover) == {"nested-repository": ["nested/"], "own-files": ["state/host.key"]}
 
 
 def test_output_folder_inside_the_worktree_is_not_included(origin, sender):

@@ -45,8 +45,8 @@ __all__ = ("files",)
 def files(message_id: str, to: str | None, timeout: float, as_json: bool) -> int:
     """Save the attachments of a message.
 
-    Prints one path per line. For git work, also prints its base and the commands that fetch or apply it, on standard
-    error. ID is a message that you sent or received, as for `show`.
+    Prints one path per line. For git work, also prints its base, what it omits and the commands that fetch or apply it,
+    on standard error. ID is a message that you sent or received, as for `show`.
 
     Nothing is overwritten: a file that is already there is kept if it is identical, and is otherwise an error. After an
     error, no file is left behind. Exits with 6 if the files have not arrived within --timeout.

@@ -1,0 +1,109 @@
+"""Decide which files are likely secrets. The MCP tools need no permission, so they send none of these.
+
+The rules catch accidents and simple requests. They cannot recognise a secret that was copied, encoded or compressed.
+Each rule returns why a file is a likely secret, or an empty string.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Iterable
+from pathlib import PurePath
+
+from fleettrio.attachments.base import FileError
+from fleettrio.config.paths import Paths
+
+__all__ = ("OVERLAP", "PLAINTEXT", "by_content", "by_name", "by_place", "may_encrypt", "own_tokens", "secret_error")
+
+OVERLAP = 1024
+"""The bytes of the previous piece that `by_content` needs when a file is checked in pieces."""
+PLAINTEXT = "it is the plaintext of a file that a git filter may encrypt"
+
+_TEMPLATE = re.compile(r".*\.(dist|example|sample|template)|(example|sample|template)\.env")
+_CREDENTIAL_FILE = re.compile(
+    r"""(.*\.)?env | \.env[._-].* | \.envrc | [._]netrc | \.(pgpass|pypirc|htpasswd|git-credentials|my\.cnf|s3cfg)
+    | id_(rsa|dsa|ecdsa|ed25519)(_sk)? | kubeconfig | .*\.(key|p12|pfx|jks|keystore|kdbx|keytab|tfstate(\.backup)?)
+    | (.*[._])?(secret|credential)s?(\.(cfg|conf|csv|ini|json|properties|tfvars|toml|txt|xml|ya?ml))?
+    | (.*[._-])?(password|token) | (passwords?|token)\.(json|txt)""",
+    re.VERBOSE | re.DOTALL,
+)
+_CREDENTIAL_FOLDERS = frozenset({".aws", ".azure", ".gnupg", ".kube", ".password-store", ".secrets", ".ssh"})
+_ORDINARY_HIDDEN = re.compile(
+    r"""\.git(attributes|hub|keep|lab|lab-ci\.yml|modules) | \.[a-z]*ignore | \.[a-z]+-version | \.(eslint|prettier)rc.*
+    | \.(build|circleci|clang-format|editorconfig|nox|pre-commit-config\.yaml|tox)
+    | \.env\.(dist|example|sample|template)""",
+    re.VERBOSE,
+)
+_PLAIN_FILTER = re.compile(r"lfs|annex|fat|.*(ipynb|jupyter|nbstrip).*")
+# Each pattern starts with a literal, which makes the search many times faster than one for their alternation.
+_CONTENTS = {
+    "a private key": (
+        rb"PRIVATE KEY(?: BLOCK)?-----[^-]{0,120}?(?:[A-Za-z0-9+/]{40}|Proc-Type:)",
+        rb"PuTTY-User-Key-File-\d: ",
+        rb"AGE-SECRET-KEY-1[0-9A-Z]{58}",
+        rb"\0GITCRYPTKEY\0",
+    ),
+    "an access token": (
+        rb"gh[opsur]_[A-Za-z0-9]{36}",
+        rb"github_pat_\w{60}",
+        rb"glpat-[\w-]{20}",
+        rb"sk-(?:ant|proj|svcacct)-[\w-]{60}",
+        rb"xox[abp]-\d{8,}-[\w-]{20}",
+        rb"_authToken=[\w-]{30}",
+        rb"aws_secret_access_key *= *[A-Za-z0-9+/]{40}",
+        rb"AWS_SECRET_ACCESS_KEY=[\"']?[A-Za-z0-9+/]{40}",
+    ),
+    "a fleettrio key, token or invitation": (
+        rb'seed(?:": ?"[0-9a-f]{64}"|(?<=\nseed) [0-9a-f]{64}\n)',
+        rb"FLEETTRIO_TOKEN=[\"']?[\w-]{43}",
+        rb"ft-invite-1:[A-Za-z0-9]{60}",
+    ),
+}
+_PATTERNS = [(re.compile(pattern), what) for what, patterns in _CONTENTS.items() for pattern in patterns]
+
+
+def by_name(path: PurePath) -> str:
+    """Judge a file by its absolute path, whether or not git tracks it."""
+    *folders, name = (part.casefold() for part in path.parts)
+    if _CREDENTIAL_FOLDERS.intersection(folders):
+        return "it is in a folder for credentials"
+    is_credential = _CREDENTIAL_FILE.fullmatch(name) and not _TEMPLATE.fullmatch(name)
+    return "its name is that of a credential file" if is_credential else ""
+
+
+def by_place(path: PurePath) -> str:
+    """Judge a file that git does not track by its path below the working directory."""
+    is_hidden = any(part.startswith(".") and not _ORDINARY_HIDDEN.fullmatch(part) for part in path.parts)
+    return "it is hidden or in a hidden folder, and git does not track it" if is_hidden else ""
+
+
+def by_content(data: bytes, tokens: Iterable[bytes]) -> str:
+    """Judge a file by its bytes. `tokens` is the result of `own_tokens`."""
+    if any(token in data for token in tokens):
+        return "it contains a fleettrio token"
+    return next((f"it contains {what}" for pattern, what in _PATTERNS if pattern.search(data)), "")
+
+
+def may_encrypt(git_filter: str) -> bool:
+    """Return whether a git filter may keep a file's contents out of the repository for secrecy."""
+    return bool(git_filter) and not _PLAIN_FILTER.fullmatch(git_filter)
+
+
+def own_tokens(home: Paths) -> list[bytes]:
+    """Return the tokens of the caller and, unless a sandbox hides it, of the operator. No pattern describes them."""
+    tokens = [os.environb.get(b"FLEETTRIO_TOKEN", b"")]
+    with contextlib.suppress(OSError):
+        tokens.append(home.token_file.read_bytes().strip())
+    return [token for token in tokens if token]
+
+
+def secret_error(subject: str, why: str, option: str, otherwise: str) -> FileError:
+    """Return the refusal of a likely secret. `option` attaches it on the command line."""
+    text = f"cannot attach {subject}: {why}, and this tool sends no likely secret; nothing was sent"
+    hint = (
+        f"{otherwise}, or ask the user; do not copy, rename or quote the secret. If the user agrees, run"
+        f" `fleettrio send` or `fleettrio reply` with `{option}` in a shell, where your client's permissions apply"
+    )
+    return FileError(text, reason="file-secret", hint=hint)
