@@ -196,10 +196,11 @@ def test_git_work_of_a_repository_around_the_home_omits_its_files(tmp_path):
         with raw_mcp_client(host, attach(host, "bot"), cwd=tmp_path, env={"TMPDIR": str(tmp_path)}) as client:
             client.initialize()
             short = result_of(client, "fleet_send", to="human", attach_git=True)["sent"][0]["id"]
-            _, diff = result_of(client, "fleet_files", id=short)["paths"]
+            _, diff, omissions = result_of(client, "fleet_files", id=short)["paths"]
     finally:
         host.stop()
     assert re.findall(r"^diff --git a/(\S+)", Path(diff).read_text(), re.MULTILINE) == ["a.txt"]
+    assert re.findall(r"^  (.*)", Path(omissions).read_text(), re.MULTILINE) == ["home/"]
 
 
 def test_file_process_imports_nothing_from_the_working_directory(agent):
