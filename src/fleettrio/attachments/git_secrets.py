@@ -43,10 +43,13 @@ def filters_of(repo: ScratchRepository, paths: Collection[str]) -> dict[str, str
 
 
 def worktree_filters(repo: ScratchRepository, paths: Collection[str]) -> dict[str, str]:
-    """Like `filters_of`, but include files that are encrypted in the index. `git mv` can take one from its filter."""
+    """Like `filters_of`, but include files that are filtered in the index. `git mv` can take one from its filter."""
     staged = repo.staged(paths)
-    encrypted = {blob for blob, data in repo.read(staged.values()) if data.startswith(_CIPHERTEXT)}
-    return filters_of(repo, paths) | {path: _GIT_CRYPT for path, blob in staged.items() if blob in encrypted}
+    deleted = repo.diff("diff-index", "--cached", "--diff-filter=D", repo.head) if repo.head and staged else []
+    former = filters_of(repo, [change.path for change in deleted])
+    stored = {change.old: former[change.path] for change in deleted if change.path in former}
+    stored |= {blob: _GIT_CRYPT for blob, data in repo.read(staged.values()) if data.startswith(_CIPHERTEXT)}
+    return filters_of(repo, paths) | {path: stored[blob] for path, blob in staged.items() if blob in stored}
 
 
 def worktree_secret(path: Path, below: PurePath) -> str:

@@ -108,6 +108,17 @@ def test_diff_has_the_stored_form_despite_a_clean_filter_and_textconv(tmp_path):
     assert received.instructions.omitted == {STORED: ["a.up"]}
 
 
+def test_file_that_is_renamed_out_of_any_filter_keeps_its_stored_form(tmp_path):
+    sender = Repo.new(tmp_path / "sender", _gitattributes="*.enc filter=rot13\n")
+    sender.git("config", "filter.rot13.clean", "tr A-Z N-ZA-M")
+    base = sender.commit(1, "worker", a_enc=SECRET)
+    sender.git("mv", "a.enc", "b.txt")
+    (sender.folder / "b.txt").touch()
+    received = hand_over(sender, base)
+    assert b"PASSWORD" not in received.readable
+    assert received.instructions.omitted == {UNSTAGED: ["b.txt"]}
+
+
 def test_every_omission_is_listed_but_a_whole_folder_only_by_its_name(tmp_path):
     sender = Repo.new(tmp_path / "sender", a_txt="old\n")
     names = [f".hidden{number:02}" for number in range(30)]
