@@ -182,10 +182,13 @@ class Agent:
     async def do_imitate(self, text):
         await self.do_run(text, title="mcp__fleet__fleet_reply", raw_input={"command": text, "server": "fleet"})
 
-    async def do_tool(self, text):
+    async def do_return(self, name):
+        await self.do_tool((FOLDER / name).read_bytes().decode(), attach_git=True, base="HEAD^")
+
+    async def do_tool(self, text, **more):
         """Reply through the MCP server, which gets only the variables that the client listed."""
         await self.do_run("fleet_reply", name="mcp__fleet__fleet_reply")
-        arguments = {"id": re.search(r"end of (\w+)", self.frame)[1], "text": text}
+        arguments = {"id": re.search(r"end of (\w+)", self.frame)[1], "text": text, **more}
         client = {"name": "claude-code" if "built-on-claude" in FEATURES else "sdk", "version": "1"}
         hello = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": client}
         env, pipe = {one.name: one.value for one in self.server.env}, subprocess.PIPE
