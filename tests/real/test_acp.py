@@ -153,6 +153,15 @@ class TestEachProgram:
         wait_until("its processes have ended", lambda: not session.processes())
 
 
+@pytest.mark.clients("copilot")
+def test_text_of_a_subagent_is_not_part_of_the_answer():
+    with installed("copilot") as client:
+        assert client.start() == 0
+        task = {"description": "test", "prompt": f"SAY {word()}", "agent_type": "explore", "name": "helper"}
+        assert client.send(client.call("task", **task)).result() == (0, [("done", True)])
+        assert client.model.saw(task["prompt"])
+
+
 @pytest.mark.parametrize("program", [name for name, program in PROGRAMS.items() if program.login])
 def test_message_stays_queued_until_the_login(program):
     with installed(program) as client:

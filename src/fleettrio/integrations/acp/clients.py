@@ -14,7 +14,8 @@ from fleettrio.integrations.harnesses.programs import MCP_NAME
 
 __all__ = ("EXTENSIONS", "REFUSAL_NOTICE", "SideChannel", "extra_arguments", "is_fleet_tool", "is_subagent")
 
-EXTENSIONS = {"github.com/copilot": {"events": ["assistant.usage", "session.error", "session.info", "session.warning"]}}
+_COPILOT_EVENTS = ["assistant.message_delta", "assistant.usage", "session.error", "session.info", "session.warning"]
+EXTENSIONS = {"github.com/copilot": {"events": _COPILOT_EVENTS}}
 """The `_meta` of the client's capabilities, which subscribes to what `SideChannel` reads."""
 REFUSAL_NOTICE = "Info: Operation cancelled by user"
 """The text that Copilot sends in place of an answer when a refused permission ends its turn."""
@@ -29,13 +30,14 @@ class SideChannel:
     """Tells a program's own errors and notices from the model's text, within one turn.
 
     Copilot and `codex-acp` send them as message chunks and then end the turn normally. Each says so beforehand, in an
-    extension of its own.
+    extension of its own. Copilot sends a subagent's text in the same way.
     """
 
     problem: str = ""
     """Why the turn has failed, whatever its stop reason."""
     _is_reporting: bool = False
     _echo: str = ""
+    """The text that the program is about to repeat as a chunk."""
 
     def observe(self, method: str, params: Mapping[str, Any]) -> None:
         """Apply a notification about the agent's own session."""
@@ -43,19 +45,23 @@ class SideChannel:
             case "session/update", {"update": {"_meta": {"codex": {"threadStatus": {"type": status}}}}}:
                 if status in ("systemError", "active"):
                     self._is_reporting = status == "systemError"
-                    self.problem = "the program failed: " * self._is_reporting
+                    self.problem = "the program failed: " if self._is_reporting else ""
             case "github.com/copilot/sessionEvent", {"type": str(kind), "data": dict(data)}:
-                is_own = not params.get("agentId")
-                if kind == "assistant.usage":
-                    if is_own and data.get("interactionType") == "conversation-agent":
-                        self.problem = OUTPUT_LIMIT * (data.get("finishReason") == "length")
-                    return
+                self._on_copilot_event(kind, data, is_own=not params.get("agentId"))
+
+    def _on_copilot_event(self, kind: str, data: Mapping[str, Any], *, is_own: bool) -> None:
+        match kind:
+            case "assistant.usage" if is_own and data.get("interactionType") == "conversation-agent":
+                self.problem = OUTPUT_LIMIT if data.get("finishReason") == "length" else ""
+            case "assistant.message_delta":
+                self._echo = "" if is_own else str(data.get("deltaContent"))
+            case "session.error" | "session.info" | "session.warning":
                 self._echo = f"{kind.removeprefix('session.').capitalize()}: {data.get('message')}"
                 if is_own and kind == "session.error":
                     self.problem = self._echo
 
     def takes(self, text: str) -> bool:
-        """Return whether this chunk of a message comes from the program itself."""
+        """Return whether this chunk of a message is not the agent's own text."""
         if self._is_reporting:
             self.problem = (self.problem + text)[:_MAX_PROBLEM]
         elif text and text == self._echo:
