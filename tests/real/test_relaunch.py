@@ -1,13 +1,17 @@
 """`fleettrio relaunch` after the daemon and every process of a real client have been killed."""
 
+import json
+import re
+
 import pytest
 
 from fleettrio.core.agents.replies import END_DETAILS
+from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, fleet, word
 from tests.real.harnesses import TERMINALS
 from tests.real.model import Model
-from tests.support.e2e.calls import send, wait_state
+from tests.support.e2e.calls import send, view, wait_state
 
 
 @pytest.fixture(params=TERMINALS)
@@ -18,8 +22,8 @@ def client(request):
         client.end_processes()
 
 
-def relaunch(client):
-    done = client.host.cli("relaunch", "--json", env=client.env)
+def relaunch(client, env=None):
+    done = client.host.cli("relaunch", "--json", env=env or client.env)
     assert done.code == 0, (done.text, done.err)
     return [one["outcome"] for one in done.json()["agents"]]
 
@@ -59,3 +63,70 @@ def test_agent_that_never_had_a_prompt_returns(client):
         reboot(client)
     assert relaunch(client) in (["fresh"], ["resumed"])
     client.assert_answers()
+
+
+def without(env, *names):
+    return {name: value for name, value in env.items() if name not in names}
+
+
+def selecting(client, model):
+    """Return the variables that make the client use `model`, writing another configuration folder if it needs one."""
+    folders = {"codex": ("CODEX_HOME", ".codex"), "pi": ("PI_CODING_AGENT_DIR", ".pi/agent")}
+    if client.harness == "opencode":
+        settings = client.facts.files(model.url, client.work)[".config/opencode/opencode.json"]
+        return {"OPENCODE_CONFIG_CONTENT": json.dumps(settings)}
+    if client.harness not in folders:
+        return client.facts.env(model.url)
+    for name, content in client.facts.files(model.url, client.work).items():
+        (path := client.home / "other" / name).parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(content if isinstance(content, str) else json.dumps(content))
+    variable, folder = folders[client.harness]
+    return {variable: str(client.home / "other" / folder)}
+
+
+def test_conversation_stays_with_its_provider_in_a_shell_that_selects_another(client):
+    with client.running("launch"):
+        assert client.send(f"SAY {(earlier := word())}").result() == (0, [(earlier, True)])
+        reboot(client)
+    with Model() as other:
+        assert relaunch(client, client.env | selecting(client, other)) == ["resumed"]
+        client.assert_answers()
+        assert (earlier in client.model.conversation, other.conversation) == (True, "")
+
+
+@pytest.mark.parametrize("client", ["claude"], indirect=True)
+def test_base_url_returns_in_a_shell_without_it(client):
+    with client.running("launch"):
+        client.assert_answers()
+        reboot(client)
+    assert relaunch(client, without(client.env, "ANTHROPIC_BASE_URL")) == ["resumed"]
+    client.assert_answers()
+
+
+@pytest.mark.parametrize("client", ["opencode"], indirect=True)
+def test_agent_whose_permissions_were_in_a_variable_returns_only_with_it(client):
+    file = client.home / ".config/opencode/opencode.json"
+    file.write_text(json.dumps(without(json.loads(file.read_text()), "permission")))
+    client.env["OPENCODE_CONFIG_CONTENT"] = '{"permission":{"bash":"ask"}}'
+    with client.running("launch"):
+        client.assert_answers()
+        reboot(client)
+    task = send(client.host, client.name, client.touch(touched := client.work / "touched")).msg_id
+    done = client.host.cli("relaunch", "--json", env=without(client.env, "OPENCODE_CONFIG_CONTENT"))
+    assert (done.code, done.json()["agents"][0]["differences"]) == (FAILED, ["OPENCODE_CONFIG_CONTENT"])
+    assert (client.status(), view(client.host, task).state) == ("away", "waiting")
+    assert relaunch(client) == ["resumed"]
+    client.wait_status("blocked")
+    assert not touched.exists()
+
+
+@pytest.mark.parametrize("client", ["codex"], indirect=True)
+def test_sandbox_setting_on_the_command_line_returns(client):
+    with (client.home / ".codex/config.toml").open("a") as config:
+        config.write("[sandbox_workspace_write]\nnetwork_access = true\n")
+    with client.running("launch", "-c sandbox_workspace_write.network_access=false"):
+        client.assert_answers()
+        reboot(client)
+    assert relaunch(client) == ["resumed"]
+    client.assert_answers()
+    assert set(re.findall(r"Network access is (\w+)", client.model.conversation)) == {"restricted"}

@@ -55,6 +55,7 @@ from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher, run_transcr
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.clock import StallDetector, SystemClock, stall_limit
+from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import Launcher
 from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.daemon.metrics.collector import Collector
@@ -90,7 +91,6 @@ from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
 from fleettrio.transports.agent_state import AgentStateTracker
-from fleettrio.transports.environments import Environments
 from fleettrio.transports.factory import terminate_orphans
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.worker_token import worker_token
@@ -178,7 +178,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         relay = _relay(config, rotator.signer(identity.fleet_id), executor, verifier, contents.settings, trust)
         relay_admin = RelayAdmin(relay, gateway, config.paths, env) if relay else None
         await executor.start()
-        environments = Environments(config.paths, env)
+        environments = Inheritance(config.paths, env)
         await _clean_up(gateway.roster.entities, environments, env)
         _tune_memory()
         async with trio.open_nursery() as local:
@@ -191,7 +191,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await local.start(watch_session_files, executor)
             await local.start(_run_agents, watch_recv, executor, environments, ExitTracker(config, gateway), token)
             local.start_soon(run_steering, steer_recv, executor, config.paths)
-            launches = _start_launches(local, launch_recv, config, executor, env, token)
+            launches = _start_launches(local, launch_recv, config, executor, environments, env, token)
             _start_store_upkeep(local, store, clock, config)
             local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
@@ -216,7 +216,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 token,
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
-            local.start_soon(relaunch_at_start, config, env, token)
+            local.start_soon(relaunch_at_start, config, executor, env, token)
             await _run_sessions(config, identity, executor, verifier, trust, rotator, relay, stopping)
             log.info("stopping")
             local.cancel_scope.cancel()
@@ -241,11 +241,12 @@ def _start_launches(
     actions: trio.MemoryReceiveChannel[do.Launch | do.EndAgent],
     config: Config,
     executor: Executor,
+    inheritance: Inheritance,
     env: Mapping[str, str],
     token: str,
 ) -> LaunchRunner:
     launcher, profiles = Launcher(config.paths, env), {each.name: each for each in config.profiles}
-    launches = LaunchRunner(launcher, profiles, executor, env, token)
+    launches = LaunchRunner(launcher, profiles, executor, inheritance, env, token)
     nursery.start_soon(_run_launches, actions, launches)
     return launches
 
@@ -411,7 +412,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
     )
 
 
-async def _clean_up(entities: Mapping[Gid, Entity], environments: Environments, env: Mapping[str, str]) -> None:
+async def _clean_up(entities: Mapping[Gid, Entity], environments: Inheritance, env: Mapping[str, str]) -> None:
     """Remove the programs and files that the previous daemon left of agents that no longer exist."""
     with isolated("cleanup"):
         await terminate_orphans(filter(_needs_delivery_task, entities.values()), env)
@@ -533,7 +534,7 @@ async def _run_launches(actions: trio.MemoryReceiveChannel[do.Launch | do.EndAge
 async def _run_agents(
     watches: trio.MemoryReceiveChannel[do.WatchEntity],
     executor: Executor,
-    environments: Environments,
+    environments: Inheritance,
     exits: ExitTracker,
     operator_token: str,
     *,

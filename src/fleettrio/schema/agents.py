@@ -130,7 +130,7 @@ class AgentView(msgspec.Struct, kw_only=True):
     pid: int = 0
     """The agent's process id, or 0 if unknown."""
     problem: str = ""
-    """Why a local agent gets no messages: its screen is not recognised, or its ACP program has failed."""
+    """Why a local agent gets no messages: its screen is not recognised, or its program has failed or is held."""
     head: str = ""
     """The commit that the agent's git worktree was last seen at; empty if unknown."""
     about: str = ""

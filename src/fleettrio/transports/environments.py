@@ -28,6 +28,9 @@ class Environments:
         else:
             (self._folder / gid).unlink(missing_ok=True)
 
+    def has_own(self, gid: str) -> bool:
+        return (self._folder / gid).exists()
+
     def load(self, entity: Entity) -> dict[str, str]:
         """Return the environment for the agent's transport."""
         try:

@@ -33,7 +33,9 @@ __all__ = (
     "BUILT_IN",
     "BY_NAME",
     "WITHOUT_TERMINAL",
+    "HeldTransport",
     "NullTransport",
+    "is_stream_running",
     "open_transport",
     "open_transport_or_null",
     "pull_transport",
@@ -72,6 +74,20 @@ class NullTransport:
 
     async def close(self) -> None:
         """Do nothing: this transport holds no resources."""
+
+
+class HeldTransport(NullTransport):
+    """A placeholder for an agent whose command must not run. The agent is away, with `problem` as the reason."""
+
+    @property
+    def problem(self) -> str:
+        return self._why
+
+    async def state(self) -> AgentState:
+        return AgentState.GONE
+
+    async def reserve(self, when: str) -> Reserved | NotReady:
+        return NotReady(AgentState.GONE, self._why, gone=True)
 
 
 def pull_transport() -> NullTransport:
@@ -175,6 +191,10 @@ def _stream_folder(entity: Entity, env: Mapping[str, str]) -> Path:
     """Return the directory of a stream agent's process. It depends on the command, so a new command starts clean."""
     command = hashlib.sha256(f"{entity.harness}\0{entity.cwd}\0{entity.target}".encode()).hexdigest()
     return resolve_paths(env).state_dir / "streams" / f"{entity.gid}-{command[:8]}"
+
+
+def is_stream_running(entity: Entity, env: Mapping[str, str]) -> bool:
+    return ChildProcess((), env={}, cwd="", folder=_stream_folder(entity, env)).is_alive
 
 
 async def terminate_orphans(entities: Iterable[Entity], env: Mapping[str, str]) -> None:

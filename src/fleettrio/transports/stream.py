@@ -76,6 +76,13 @@ class StreamTransport:
         self._is_writing = self._is_interrupting = self._is_ending = False
         self._last_end = ""
         """How the latest turn ended."""
+        self._hold = ""
+        self.problem = ""
+        """Why the agent is away, if that is known."""
+
+    def hold(self, why: str) -> None:
+        """Never start the program, unless `why` is empty. One that is already running continues."""
+        self._hold = why
 
     async def state(self) -> AgentState:
         """Process new output and return the agent's state, starting the program if it is not running."""
@@ -207,6 +214,9 @@ class StreamTransport:
             )
         if self._child.in_turn:  # also if it exited while no daemon ran
             self._end_turn(Turn(None, "error"))
+        if self._hold:
+            self.problem = self._hold
+            return NotReady(AgentState.GONE, self._hold, gone=True)
         if now < self._not_before:
             wait_s = self._not_before - now
             return NotReady(AgentState.GONE, f"the program exited and will restart in {wait_s:.0f} s", gone=True)

@@ -12,9 +12,11 @@ from fleettrio._util.processes import arguments_of, environment_of, is_running
 from fleettrio.client.errors import CallFailed
 from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.errors import FAILED, NO_DAEMON, USAGE
+from fleettrio.identity.private_files import write_private
 from fleettrio.testing.waiting import wait_until
+from tests.compat.releases import unpack
 from tests.integration.launch.conftest import git
-from tests.support.e2e.calls import attach, call, send, wait_injected, wait_state
+from tests.support.e2e.calls import attach, call, inbox, send, wait_injected, wait_state
 from tests.support.e2e.user_terminal import Workstation
 from tests.support.user_systemd import unit_of, user_systemd
 
@@ -90,7 +92,7 @@ def relaunch(station, *arguments, env=None):
 
 
 def files(station):
-    return sorted((station.host.paths.state_dir / "launches").iterdir())
+    return sorted((station.host.paths.state_dir / "launches").glob("[!.]*"))
 
 
 def test_agents_return_with_their_sessions_and_queued_messages(station):
@@ -119,7 +121,8 @@ def test_listed_settings_return_but_prompt_and_secrets_are_never_saved(station):
     assert {stat.S_IMODE(file.stat().st_mode) for file in files(station)} == {0o600}
     reboot(station, before)
     env = {"ANTHROPIC_API_KEY": "current", "ANTHROPIC_MODEL": "other", "PATH": os.environ["PATH"]}
-    (result,) = station.host.cli("relaunch", "--json", env=env).json()["agents"]
+    assert relaunch(station, env=env) == (FAILED, {"a": "settings"})
+    (result,) = station.host.cli("relaunch", "--json", "a", "--accept=--agents", env=env).json()["agents"]
     assert (result["outcome"], result["dropped"]) == ("resumed", ["--agents"])
     pid = station.wait_agent("a").pid
     assert arguments_of(pid)[-4:] == ["--resume", before.session, "--model", "b\udcffg"]
@@ -313,9 +316,113 @@ def test_record_does_not_apply_to_a_program_attached_later_and_is_purged(station
     assert not (station.host.paths.state_dir / "launches").exists()
 
 
+def refused(station, *arguments, env=None):
+    """Return the settings for which the only agent stays away."""
+    done = station.host.cli("relaunch", "--json", *arguments, env=env)
+    (result,) = done.json()["agents"]
+    assert (done.code, result["outcome"], result["reason"]) == (FAILED, "failed", "settings")
+    assert all(name in result["detail"] for name in result["differences"])
+    station.wait_agent(result["name"], "away")
+    return result["differences"]
+
+
+def warnings(station):
+    messages = wait_until("the operator is told", lambda: inbox(station.host))
+    return [station.host.ok("show", message.msg_id, "--body").text for message in messages]
+
+
+def test_agent_stays_away_until_what_was_not_saved_is_supplied_or_accepted(station):
+    saved = {"ANTHROPIC_BASE_URL": "http://127.0.0.1:1"}
+    secret = {"ANTHROPIC_CUSTOM_HEADERS": "X-Team: hunter2", "ANTHROPIC_API_KEY": "hunter2-key"}
+    secret["HTTPS_PROXY"] = "http://me:hunter2@127.0.0.1:2"
+    before = start(station, "a", "--agents", "hunter2", "--new-option=hunter2", env=saved | secret)
+    reboot(station, before)
+    task = send(station.host, "a", "queued").msg_id
+    assert sorted(refused(station)) == sorted([*secret, "--agents", "--new-option"])
+    assert refused(station, "a", "--dry-run", "--with=--agents x", env=secret) == ["--new-option"]
+    assert len(list(station.logs.iterdir())) == 1
+
+    station.host.ok("backup", str(backup := station.folder / "backup"))
+    stored = [backup, *(file for file in (station.folder / "home").rglob("*") if file.is_file())]
+    assert [file for file in stored if b"hunter2" in file.read_bytes()] == []
+
+    env = secret | {"CLAUDE_CODE_USE_FOUNDRY": "1", "UNRELATED": "new"}
+    assert relaunch(station, "a", "--with=--agents x", "--accept=--new-option", env=env) == (0, {"a": "resumed"})
+    wait_injected(station.host, task)
+    after = station.wait_agent("a")
+    assert arguments_of(after.pid)[-2:] == ["--agents", "x"]
+    env = environment_of(after.pid)
+    assert (saved | secret | {"UNRELATED": "new"}).items() <= env.items()
+    assert "CLAUDE_CODE_USE_FOUNDRY" not in env
+    reboot(station, after)
+    assert refused(station, env=secret) == ["--agents"]
+
+
+def test_supplying_or_accepting_needs_a_name(station):
+    for options in (["--accept=X"], ["--with=-x"], ["a", "b", "--with=-x"], ["a", "--with='"]):
+        assert station.host.cli("relaunch", *options).code == USAGE
+
+
+def test_unattended_relaunch_starts_an_ordinary_agent_and_reports_the_other(station):
+    terminal = {"TERM_PROGRAM": "x", "VIRTUAL_ENV": "/gone", "OTHER_TOKEN": "x", "ANTHROPIC_API_KEY": "old"}
+    agents = [start(station, "plain", env=terminal), start(station, "gated", env={"ANTHROPIC_AUTH_TOKEN": "x"})]
+    lose_power(station, *agents)
+    configure(station, "[relaunch]\nat_start = true")
+    station.host.up({"ANTHROPIC_API_KEY": "rotated"})
+    (text,) = warnings(station)
+    assert ("gated" in text, "ANTHROPIC_AUTH_TOKEN" in text, "plain" in text) == (True, True, False)
+    assert environment_of(converse(station, "plain").pid)["ANTHROPIC_API_KEY"] == "rotated"
+    station.wait_agent("gated", "away")
+
+
+def test_spawned_agent_keeps_the_variables_and_the_profile_that_it_had(station):
+    station.host.stop()
+    station.host.up({"ANTHROPIC_BASE_URL": "http://127.0.0.1:1", "ANTHROPIC_API_KEY": "key"})
+    lose_power(station, spawn(station))
+    station.host.up()
+    assert refused(station) == ["ANTHROPIC_API_KEY"]
+    station.host.stop()
+    edited = PROFILES.replace('sandbox = ["env", "WRAPPED_IN={{cwd}}"]', 'env = {{ MY_SETTING = "new" }}')
+    station.host.configure(more=edited.format(work=station.work))
+    station.host.up({"ANTHROPIC_BASE_URL": "http://127.0.0.1:2", "ANTHROPIC_API_KEY": "key"})
+    changed = refused(station)
+    assert changed == ["profile.env.MY_SETTING", "profile.sandbox"]
+    assert relaunch(station, "coder", *(f"--accept={name}" for name in changed)) == (0, {"coder": "resumed"})
+    after = converse(station, "coder")
+    assert environment_of(after.pid)["ANTHROPIC_BASE_URL"] == "http://127.0.0.1:1"
+    kill(after)
+    assert relaunch(station, "coder") == (0, {"coder": "resumed"})
+
+
+def test_agents_of_release_0_3_return_with_a_warning_unless_options_were_lost(station):
+    agents = [start(station, "a"), start(station, "b", "--agents", "x"), spawn(station)]
+    lose_power(station, *agents)
+    *started, spawned = (station.host.paths.state_dir / "launches" / f"{agent.gid}.json" for agent in agents)
+    spawned.unlink()
+    for file in started:
+        record = json.loads(file.read_text())
+        earlier = {key: record[key] for key in ("program", "arguments", "dropped")}
+        write_private(file, json.dumps(earlier | {"env": {"PATH": record["env"]["PATH"]}}).encode(), replace=True)
+    station.host.up(env := {"ANTHROPIC_BASE_URL": "http://127.0.0.1:1"})
+    a, b, coder = station.host.cli("relaunch", "--json", env=env).json()["agents"]
+    assert [a["outcome"], b["differences"], coder["outcome"]] == ["resumed", ["--agents"], "resumed"]
+    assert all("ANTHROPIC_BASE_URL" in one["detail"] for one in (a, coder))
+
+
+def test_release_0_3_relaunches_from_the_current_records(station, tmp_path):
+    saved = {"ANTHROPIC_BASE_URL": "http://127.0.0.1:1"}
+    lose_power(station, start(station, "a", env=saved | {"ANTHROPIC_API_KEY": "key"}), spawn(station))
+    station.host.env["PYTHONPATH"] = str(unpack("0.3", tmp_path) / "src")
+    station.host.up()
+    assert relaunch(station) == (0, {"a": "resumed", "coder": "resumed"})
+    assert saved.items() <= environment_of(station.wait_agent("a").pid).items()
+
+
 @pytest.mark.needs_root
 def test_service_relaunches_agents_at_boot_in_a_scope_of_their_own(station):
-    before = [start(station, "a"), spawn(station)]
+    station.host.stop()
+    station.host.up(key := {"ANTHROPIC_API_KEY": "earlier"})
+    before = [start(station, "a", env=key), spawn(station)]
     lose_power(station, *before)
     configure(station, "[relaunch]\nat_start = true")
     assert station.host.cli("relaunch", "--dry-run").code == NO_DAEMON

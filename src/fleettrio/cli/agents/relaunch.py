@@ -1,29 +1,32 @@
 """`fleettrio relaunch`: start agents again after a reboot, with their conversations.
 
 The daemon starts spawned agents. The others start as with `fleettrio HARNESS --detach`, in this command's environment,
-because their API keys were not saved.
+because their API keys were not saved. An agent stays away unless it gets the provider and restrictions that it had.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import sys
 import time
 
 import click
+import msgspec
 
 from fleettrio._util.files import locked
 from fleettrio.cli.agents.start import START_TIMEOUT_S, ensure_daemon
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect, try_connect
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, print_json
+from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, print_json, warn
 from fleettrio.cli.common.panes import NewPane
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.records import LaunchRecord, LaunchRecords
+from fleettrio.daemon.launch.variables import MISSING, SETTINGS, Restored, Variables
 from fleettrio.errors import FAILED, ConfigError, FleetTrioError
 from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
@@ -43,20 +46,45 @@ _OUTCOMES = {
 """The text for each outcome, without and with `--dry-run`."""
 
 
+class _Request(msgspec.Struct, frozen=True):
+    fresh: bool
+    dry_run: bool
+    accept: list[str]
+    options: list[str]
+
+
 @click.command(epilog="\b\nExamples:\n  fleettrio relaunch\n  fleettrio relaunch --dry-run\n  fleettrio relaunch lead")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @click.option("--dry-run", is_flag=True, help="Show what would be started.")
 @click.option("--fresh", is_flag=True, help="Start the named agents with new conversations.")
+@click.option(
+    "--accept",
+    multiple=True,
+    metavar="SETTING",
+    help="Start the named agents with this variable, option or part of a profile as it is now (repeatable).",
+)
+@click.option(
+    "--with", "options", default="", metavar="OPTIONS", help="Pass the named agent options that were not saved."
+)
 @json_option
-def relaunch(names: tuple[str, ...], dry_run: bool, fresh: bool, as_json: bool) -> int:
+def relaunch(
+    names: tuple[str, ...], dry_run: bool, fresh: bool, accept: tuple[str, ...], options: str, as_json: bool
+) -> int:
     """Start agents again after a reboot, with their conversations.
 
     Without names, starts the agents that were running when the host went down. With names, also starts agents that have
     exited. They start in the background, one at a time, and keep their ids and inboxes. Initial prompts and interrupted
-    tasks are not repeated. Exits with 3 if an agent cannot be started.
+    tasks are not repeated. An agent stays away if a variable or option that could select its provider or restrict it
+    is missing or has changed. Exits with 3 if an agent cannot be started.
     """
-    if fresh and not names:
-        raise click.UsageError("--fresh requires the names of the agents")
+    if (fresh or accept) and not names:
+        raise click.UsageError(f"{'--fresh' if fresh else '--accept'} requires the names of the agents")
+    if options and len(names) != 1:
+        raise click.UsageError("--with requires the name of one agent")
+    try:
+        request = _Request(fresh, dry_run, list(accept), shlex.split(options))
+    except ValueError as error:
+        raise click.UsageError(f"cannot split the value of --with into words: {error}") from None
     records, results = LaunchRecords(resolve_paths(os.environ)), []
     with _connect(dry_run=dry_run) as client:
         chosen = _choose(_candidates(client), names, client.welcome.host)
@@ -65,7 +93,7 @@ def relaunch(names: tuple[str, ...], dry_run: bool, fresh: bool, as_json: bool) 
                 line.show(f"starting {name}")
                 if (agent := _candidates(client).get(name)) is None:
                     continue
-                results.append(_relaunch(client, agent, records, fresh=fresh, dry_run=dry_run))
+                results.append(_relaunch(client, agent, records, request))
             if not as_json:
                 _print_result(results[-1], dry_run=dry_run)
         if as_json:
@@ -97,23 +125,40 @@ def _choose(agents: dict[str, Candidate], names: tuple[str, ...], host: str) -> 
     return chosen
 
 
-def _relaunch(client: Client, agent: Candidate, records: LaunchRecords, *, fresh: bool, dry_run: bool) -> Relaunched:
+def _relaunch(client: Client, agent: Candidate, records: LaunchRecords, request: _Request) -> Relaunched:
     if agent.state in ("running", "starting"):
         return Relaunched(agent.name, "running")
-    if agent.is_spawned:
-        result: Relaunched = client.call("relaunch.respawn", Respawn(agent.name, fresh, dry_run))
+    if agent.is_spawned or agent.is_held:
+        if request.options:
+            raise click.UsageError(f"--with does not apply to {agent.name}, whose command the daemon knows in full")
+        respawn = Respawn(agent.name, request.fresh, request.dry_run, request.accept)
+        result: Relaunched = client.call("relaunch.respawn", respawn)
         return result
     try:
         record = _record(agent, records)
-        env = _environment(agent, record)
-        resuming = () if fresh else integration_of(agent.harness).resume.continuing(agent.session, env)
-        if not dry_run:
-            _start(client, agent, [*resuming, *record.arguments], env)
+        resume, arguments = integration_of(agent.harness).resume, [*record.arguments, *request.options]
+        dropped = [name for name in record.dropped if name not in resume.names(request.options)]
+        variables = Variables(records, [agent.harness, *arguments], agent.cwd)
+        restored = variables.restore(record, os.environ, request.accept)
+        restored.differences |= {name: MISSING for name in dropped if name not in request.accept}
+        env = _environment(agent, record, restored.env)
+        if restored.differences:
+            return restored.refusal(agent.name, _remedy(agent, restored, dropped))
+        resuming = () if request.fresh else resume.continuing(agent.session, env)
+        if not request.dry_run:
+            _start(client, agent, [*resuming, *arguments], env)
     except FleetTrioError as error:
         reason = error.reason if isinstance(error, LaunchError) else "runtime"
         detail = "; ".join(filter(None, (str(error), error.hint)))
         return Relaunched(agent.name, "failed", reason, one_line(detail.encode(errors="replace"), _MAX_DETAIL))
-    return Relaunched(agent.name, "resumed" if resuming else "fresh", dropped=record.dropped)
+    return msgspec.structs.replace(restored.success(agent.name, is_resumed=bool(resuming)), dropped=dropped)
+
+
+def _remedy(agent: Candidate, restored: Restored, dropped: list[str]) -> str:
+    options = [name for name in restored.differences if name in dropped]
+    given = " ".join(f"{name}=..." if " " in name else f"{name} ..." for name in options)
+    command = f"run `fleettrio relaunch {agent.name}{f' --with={shlex.quote(given)}' if options else ''}`"
+    return command + " with the variables that it was started with" * (len(options) < len(restored.differences))
 
 
 def _record(agent: Candidate, records: LaunchRecords) -> LaunchRecord:
@@ -124,7 +169,7 @@ def _record(agent: Candidate, records: LaunchRecords) -> LaunchRecord:
         raise LaunchError("record", "it was not started by fleettrio; start its program and attach it again")
     try:
         record = records.load(agent.gid)
-        if record is not None and record.program == agent.program:
+        if record is not None and record.program == agent.program != 0:
             return record
         problem = "it has no launch record, because it was attached or started by an earlier release"
     except ConfigError as error:
@@ -134,14 +179,12 @@ def _record(agent: Candidate, records: LaunchRecords) -> LaunchRecord:
     raise LaunchError("record", f"{problem}; in {agent.cwd}, run `{command}` with your options")
 
 
-def _environment(agent: Candidate, record: LaunchRecord) -> dict[str, str]:
+def _environment(agent: Candidate, record: LaunchRecord, restored: dict[str, str]) -> dict[str, str]:
     """Return the agent's environment, after checking that its directory and its program exist."""
     integration = integration_of(agent.harness)
-    replaced = (*integration.resume.variables, TOKEN_VARIABLE)  # the pane's terminal identifies the operator
-    env = {name: value for name, value in os.environ.items() if name not in replaced} | record.env
-    folders = (
-        folder for path in (env.get("PATH"), os.environ.get("PATH")) if path for folder in path.split(os.pathsep)
-    )
+    env = {name: value for name, value in restored.items() if name != TOKEN_VARIABLE}  # its pane identifies it
+    paths = (record.env.get("PATH"), os.environ.get("PATH"))
+    folders = (folder for path in paths if path for folder in path.split(os.pathsep))
     env["PATH"] = os.pathsep.join(dict.fromkeys(folders))
     if not os.path.isdir(agent.cwd):
         raise LaunchError("cwd", f"its directory {agent.cwd} does not exist")
@@ -170,7 +213,9 @@ def _print_result(result: Relaunched, *, dry_run: bool) -> None:
     if result.outcome == "failed":
         return print_error(f"cannot relaunch {result.name}: {result.detail}")
     dropped = f", without {' '.join(result.dropped)}" if result.dropped else ""
-    return echo(f"{result.name} {_OUTCOMES[result.outcome][dry_run]}{dropped}")
+    restored = f"; as at its start, not as here: {', '.join(result.restored)}" if result.restored else ""
+    echo(f"{result.name} {_OUTCOMES[result.outcome][dry_run]}{dropped}{restored}")
+    return warn(f"{result.name}: {result.detail}") if result.detail else None
 
 
 def _print_advice(client: Client, results: list[Relaunched], *, dry_run: bool) -> None:
@@ -181,10 +226,10 @@ def _print_advice(client: Client, results: list[Relaunched], *, dry_run: bool) -
         ]
         if away:
             note(f"to start an agent that has exited, name it: {', '.join(away)}")
-    elif failed := [result.name for result in results if result.outcome == "failed"]:
+    elif failed := [result.name for result in results if result.reason not in ("", SETTINGS)]:
         note(
             f"hint: try again with `fleettrio relaunch {' '.join(failed)}`, adding --fresh if a conversation cannot be "
             "resumed; `fleettrio detach NAME` leaves an agent away"
         )
-    elif not dry_run:
+    elif not dry_run and any(result.outcome != "failed" for result in results):
         note("`fleettrio list` shows how to view each agent")

@@ -25,10 +25,10 @@ from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.launch.records import LaunchRecord, LaunchRecords
+from fleettrio.daemon.launch.variables import Variables
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.integrations.harnesses.launch import Launch, is_utility
-from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.wire.gids import NAME_RULE, is_name
 
@@ -101,7 +101,7 @@ def launch_command(harness: str) -> click.Command:
         if request.pane:
             with ensure_daemon() as client:
                 attached = _attach(client, request, program, ("PATH", *integration.transport_variables))
-            _save_record(attached.gid, integration.resume, arguments)
+            _save_record(attached.gid, harness, arguments)
             note(f"{attached.name}@{attached.host} receives messages in this pane")
             return _exec(program, launch, {TOKEN_VARIABLE: attached.token, "FLEETTRIO_NAME": attached.name})
         if here:
@@ -135,13 +135,14 @@ def _attach(client: Client, request: Attach, program: str, variables: Sequence[s
     return attached
 
 
-def _save_record(gid: str, resume: Resume, arguments: Sequence[str]) -> None:
+def _save_record(gid: str, harness: str, arguments: Sequence[str]) -> None:
     """Save the settings that `relaunch` needs. The agent starts even if that fails."""
-    kept, dropped = resume.select(arguments)
-    env = {name: os.environ[name] for name in ("PATH", *resume.variables) if name in os.environ}
-    record = LaunchRecord(program=os.getpid(), arguments=kept, dropped=dropped, env=env)
+    kept, dropped = integration_of(harness).resume.select(arguments)
+    records = LaunchRecords(resolve_paths(os.environ))
     try:
-        LaunchRecords(resolve_paths(os.environ)).save(gid, record)
+        saved, hashed = Variables(records, [harness, *kept], ".").record(os.environ)
+        saved |= {"PATH": os.environ["PATH"]} if "PATH" in os.environ else {}
+        records.save(gid, LaunchRecord(program=os.getpid(), arguments=kept, dropped=dropped, env=saved, hashed=hashed))
     except ConfigError as error:
         warn(f"`fleettrio relaunch` will not be able to start this agent: {error}")
 

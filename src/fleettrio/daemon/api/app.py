@@ -40,14 +40,13 @@ from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.server.listener import Connection, serve
 from fleettrio.daemon.api.server.sessions import Sessions
-from fleettrio.daemon.launch.records import LaunchRecords
+from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.daemon.store.former_gids import FormerGids
 from fleettrio.ids import Gid
-from fleettrio.transports.environments import Environments
 from fleettrio.transports.worker_token import worker_token
 
 __all__ = ("run_local_socket",)
@@ -63,7 +62,7 @@ async def run_local_socket(
     notifier: Notifier,
     sessions: Sessions,
     hooks: HookMethods,
-    environments: Environments,
+    environments: Inheritance,
     scrape: Callable[[], Awaitable[bytes]],
     traffic: TrafficLog,
     stop: Callable[[], None],
@@ -79,7 +78,7 @@ async def run_local_socket(
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
     attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
     activity = ActivityMethods(executor, traffic)
-    relaunch = RelaunchMethods(executor, launches, LaunchRecords(config.paths))
+    relaunch = RelaunchMethods(executor, launches, environments)
     handlers = (
         messages,
         files,

@@ -79,6 +79,8 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """If empty, the profile's working directory is used."""
     worktree: bool = False
     token: str = ""
+    env: Mapping[str, str] | None = None
+    """The variables that the agent inherits, if not the daemon's."""
 
 
 class Launched(msgspec.Struct, frozen=True, kw_only=True):
@@ -171,9 +173,7 @@ class Launcher:
         continuing = integration.resume.continuing(session, self._environment(spec))
         kept, dropped = integration.resume.select(profile.command[after:], keeps_unlisted=True)
         if dropped:
-            text = (
-                f"the word after {dropped[0]} in profile {profile.name} might be a prompt; use the option's long form"
-            )
+            text = f"a word in profile {profile.name} might be a prompt ({dropped[0]}); use an option's long form"
             raise LaunchError("command", text)
         profile = msgspec.structs.replace(profile, command=(*profile.command[:after], *continuing, *kept))
         return msgspec.structs.replace(spec, profile=profile), bool(continuing)
@@ -319,7 +319,7 @@ class Launcher:
         )
 
     def _environment(self, spec: LaunchSpec) -> dict[str, str]:
-        inherited = inheritable(self._env)
+        inherited = inheritable(self._env if spec.env is None else spec.env)
         identity = {"FLEETTRIO_NAME": spec.name} | ({"FLEETTRIO_TOKEN": spec.token} if spec.token else {})
         return {**inherited, **spec.profile.env, **identity}
 

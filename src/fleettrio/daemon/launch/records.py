@@ -2,7 +2,8 @@
 
 | File in `launches/` | Written by | Meaning |
 |---|---|---|
-| `GID.json` | `fleettrio HARNESS` | the `LaunchRecord` |
+| `GID.json` | `fleettrio HARNESS`, or the daemon for an agent that it starts | the `LaunchRecord` |
+| `.key` | either | the key of the records' hashes, so that a record alone confirms no guess |
 | `GID.running` | the daemon | the agent should be running; if it is not, it ended while no daemon ran |
 | `GID.exited` | the daemon | the agent has only just exited, perhaps because the system is shutting down |
 
@@ -13,7 +14,10 @@ the file to `GID.running`. Nothing depends on a clean shutdown or on the clock, 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import json
+import os
+import secrets
 from collections.abc import Container
 
 import msgspec
@@ -31,11 +35,16 @@ class LaunchRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The settings that an agent was started with, as far as its harness's `Resume` keeps them."""
 
     program: int
-    """The pid of the harness. The record is out of date once the agent is attached to another process."""
+    """The pid of the harness, or 0 if the daemon started it. The record is out of date once the agent has another."""
     arguments: list[str]
     dropped: list[str]
     """The names of the options that were not kept."""
     env: dict[str, str]
+    """The variables that are plainly no secrets."""
+    hashed: dict[str, str] | None = None
+    """The hash of each other variable that matters. None if they are unknown, as in a record of release 0.3.0."""
+    profile: dict[str, str] = {}
+    """For a spawned agent in a terminal, the hash of each part of its profile that matters."""
 
 
 class LaunchRecords:
@@ -56,6 +65,12 @@ class LaunchRecords:
             return msgspec.convert(json.loads(data), LaunchRecord)
         except (ValueError, msgspec.ValidationError) as error:
             raise ConfigError([f"the launch record {path} is damaged: {error}"]) from None
+
+    def hash(self, value: str) -> str:
+        path = self.folder / ".key"
+        if not path.exists():
+            write_private(path, secrets.token_bytes(32), replace=False)
+        return hashlib.blake2b(os.fsencode(value), key=read_private(path, 32) or b"", digest_size=16).hexdigest()
 
     def should_run(self, gid: str) -> bool:
         return (self.folder / f"{gid}.running").exists()
@@ -81,6 +96,9 @@ class LaunchRecords:
 
     def remove(self, gid: str) -> None:
         self.unmark(gid)
+        self.forget(gid)
+
+    def forget(self, gid: str) -> None:
         (self.folder / f"{gid}.json").unlink(missing_ok=True)
 
     def recover(self, gids: Container[str]) -> None:

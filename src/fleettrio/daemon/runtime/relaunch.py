@@ -13,13 +13,16 @@ from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.observe import get_logger
 from fleettrio.config.settings import Config
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.launch.records import LaunchRecords
+from fleettrio.daemon.launch.variables import SETTINGS
+from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.agent_watch import wait_for_exit
 from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.daemon.runtime.tasks.warn import tell_operator
 from fleettrio.ids import Gid
 from fleettrio.panes.processes import Process
-from fleettrio.schema.relaunch import RelaunchReport
+from fleettrio.schema.relaunch import Relaunched, RelaunchReport
 
 __all__ = ("ExitTracker", "is_spawned", "process_of_agent", "relaunch_at_start")
 
@@ -73,8 +76,8 @@ class ExitTracker:
             self._records.confirm_exit(gid)
 
 
-async def relaunch_at_start(config: Config, env: Mapping[str, str], operator_token: str) -> None:
-    """If configured, run `fleettrio relaunch` and log the outcomes. Cancellation leaves started agents running."""
+async def relaunch_at_start(config: Config, executor: Executor, env: Mapping[str, str], operator_token: str) -> None:
+    """If configured, run `fleettrio relaunch` and report the outcomes. Cancellation leaves agents running."""
     if not config.relaunch.at_start:
         return
     with isolated("relaunch"):
@@ -91,9 +94,21 @@ async def relaunch_at_start(config: Config, env: Mapping[str, str], operator_tok
             agents = msgspec.json.decode(done.stdout, type=RelaunchReport).agents
         except msgspec.MsgspecError:
             log.error("relaunch failed", problem=done.stderr.decode(errors="replace"))
+            await tell_operator(executor, "No agents were relaunched; run `fleettrio relaunch` to see why")
             return
         for agent in agents:
             if agent.outcome == "failed":
                 log.error("agent not relaunched", agent=agent.name, reason=agent.reason, detail=agent.detail)
             else:
                 log.info("agent relaunched", agent=agent.name, outcome=agent.outcome, dropped=" ".join(agent.dropped))
+        held = {one.name for one in executor.gateway.roster.entities.values() if one.transport in COMMAND_TRANSPORTS}
+        if lines := [_warning(agent) for agent in agents if agent.detail and agent.name not in held]:  # told already
+            await tell_operator(executor, "\n".join(lines))
+
+
+def _warning(agent: Relaunched) -> str:
+    if agent.outcome != "failed":
+        return f"{agent.name} was relaunched, but {agent.detail}"
+    # Other details can quote the agent's screen, which must not appear as the operator's words.
+    why = agent.detail if agent.reason == SETTINGS else f"run `fleettrio relaunch {agent.name}` to see why"
+    return f"{agent.name} was not relaunched ({agent.reason}): {why}"

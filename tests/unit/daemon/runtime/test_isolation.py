@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from fleettrio.config.paths import Paths
+from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.runtime.tasks import agent as supervisor
 from fleettrio.daemon.runtime.tasks import agent_watch, deliver
 from fleettrio.daemon.runtime.tasks.isolation import isolated
@@ -14,7 +15,6 @@ from fleettrio.errors import StoreError
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import AgentState, DeliveryOutcome
-from fleettrio.transports.environments import Environments
 from fleettrio.transports.plugins import PluginTransport
 from tests.support.core.builders import agent
 from tests.support.runtime_host import Pane, running, until, until_stored
@@ -32,7 +32,7 @@ async def test_delivery_resumes_after_an_unexpected_error(tmp_path, monkeypatch,
     monkeypatch.setattr(supervisor, "open_transport_or_null", lambda *_, **__: pane)
     host = running("alpha", tmp_path, MemoryBroker(), [worker], deliver=False)
     async with host as shell, trio.open_nursery() as nursery:
-        task = supervisor.AgentTask(worker, shell.executor, Environments(Paths(*[tmp_path] * 3), {}), "")
+        task = supervisor.AgentTask(worker, shell.executor, Inheritance(Paths(*[tmp_path] * 3), {}), "")
         with monkeypatch.context() as patch:
             patch.setattr({"open_transport_or_null": supervisor, "framed": deliver}.get(step, pane), step, fail)
             await nursery.start(task.run, None)

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from fleettrio import schema
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.launch.errors import LaunchError
-from fleettrio.daemon.launch.records import LaunchRecords
+from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.relaunch import is_spawned, process_of_agent
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner, describe_failure
-from fleettrio.errors import FAILED
+from fleettrio.errors import FAILED, ConfigError
 from fleettrio.schema.relaunch import Candidate, Candidates, Relaunched, Respawn
 
 __all__ = ("RelaunchMethods",)
@@ -20,10 +23,12 @@ __all__ = ("RelaunchMethods",)
 class RelaunchMethods:
     """The handlers for `relaunch.*`. Only the operator may call them."""
 
-    def __init__(self, executor: Executor, launches: LaunchRunner, records: LaunchRecords) -> None:
+    def __init__(self, executor: Executor, launches: LaunchRunner, inheritance: Inheritance) -> None:
+        self._executor = executor
         self._gateway = executor.gateway
         self._launches = launches
-        self._records = records
+        self._inheritance = inheritance
+        self._records = inheritance.records
 
     def methods(self) -> dict[str, Handler]:
         return {"relaunch.candidates": self.candidates, "relaunch.respawn": self.respawn}
@@ -37,16 +42,37 @@ class RelaunchMethods:
     async def respawn(self, params: Respawn, caller: Caller, _connection: Connection) -> Relaunched:
         _require_operator(caller)
         entity = self._gateway.roster.by_name(params.name)
+        if entity is not None and self._inheritance.is_held(entity):
+            return await self._release(entity, params)
         if entity is None or not is_spawned(entity, self._gateway):
             text = f"there is no spawned agent {params.name!r} in a terminal on this host"
             raise CallError(FAILED, "no-such-agent", text, "`fleettrio list` shows the agents")
         if self._state(entity) in ("running", "starting"):
             return Relaunched(entity.name, "running")
         try:
-            is_resumed = await self._launches.respawn(entity, fresh=params.fresh, dry_run=params.dry_run)
+            return await self._launches.respawn(
+                entity, fresh=params.fresh, dry_run=params.dry_run, accept=params.accept
+            )
         except LaunchError as error:
             return Relaunched(entity.name, "failed", error.reason, describe_failure(error, ""))
-        return Relaunched(entity.name, "resumed" if is_resumed else "fresh")
+        except ConfigError as error:
+            return self._inheritance.unreadable(entity, error)
+
+    async def _release(self, entity: Entity, params: Respawn) -> Relaunched:
+        """Let the transport start a held agent, if the operator accepts every difference."""
+        session = "" if params.fresh else entity.session
+        try:
+            restored = self._inheritance.restore_command(entity, params.accept)
+            if restored.differences:
+                return self._inheritance.refusal(entity, restored)
+            if not params.dry_run:
+                self._inheritance.record_command(entity, restored.env)
+                call = self._executor.calls.new()
+                await self._executor.handle(AttachRequested(call, msgspec.structs.replace(entity, session=session)))
+                await self._executor.calls.result(call)
+        except ConfigError as error:
+            return self._inheritance.unreadable(entity, error)
+        return restored.success(entity.name, is_resumed=bool(session))
 
     def unmarking(self, detach: Handler) -> Handler:
         """Wrap `detach`, so that a detached agent stays away after a reboot."""
@@ -69,12 +95,15 @@ class RelaunchMethods:
             cwd=entity.cwd,
             session=entity.session,
             program=entity.program,
+            is_held=self._inheritance.is_held(entity),
         )
 
     def _state(self, entity: Entity) -> str:
         """Judge by the agent's process, because just after a reboot the roster may not show it as away yet."""
         if self._launches.is_starting(entity.gid):
             return "starting"
+        if self._inheritance.is_held(entity):
+            return "lost"
         process = process_of_agent(entity, self._gateway)
         if process.is_alive if process else entity.status != "away":
             return "running" if entity.shown else "starting"

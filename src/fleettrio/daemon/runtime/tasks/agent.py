@@ -8,28 +8,33 @@ import trio
 
 from fleettrio.core.model.actions import WatchEntity
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
+from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport, is_client
 from fleettrio.daemon.runtime.tasks.deliver import run_deliver
 from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.daemon.runtime.tasks.warn import tell_operator
 from fleettrio.transports.base import ManagedTransport, Transport
-from fleettrio.transports.environments import Environments
-from fleettrio.transports.factory import NullTransport, open_transport_or_null, transport_key
+from fleettrio.transports.factory import HeldTransport, NullTransport, open_transport_or_null, transport_key
+from fleettrio.transports.stream import StreamTransport
+from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("AgentTask",)
 
 FIRST_RETRY_S, MAX_RETRY_S = 1.0, 30.0
+_MAX_PROBLEM = 600
 
 
 class AgentTask:
     """Owns one agent's transport and delivery loop, until the agent is detached or its attachment changes."""
 
-    def __init__(self, entity: Entity, executor: Executor, environments: Environments, token: str) -> None:
+    def __init__(self, entity: Entity, executor: Executor, environments: Inheritance, token: str) -> None:
         self._entity = entity
         self._executor = executor
         self._environments = environments
         self._token = token
         self._env: Mapping[str, str] | None = None
+        self._hold = ""
         self._transport: Transport | None = None
         self._scope = trio.CancelScope()
         self.finished = trio.Event()
@@ -42,7 +47,7 @@ class AgentTask:
         if old.transport in COMMAND_TRANSPORTS and old.cwd != new.cwd:
             return True
         try:
-            return self._env is not None and self._env != self._environments.load(new)
+            return self._env is not None and (self._env, self._hold) != self._environments.load_kept(new)
         except OSError:
             return True  # the next task reports it
 
@@ -76,8 +81,16 @@ class AgentTask:
         while True:
             began = trio.current_time()
             with isolated("delivery", entity.name) as outcome:
-                self._env = self._environments.load(entity)
+                told = self._hold
+                self._env, self._hold = self._environments.load_kept(entity)
                 self._transport = open_transport_or_null(entity, self._env, self._token, echoes=executor.echoes)
+                problem = one_line(self._hold, _MAX_PROBLEM)
+                if isinstance(self._transport, StreamTransport):  # a program that still runs has its variables
+                    self._transport.hold(problem)
+                elif self._hold:
+                    self._transport = HeldTransport(entity.transport, problem)
+                if self._hold not in ("", told):
+                    await tell_operator(executor, f"{entity.name} cannot be started again: {self._hold}")
                 if is_client(entity):
                     self._transport = ClientTransport(entity, self._transport, self._env, executor)
                 await run_deliver(entity, self._transport, executor)

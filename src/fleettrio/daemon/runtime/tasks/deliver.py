@@ -40,11 +40,13 @@ from fleettrio.transports.base import (
     Text,
     Transport,
 )
+from fleettrio.transports.factory import HeldTransport
+from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.text.digest import summarise_queued
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("acp_transport", "nudge", "nudge_text", "reserve", "run_deliver", "write")
+__all__ = ("acp_transport", "nudge", "nudge_text", "program_problem", "reserve", "run_deliver", "write")
 
 NUDGE_WRITE_LIMIT_S = 60.0
 LINE_LIMIT = 400
@@ -87,6 +89,12 @@ def acp_transport(gid: Gid, executor: Executor) -> AcpTransport | None:
     """Return the agent's transport if it is an ACP agent that has not been detached."""
     worker = executor.workers.get(gid)
     return worker.transport if worker is not None and isinstance(worker.transport, AcpTransport) else None
+
+
+def program_problem(gid: Gid, executor: Executor) -> str:
+    """Return why the program that the daemon runs for the agent has failed or is held, or an empty string."""
+    transport = worker.transport if (worker := executor.workers.get(gid)) else None
+    return transport.problem if isinstance(transport, StreamTransport | HeldTransport) else ""
 
 
 class _Worker:
@@ -173,8 +181,9 @@ async def _report_state(gid: Gid, transport: Transport, executor: Executor) -> N
         await _report_turns(gid, transport, executor)
     status = _status(state)
     known = executor.gateway.roster.entities.get(gid)
-    problem = transport.problem if isinstance(transport, AcpTransport) else ""
-    await executor.handle(*_seen(gid, status, state is not AgentState.UNKNOWN, executor, problem))
+    await executor.handle(
+        *_seen(gid, status, state is not AgentState.UNKNOWN, executor, program_problem(gid, executor))
+    )
     if known is not None and known.status != status:
         await announce_worktree(gid, executor)
 

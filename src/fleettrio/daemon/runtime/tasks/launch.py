@@ -7,7 +7,7 @@ cancels a start in progress and waits for it to finish.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
 import trio
@@ -20,14 +20,16 @@ from fleettrio.core.model.actions import EndAgent, Launch
 from fleettrio.core.model.events import Adopted, AgentEnded, SpawnFailed, SpawnReady
 from fleettrio.core.model.events import Launched as LaunchedEvent
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
-from fleettrio.core.model.rows import Entity, SpawnRow, SpawnState
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity, SpawnRow, SpawnState
 from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import LAST_LINES, Launched, Launcher, LaunchSpec
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.peek import last_lines
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.ids import Gid
+from fleettrio.schema.relaunch import Relaunched
 from fleettrio.transports.acp import STARTING_POLL_S, AcpTransport
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.factory import open_transport, terminate_stream
@@ -51,12 +53,14 @@ class LaunchRunner:
         launcher: Launcher,
         profiles: Mapping[str, Profile],
         executor: Executor,
+        inheritance: Inheritance,
         env: Mapping[str, str],
         operator_token: str,
     ) -> None:
         self.launcher = launcher
         self._profiles = profiles
         self._executor = executor
+        self._inheritance = inheritance
         self._env = env
         self._operator_token = operator_token
         self._starting: dict[Gid, tuple[trio.CancelScope, trio.Event]] = {}
@@ -95,10 +99,10 @@ class LaunchRunner:
 
     # --- relaunching
 
-    async def respawn(self, entity: Entity, *, fresh: bool, dry_run: bool) -> bool:
-        """Start an agent whose program has ended, and return whether it continues its conversation.
+    async def respawn(self, entity: Entity, *, fresh: bool, dry_run: bool, accept: Collection[str]) -> Relaunched:
+        """Start an agent whose program has ended, unless its profile or variables differ in more than `accept`.
 
-        On `LaunchError` or cancellation, the agent stays away and keeps its inbox and worktree.
+        On `LaunchError`, `ConfigError` or cancellation, the agent stays away and keeps its inbox and worktree.
         """
         spawns = self._executor.gateway.spawns
         row = spawns.rows[entity.gid]
@@ -106,14 +110,20 @@ class LaunchRunner:
         if entity.status == "away" and (problem := spawns.admission.check_capacity(spawns.profiles[row.profile])):
             raise LaunchError(*problem)
         token = worker_token(self._operator_token, entity, started=True)
-        spec = LaunchSpec(spawn_id=self._started_as(row), name=entity.name, profile=profile, token=token)
+        restored = self._inheritance.restore_spawned(entity, profile, accept)
+        spec = LaunchSpec(
+            spawn_id=self._started_as(row), name=entity.name, profile=profile, token=token, env=restored.env
+        )
         spec, is_resumed = self.launcher.resuming(spec, "" if fresh else entity.session)
         with self._stoppable(entity.gid):
-            if dry_run:
+            if dry_run or restored.differences:
                 await self.launcher.relaunch(spec, _recorded_launch(row, entity), dry_run=True)
             else:
                 await self._respawn(row, entity, spec, entity.session if is_resumed else "")
-            return is_resumed
+                self._inheritance.record_spawned(entity, profile, restored.env)
+            if restored.differences:
+                return self._inheritance.refusal(entity, restored)
+            return restored.success(entity.name, is_resumed=is_resumed)
         raise LaunchError(STOPPED, "it was stopped meanwhile")
 
     async def _respawn(self, row: SpawnRow, entity: Entity, spec: LaunchSpec, session: str) -> None:
@@ -159,6 +169,8 @@ class LaunchRunner:
         except LaunchError as error:
             await self._give_up(row, error)
             return
+        if not action.again and entity.transport not in COMMAND_TRANSPORTS:
+            self._inheritance.record_spawned(entity, profile)
         log.info("agent started", agent=entity.name, profile=row.profile, asked_by=row.host)
         await self._executor.handle(SpawnReady(gid))
         failpoint("P4-ready")

@@ -25,15 +25,21 @@ RESUME = Resume(
     flags=frozenset(
         {"--allow-dangerously-skip-permissions", "--ax-screen-reader", "--chrome", "--dangerously-skip-permissions"}
         | {"--disable-slash-commands", "--ide", "--no-chrome", "--restricted", "--strict-mcp-config", "--verbose"}
+        | {"--bare", "--brief", "--debug", "-d", "--no-session-persistence", "--safe-mode"}
     ),
     options=frozenset(
         {"--agent", "--effort", "--fallback-model", "--model", "--permission-mode", "--plugin-dir", "--setting-sources"}
+        | {"--append-system-prompt-file", "--autocompact", "--debug-file", "--name", "-n", "--system-prompt-file"}
     ),
     lists=frozenset(
         {"--add-dir", "--allowed-tools", "--allowedTools", "--disallowed-tools", "--disallowedTools", "--tools"}
+        | {"--betas", "--mcp-config"}
     ),
+    if_plain=frozenset({"--mcp-config"}),
     selectors=_SESSION | {"--fork-session"},
     variables=("CLAUDE_CONFIG_DIR", "ANTHROPIC_MODEL", "CLAUDE_CODE_USE_BEDROCK", "CLAUDE_CODE_USE_VERTEX"),
+    prefixes=("ANTHROPIC_", "AWS_", "CLAUDE_", "CLOUD_ML_", "DISABLE_", "GCLOUD_", "GOOGLE_", "VERTEX_"),
+    files=(".mcp.json",),
     is_saved=is_saved,
 )
 

@@ -18,7 +18,6 @@ UTILITIES = frozenset(
     | {"features", "help", "login", "logout", "mcp", "mcp-server", "migrate-nfs-db", "migrate-rollouts", "plugin"}
     | {"queue", "remote-control", "sandbox", "unarchive", "update"}
 )
-_KEPT_SETTINGS = ("approval_policy", "model", "model_provider", "model_reasoning_effort", "sandbox_mode")
 
 
 def _is_saved(session: str, env: Mapping[str, str]) -> bool:
@@ -30,15 +29,16 @@ RESUME = Resume(
     arguments=("resume",),
     flags=frozenset(
         {"--approve-for-me", "--dangerously-bypass-approvals-and-sandbox", "--no-alt-screen", "--oss", "--search"}
-        | {"--yolo"}
+        | {"--no-daemon", "--strict-config", "--yolo"}
     ),
     options=frozenset(
         {"--add-dir", "--ask-for-approval", "-a", "--cd", "-C", "--disable", "--enable", "--local-provider"}
         | {"--model", "-m", "--profile", "-p", "--sandbox", "-s"}
-        | {f"{option} {key}" for option in ("--config", "-c") for key in _KEPT_SETTINGS}
     ),
+    settings=frozenset({"--config", "-c"}),
     selectors=frozenset({"--all", "--image", "-i", "--last"}),
     variables=("CODEX_HOME",),
+    files=("$CODEX_HOME/config.toml", "$HOME/.codex/config.toml", ".codex/config.toml"),
     is_saved=_is_saved,
 )
 _HELP_S = 15.0

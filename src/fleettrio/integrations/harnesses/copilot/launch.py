@@ -25,10 +25,12 @@ RESUME = Resume(
         | {"--autopilot", "--disable-builtin-mcps", "--disable-client-telemetry", "--disallow-temp-dir"}
         | {"--experimental", "--no-ask-user", "--no-auto-update", "--no-custom-instructions", "--no-experimental"}
         | {"--no-remote", "--no-remote-export", "--plan", "--screen-reader", "--yolo"}
+        | {"--banner", "--no-bash-env", "--no-color", "--no-mouse", "--plain-diff"}
     ),
     options=frozenset(
         {"-C", "--add-dir", "--agent", "--context", "--disable-mcp-server", "--max-ai-credits"}
         | {"--max-autopilot-continues", "--mode", "--model", "--plugin-dir", "--reasoning-effort"}
+        | {"--log-dir", "--log-level"}
     ),
     lists=frozenset(
         {"--allow-tool", "--allow-url", "--available-tools", "--deny-tool", "--deny-url", "--excluded-tools"}
@@ -36,6 +38,8 @@ RESUME = Resume(
     ),
     selectors=_SESSION | {"--interactive", "-i", "--name", "-n"},
     variables=("COPILOT_HOME", "COPILOT_MODEL", "COPILOT_OFFLINE"),
+    prefixes=("COPILOT_", "GH_", "GITHUB_TOKEN"),
+    files=("$COPILOT_HOME/mcp-config.json", "$HOME/.copilot/mcp-config.json"),
 )
 _PLUGIN = Path(__file__).with_name("plugin")
 """Its hooks run the command in `_HOOK_VARIABLE`, so one packaged copy serves every installation."""

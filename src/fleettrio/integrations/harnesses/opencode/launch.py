@@ -16,12 +16,15 @@ UTILITIES = frozenset(
     {"acp", "agent", "auth", "completion", "db", "debug", "export", "github", "import", "mcp", "models", "plugin"}
     | {"pr", "providers", "serve", "session", "stats", "uninstall", "upgrade", "web"}
 )
+_FOLDERS = ("$OPENCODE_CONFIG_DIR", "$XDG_CONFIG_HOME/opencode", "$HOME/.config/opencode", ".opencode", ".")
 RESUME = Resume(
     arguments=("--session",),
-    flags=frozenset({"--auto"}),
-    options=frozenset({"--agent", "--model", "-m"}),
+    flags=frozenset({"--auto", "--continue", "-c", "--fork", "--print-logs", "--pure"}),
+    options=frozenset({"--agent", "--hostname", "--log-level", "--model", "-m", "--port"}),
+    takes_prompt=False,
     selectors=frozenset({"--continue", "-c", "--fork", "--prompt", "--session", "-s"}),
     variables=("OPENCODE_CONFIG", "OPENCODE_CONFIG_DIR", "OPENCODE_PERMISSION", "XDG_DATA_HOME"),
+    files=("$OPENCODE_CONFIG", *(f"{folder}/opencode.{kind}" for folder in _FOLDERS for kind in ("json", "jsonc"))),
 )
 _CONFIG = "OPENCODE_CONFIG_CONTENT"
 

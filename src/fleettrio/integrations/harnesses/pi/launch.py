@@ -30,6 +30,7 @@ RESUME = Resume(
     ),
     selectors=frozenset({"--continue", "-c", "--fork", "--resume", "-r", "--session", "--session-id"}),
     variables=("PI_CODING_AGENT_DIR", "PI_CODING_AGENT_SESSION_DIR", "PI_OFFLINE", "PI_TELEMETRY"),
+    files=("$PI_CODING_AGENT_DIR/models.json", "$HOME/.pi/agent/models.json"),
 )
 _TOOL_S = 86_400
 """pi's default of 60 s would cancel a tool that waits for an answer."""

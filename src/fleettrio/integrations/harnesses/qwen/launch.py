@@ -20,11 +20,12 @@ UTILITIES = frozenset(
 )
 RESUME = Resume(
     arguments=("--resume",),
-    flags=frozenset({"--experimental-lsp", "--sandbox", "-s", "--yolo", "-y"}),
+    flags=frozenset({"--debug", "-d", "--experimental-lsp", "--screen-reader", "--sandbox", "-s", "--yolo", "-y"}),
     options=frozenset(
         {"--approval-mode", "--auth-type", "--max-session-turns", "--max-subagent-depth", "--model", "-m"}
-        | {"--output-style"}
+        | {"--max-tool-calls", "--max-wall-time", "--openai-base-url", "--output-style", "--proxy", "--sandbox-image"}
     ),
+    if_plain=frozenset({"--openai-base-url", "--proxy"}),
     lists=frozenset(
         {"--add-dir", "--allowed-mcp-server-names", "--allowed-tools", "--core-tools", "--disabled-slash-commands"}
         | {"--exclude-tools", "--extensions", "-e", "--fallback-model", "--include-directories"}
@@ -39,6 +40,7 @@ RESUME = Resume(
         configuration.DEFAULTS_VARIABLE,
         "OPENAI_MODEL",
     ),
+    files=("$QWEN_HOME/settings.json", "$HOME/.qwen/settings.json", ".qwen/settings.json"),
     is_saved=is_saved,
 )
 _WITHOUT_HOOKS = ("--bare", "--safe-mode")
