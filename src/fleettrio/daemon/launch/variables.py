@@ -44,7 +44,7 @@ _ENDPOINT = re.compile(r"(?:^|_)(?:API_BASE|BASE_?URL|ENDPOINT|GATEWAY|PROVIDER)
 _OTHER_WORDS = frozenset({"APPROVAL", "MODEL", "PERMISSION", "PERMISSIONS", "PROXY", "READONLY", "SANDBOX"})
 _UNRELATED = re.compile(
     r"(?:FLEETTRIO|HERDR|VSCODE|CLAUDE_CODE_SESSION)_.*|CLAUDE_CODE_(?:ENTRYPOINT|EXECPATH|SSE_PORT)|CLAUDE_PID|PATH|TERM"
-    r"|(?:CARGO|CONDA|DEBUGINFOD|HOMEBREW|NPM|NVM|PIP|RUSTUP|SENTRY|UV|YARN)_.*|GOPROXY",
+    r"|(?:CARGO|CONDA|COREPACK|DEBUGINFOD|HOMEBREW|NPM|NVM|PIP|RUSTUP|SENTRY|UV|YARN)_.*|GOPROXY",
     re.IGNORECASE,
 )
 """Variables of a terminal, an editor or a package manager, which an unattended start often lacks."""
@@ -122,8 +122,9 @@ class Variables:
                 "the variables that selected its provider and restrictions are unknown, so check the current ones "
                 f"({', '.join(current) or 'none is set'})"
             )
-        has_moved = any(_is_endpoint(name, env.get(name) or saved.get(name, "")) for name in result.restored)
+        moved = [name for name in result.restored if _is_endpoint(name, env.get(name) or saved.get(name, ""))]
         for name, expected in hashed.items():
+            has_moved = any(self._is_read(other) or words_of(other)[0] == words_of(name)[0] for other in moved)
             if not env.get(name):
                 result.differences[name] = MISSING
             elif self._hash(env[name]) != expected and (has_moved or not is_credential(name)):
@@ -146,12 +147,14 @@ class Variables:
         return sorted(names)
 
     def _matters(self, name: str, value: str) -> bool:
-        prefixes = self._resume.prefixes
-        if name in (*_NEVER_SECRET, *self._resume.variables):
-            return True
-        if name.startswith(prefixes) if prefixes else _ANY_PROVIDER.fullmatch(name):
+        if name in (*_NEVER_SECRET, *self._resume.variables) or self._is_read(name):
             return True
         return not is_credential(name) and (_is_endpoint(name, value) or not _OTHER_WORDS.isdisjoint(words_of(name)))
+
+    def _is_read(self, name: str) -> bool:
+        """Return whether the variable belongs to the client, or to a provider that it can use."""
+        prefixes = self._resume.prefixes
+        return name.startswith(prefixes) if prefixes else _ANY_PROVIDER.fullmatch(name) is not None
 
     def _settings(self, env: Mapping[str, str]) -> Iterator[str]:
         """Yield the text of each settings file of the client."""

@@ -79,6 +79,11 @@ def test_key_may_be_rotated_but_neither_vanish_nor_appear(again, program, name):
     assert again({}, {name: "new"}, program) == {}
 
 
+def test_key_may_be_rotated_while_an_unrelated_endpoint_differs(again):
+    unrelated = {"DOCKER_HOST": "tcp://box:2375", "MY_MIRROR": PUBLIC}
+    assert again(unrelated | {KEY: "hunter"}, {KEY: "rotated"}) == unrelated | {KEY: "rotated"}
+
+
 def test_login_in_a_url_may_be_rotated(again):
     assert again({URL: "https://me:hunter@box"}, now := {URL: "https://me:rotated@box"}) == now
 
