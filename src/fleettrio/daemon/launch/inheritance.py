@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import shlex
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import Paths
@@ -31,6 +31,15 @@ _REMEDY = "restore that in the profile or in your shell's start-up files and run
 log = get_logger("launch")
 
 
+@contextlib.contextmanager
+def _logging_failure(entity: Entity) -> Iterator[None]:
+    """Let an agent start although its record cannot be written, as on a full disk."""
+    try:
+        yield
+    except ConfigError as error:
+        log.warning("cannot save the launch record", agent=entity.name, problem=str(error))
+
+
 class Inheritance(Environments):
     """Agents' environments, with a launch record for each that uses the daemon's."""
 
@@ -50,15 +59,13 @@ class Inheritance(Environments):
 
     def record_spawned(self, entity: Entity, profile: Profile, env: Mapping[str, str] | None = None) -> None:
         """Record the start of an agent that inherited `env`, by default the daemon's. A failure is only logged."""
-        try:
+        with _logging_failure(entity):
             variables = Variables(self.records, profile.command, entity.cwd, profile.env)
             # An agent in herdr inherits the variables of herdr's server instead.
             saved, hashed = ({}, None) if profile.runtime == "herdr" else variables.record(env or self._daemon)
             parts = self._parts(profile)
             record = LaunchRecord(program=0, arguments=[], dropped=[], env=saved, hashed=hashed, profile=parts)
             self.records.save(entity.gid, record)
-        except ConfigError as error:
-            log.warning("cannot save the launch record", agent=entity.name, problem=str(error))
 
     def restore_spawned(self, entity: Entity, profile: Profile, accept: Collection[str]) -> Restored:
         record = self._record(entity)
@@ -92,7 +99,8 @@ class Inheritance(Environments):
             return self.load(entity), ""
         try:
             if self._record(entity) is None:
-                self.record_command(entity, self._daemon)
+                with _logging_failure(entity):
+                    self.record_command(entity, self._daemon)
             restored = self.restore_command(entity, ())
         except ConfigError as error:
             return self.load(entity), self.unreadable(entity, error).detail
