@@ -213,7 +213,7 @@ def _print_result(result: Relaunched, *, dry_run: bool) -> None:
     if result.outcome == "failed":
         return print_error(f"cannot relaunch {result.name}: {result.detail}")
     dropped = f", without {' '.join(result.dropped)}" if result.dropped else ""
-    restored = f"; as at its start, not as here: {', '.join(result.restored)}" if result.restored else ""
+    restored = f"; variables reset to those of its start: {', '.join(result.restored)}" if result.restored else ""
     echo(f"{result.name} {_OUTCOMES[result.outcome][dry_run]}{dropped}{restored}")
     return warn(f"{result.name}: {result.detail}") if result.detail else None
 
