@@ -1,9 +1,9 @@
 """ACP, stream and command agents under a daemon that restarts with other variables."""
 
+import contextlib
 import json
 import os
 import shlex
-import signal
 import sys
 
 import psutil
@@ -37,16 +37,21 @@ def host(tmp_path):
     with Fleet(None, "alpha", more=tomlkit.dumps({"profile": profiles})) as fleet:
         restart(fleet["alpha"], PRIVATE)
         yield fleet["alpha"]
-        restart(fleet["alpha"], {}, tmp_path)
+        stop(fleet["alpha"], tmp_path)
 
 
-def restart(host, env, folder=None):
-    """Restart the daemon, and meanwhile kill the programs that run in `folder`."""
+def stop(host, folder):
+    """Stop the daemon, and kill the programs that run in `folder`."""
     host.stop()
     for process in psutil.process_iter(["cwd"]) if folder else ():
         if process.info["cwd"] == str(folder) and process.pid != os.getpid():
-            process.send_signal(signal.SIGKILL)
+            with contextlib.suppress(psutil.NoSuchProcess):  # it may have ended with its parent
+                process.kill()
             wait_until("it has exited", lambda pid=process.pid: not is_running(pid))
+
+
+def restart(host, env, folder=None):
+    stop(host, folder)
     host.up(env)
 
 
