@@ -272,8 +272,8 @@ class History:
 
 
 def is_warning(text: str) -> bool:
-    """Return whether this is a gateway's warning of an interrupted task, which starts with the agent's address."""
-    return "@" in text.partition(" ")[0]
+    """Return whether a gateway sent this: a warning or an automatic reply, which start with the agent's address."""
+    return "@" in text.partition(" ")[0] or text.startswith("[shared reply")
 
 
 def message_number(text: str) -> int:

@@ -371,6 +371,14 @@ def _interrupt_any_turn(select: Any) -> Any:
     return broken
 
 
+def _ignore_other_tasks(why_not: Any) -> Any:
+    def broken(self: Steering, *arguments: Any, **rights: bool) -> str:
+        text = why_not(self, *arguments, **rights)
+        return "" if "someone else" in text else text
+
+    return broken
+
+
 def _hold_after_failure(on_steered: Any) -> Any:
     def broken(self: Steering, event: Any, now: Any) -> Any:
         held = dict(self._interrupting)
@@ -489,6 +497,8 @@ MUTANTS = (
     Mutant(
         "steering: interrupted task left open", ((ReplyTracker, "interrupted", _returning([])),), run_steering, seed=1
     ),
+    Mutant("steering: final message shared with all", ((ReplyTracker, "_may_read", _returning(True)),), run_steering),
+    Mutant("steering: joined turn interrupted", ((Steering, "_why_not_own", _ignore_other_tasks),), run_steering),
     Mutant("steering: request never times out", ((Steering, "_on_timeout", _returning([])),), run_steering),
     Mutant("steering: output published as plaintext", ((Encryption, "readers", _plaintext("STEERED")),), run_steering),
 )

@@ -108,13 +108,17 @@ def notify_problems(notify: NotifySection) -> list[str]:
 
 
 class HostSection(msgspec.Struct, frozen=True):
-    """`[host]`: this host's identity and encryption. It is not reloaded: a host keeps its id as long as its key."""
+    """`[host]`: this host's identity and protection. It is not reloaded: a host keeps its id as long as its key."""
 
     id: str = ""
     """The host's name in the fleet. If empty, it is derived from the machine's host name."""
     encryption: Literal["auto", "required"] = "auto"
     """With `auto`, a host whose release cannot decrypt gets unencrypted messages. With `required`, no messages are
     exchanged with such a host.
+    """
+    remote_steering: bool = True
+    """If false, no other host may peek at, interrupt or approve for this host's agents, whatever its grants. A sender
+    can still interrupt its own task.
     """
 
 

@@ -53,6 +53,7 @@ class Gateway:
         self.outbox = components.outbox
         self.leads = components.leads
         self.coordination = components.coordination
+        self.trust = components.trust
         self.pauses = components.pauses
         self.turns = components.turns
         self.spawns = components.spawns
@@ -92,6 +93,7 @@ class Gateway:
         self.components.listeners.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
+        actions += self.components.rights_notices.update(now)
         self._restored = RestoredState()
         return self.settle(actions, now)
 

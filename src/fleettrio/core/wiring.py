@@ -69,6 +69,7 @@ from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.interrupts import InterruptWarnings
 from fleettrio.core.notify.nudges import NUDGE, Nudges
 from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
+from fleettrio.core.notify.rights import RightsNotices
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
 from fleettrio.core.outbound.pool import TASK, Pools
@@ -282,6 +283,7 @@ class Components:
             reply_mode=self.spawns.reply_mode,
             confirm_polled=self.inbox.hook_delivery.on_turn_ended,
             auto_reply=self.auto_replier.send,
+            may_peek=lambda host: self.trust.may_steer(host, "peek"),
         )
         self.steering = Steering(
             me,
@@ -292,7 +294,7 @@ class Components:
             self.turns,
             self.replies,
             self.timers,
-            fleet=lambda: self.trust.fleet,
+            self.trust,
         )
 
     def _build_files(self, settings: Settings) -> None:
@@ -484,6 +486,7 @@ class Components:
         self.interrupt_warnings = InterruptWarnings(
             self.roster, self.timers, is_own_interrupt=self.steering.is_own_interrupt, warn=self.scheduler.warn
         )
+        self.rights_notices = RightsNotices(settings, self.trust, warn=self.scheduler.warn)
         self.operator_activity = OperatorActivity(settings.operator_seen_at)
         jobs = [job for job in restored.jobs if job.what == NUDGE]
         self.nudges = Nudges(self.roster, self.ledger, self.inbox.gate, self.leads, self.timers, jobs)
@@ -613,6 +616,9 @@ class Components:
 
     def injection_finished(self, gid: Gid, now: Now) -> list[Action]:
         return self.stops.on_write_finished(gid, now)
+
+    def fleet_changed(self, now: Now) -> list[Action]:
+        return self.rights_notices.update(now)
 
     def hosts_revoked(self, now: Now) -> list[Action]:
         return self.long_polls.hosts_revoked(now)

@@ -29,6 +29,10 @@ class Turn:
     messages: list = dataclasses.field(default_factory=list)
     prompts: list = dataclasses.field(default_factory=list)
     """The ids of the messages that the transport wrote, including the gateway's warnings."""
+    writers: list = dataclasses.field(default_factory=list)
+    """The process that wrote each of `messages`."""
+    follows_unreported: bool = False
+    """Whether it began with a `now` message while no hook had reported an earlier task, which may thus be in it."""
     request: str = ""
     """The open permission request."""
     idle_seen_by: object = None
@@ -55,6 +59,7 @@ class SteeredAgent(Agent):
         turn = self.running or self._begin()
         if not is_warning(text):
             turn.messages.append(self._world.history.messages[message_number(text), self.party.gid])
+            turn.writers.append(self.host.process)
         if prompt_id:
             turn.prompts.append(prompt_id)
             self._hook(turn, EventType.PROMPT, (prompt_id,), FRAME)
@@ -110,7 +115,9 @@ class SteeredAgent(Agent):
         faults = self._world.faults
         if self.style != HOOKS or faults.fires("lost-hook"):
             return
-        event, at = HookEvent(kind=kind, name="", session="s", turn=turn.name, prompt=prompt), self._world.now
+        output = f"{self.party.address} {turn.name}"  # like a warning, it has no message number
+        event = HookEvent(kind=kind, name="", session="s", turn=turn.name, prompt=prompt, final_output=output)
+        at = self._world.now
 
         async def arrive():
             if process := self.host.process:
@@ -131,7 +138,9 @@ class SteeredAgent(Agent):
             await executor.handle(AgentSeen(gid, status, observed=True))
         await executor.handle(*step.events)
         if step.end:
-            await executor.handle(turn_ended(gid, None, ENDS[step.end.kind], executor, step.turn))
+            await executor.handle(
+                turn_ended(gid, step.end.final_output.encode(), ENDS[step.end.kind], executor, step.turn)
+            )
         if is_end and not step.is_late:
             await executor.handle(AgentSeen(gid, "idle", observed=True))
 
@@ -175,7 +184,10 @@ class SteerableTransport(AgentTransport):
         self._process.host.checker.on_written(self._process, agent)
         if agent.running is None and (row.when != "now" or agent.style != HOOKS):
             agent.record_end_known(self._process, agent.turns)
+        is_new = agent.running is None
         agent.receive(body, row.msg_id)
+        if is_new and row.when == "now":
+            agent.running.follows_unreported = bool(self._process.executor.gateway.tasks_without_turn(row.gid))
 
     async def output(self, lines):
         return f"#0 OUTPUT of {self._agent.party.address} {SECRET}"

@@ -9,15 +9,18 @@ S4. Every call completes exactly once, unless its daemon ends first. A process c
 S5. An interrupt succeeds only if it ended a turn. It ends the open tasks that it lists, and their senders learn that,
     unless the daemon ends before it has stored it.
 S6. No store contains a STEER, a STEERED or any output. `tests.sim.wiretap` checks that both kinds are sealed.
+S7. Without the grant, nobody ends a turn that has someone else's open task, or gets the final message of a turn that
+    began with another host's task. The host of that first task gets it, unless a lost hook leaves a doubt.
 
-S1 and S2 have one exception. If a turn is followed by one that the daemon did not start from idle, and neither a hook
-nor the screen has shown the running process a sign of that, it cannot tell the two apart.
+S1, S2 and S7 have one exception. If a turn is followed by one that the daemon did not start from idle, and neither a
+hook nor the screen has shown the running process a sign of that, it cannot tell the two apart.
 """
 
 import dataclasses
 
+from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.events import Arrived, Steered
+from fleettrio.core.model.events import Arrived, Steered, TurnEnded
 from fleettrio.core.model.requests import SteerRequested
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.sim.steering.agent import COMMAND, SECRET
@@ -48,6 +51,15 @@ class Call:
         return f"the {self.body.op} of {self.agent.party.address} by {self.by.address}"
 
 
+def _grants(fleet, name):
+    return fleet.hosts[name].grants if (name, 1) not in fleet.revoked else ()
+
+
+def _has_grant(host, there, grant):
+    grants = _grants(host.fleet, there)
+    return there == host.name or grant in grants or ("own" in grants and "own" in host.fleet.hosts[host.name].grants)
+
+
 class Checker:
     def __init__(self, world):
         self._world, self._counts = world, world.faults.fault_counts
@@ -63,6 +75,8 @@ class Checker:
     # --- the daemon
 
     def on_event(self, process, event, actions):
+        if isinstance(event, TurnEnded) and event.final_output:
+            self._on_turn_ended(process, event, actions)
         if isinstance(event, Steered):
             job = next(job for job in process.jobs if job.action.job == event.job)
             process.jobs.remove(job)
@@ -72,11 +86,27 @@ class Checker:
             if call and call.agent.host is process.host:
                 self._on_request(process, call, [action for action in actions if isinstance(action, do.Steer)])
 
+    def _on_turn_ended(self, process, event, actions):
+        agent = process.host.agents[event.gid]
+        turn = next(turn for turn in agent.turns if event.final_output.decode().endswith(f" {turn.name}"))
+        rows = {action.row.msg_id: action.row for action in actions if isinstance(action, do.RecordInbox)}
+        first = turn.messages[0] if turn.messages else None
+        for message in (each for each in turn.messages if each.msg_id in rows):
+            row, there = rows[message.msg_id], message.sender.host
+            is_first = there == first.sender.host
+            if row.detail == END_DETAILS["joined"]:
+                self._counts["reply-withheld"] += 1
+                if message is first and not turn.follows_unreported:
+                    self._report(f"S7 {message.name} was denied the final message of its own turn")
+            elif row.answer == "auto" and not is_first and first.kind != "REPLY":
+                self._counts["reply-shared"] += 1
+                if not _has_grant(process.host, there, "peek") and turn.writers[0] is process:
+                    self._report(f"S7 {message.name} got the final message of the turn of {first.name}")
+
     def _on_request(self, process, call, steers):
-        fleet, there, here = process.host.fleet, call.by.host, process.host.name
-        grants = fleet.hosts[there].grants if (there, 1) not in fleet.revoked else ()
-        has_grant = STEER_GRANTS[call.body.op] in grants or ("own" in grants and "own" in fleet.hosts[here].grants)
-        is_granted = call.by.name == "human" and (there == here or has_grant)
+        there, here = call.by.host, process.host.name
+        grants = _grants(process.host.fleet, there)
+        is_granted = call.by.name == "human" and _has_grant(process.host, there, STEER_GRANTS[call.body.op])
         if call.body.op == "turn":
             self._note_turn_id(process, call.agent)
         for action in steers:
@@ -142,6 +172,11 @@ class Checker:
             sender == call.by or (is_operator and sender.host == call.by.host) for sender in senders
         ):
             self._report(f"S2 {call} ended {victim.name}, which had no message of the requester's")
+        for message in () if call.is_granted else victim.messages:
+            row = process.executor.gateway.ledger.get((message.msg_id, message.to.gid))
+            is_own = message.sender == call.by or (is_operator and message.sender.host == call.by.host)
+            if not is_own and row and row.state == "injected" and row.wants_reply and not row.answer:
+                self._report(f"S7 {call} ended {message.name}, which is someone else's")
 
     def on_decided(self, job, request, allow):
         call = job.call

@@ -22,6 +22,7 @@ CASES = (
     *STEERING_CHANCES,
     *("store-failure", "revocation", "typed-turn", "duplicate", "crash", "restart"),
     *("interrupted-by-task", "interrupted-by-turn", "interrupted-without-grant", "sender-told", "decided", "peek"),
+    *("reply-withheld", "reply-shared"),
     *("not-a-person", "not-granted", "not-yours", "turn-over", "not-started", "busy", "host-silent"),
 )
 """The faults, effects and refusals that the seeds must cover."""
@@ -99,12 +100,14 @@ class _Workload:
         if not self._world.faults.is_healed:
             self._world.after(seconds, functools.partial(step, *arguments, **fields))
 
-    async def send(self):
-        """Send a task, which its sender or someone else may then try to interrupt."""
-        sender, agent = self._party(), self._rng.choice(list(self._agents.values()))
+    async def send(self, busy=None):
+        """Send a task, which its sender or someone else may then try to interrupt, or to join with another."""
+        sender, agent = self._party(), busy or self._rng.choice(list(self._agents.values()))
         if sender is agent.party:
             return
-        when = self._rng.choice(("idle", "idle", "turn", "now"))
+        when = "now" if busy else self._rng.choice(("idle", "idle", "turn", "now"))
+        if not busy and self._rng.random() < 0.4:
+            self._later(self.send, agent)
         message = await self._sender.send(sender, agent.party, 1_800, when)
         for _ in range(self._rng.choice((0, 1, 1, 2)) if message else 0):
             by = sender if self._rng.random() < 0.7 else self._party()

@@ -174,6 +174,7 @@ class Host:
         self._tags = itertools.count(1)
         self._entropy = itertools.count(1)
         self.epoch = 0
+        self.allows_steering, self.tells_of_rights = True, False
         self.start()
 
     # --- process life cycle
@@ -197,6 +198,8 @@ class Host:
             budgets=self.settings.get("budgets", ""),
             opens=self.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,
+            allows_steering=self.allows_steering,
+            known_rights=self.settings.get(f"rights:{FLEET}", "") if self.tells_of_rights else None,
             limits=self.limits,
             bridged=self.bridged,
             profiles=self.profiles,

@@ -11,7 +11,8 @@ Rules:
    stored with the row. `TurnEnded` settles only the tasks of the turn that it names.
 2. The final message is sent as an automatic reply only if the turn completed, the operator typed nothing in it, and the
    reply mode is `auto`. A reply that goes to several tasks says so. Mode `nag` reminds the agent once of each task;
-   `manual` does nothing.
+   `manual` does nothing. The final message belongs to the host whose message came first in the turn. Any other host
+   gets it only if it may peek at the agent.
 3. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
    An agent without hooks must have been seen working first, since many programs never show that they work; it then has
    to stay idle for `SETTLED_S`.
@@ -44,7 +45,7 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.state.recent import Recent
-from fleettrio.ids import Gid, MsgId, Now, Seconds
+from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -65,6 +66,7 @@ END_DETAILS = {
     "interrupt": "the turn was interrupted",
     "error": "the turn ended in an error",
     "typed": "the operator typed during the turn",
+    "joined": "the message joined another host's turn, whose final message is private; send it again with --when idle",
     "session": "the agent's session ended",
     "unreported": "the turn was interrupted, or its end was not reported",
     "unproven": "no turn reported receiving the message",
@@ -80,6 +82,8 @@ class _Task(msgspec.Struct):
     worked: bool
     """The agent was seen working since the delivery."""
     turn: str = ""
+    joined: HostId | None = None
+    """The host of the earlier message whose turn it has joined."""
     is_ending: bool = False
     is_reminded: bool = False
 
@@ -107,6 +111,7 @@ class ReplyTracker:
         reply_mode: Callable[[Gid], str],
         confirm_polled: Callable[[Gid, str, Now], list[Action]],
         auto_reply: SendReply,
+        may_peek: Callable[[HostId], bool],
     ) -> None:
         self._ledger = ledger
         self._receipts = receipts
@@ -120,6 +125,7 @@ class ReplyTracker:
         self._reply_mode = reply_mode
         self._confirm_polled = confirm_polled
         self._auto_reply = auto_reply
+        self._may_peek = may_peek
         self.handlers: Handlers = {
             TurnSeen: self._turn_seen,
             TurnEnded: self._turn_ended,
@@ -158,6 +164,14 @@ class ReplyTracker:
         """Return the open tasks that no turn has reported receiving."""
         return [task.row for task in self._agents[gid].tasks.values() if not task.turn]
 
+    def in_progress(self, gid: Gid) -> list[InboxRow]:
+        """Return the open tasks that the agent may be working on."""
+        return [task.row for task in self._agents[gid].tasks.values() if not task.is_ending]
+
+    def is_typed_in(self, gid: Gid, turn: Turn) -> bool:
+        """Return whether the operator has typed in a turn."""
+        return turn.name in self._agents[gid].typed
+
     def awaits_turn(self, gid: Gid, msg_id: MsgId) -> bool:
         """Return whether a delivered task has yet to be reported by a hook."""
         task = self._agents[gid].tasks.get(msg_id)
@@ -178,10 +192,23 @@ class ReplyTracker:
         if not is_delivered or not row.wants_reply or row.answer or self._settled_early.get(row.key):
             return actions
         task = self._task(row)
-        if turn and not task.turn:
-            task.turn = turn
-            self._set_deadline(task, None if turn == agent.turn else GRACE_S, now)
-        return [*actions, *self._store_binding(task, "" if task.turn in agent.typed else task.turn)]
+        if not task.turn:
+            task.turn, task.joined = turn, self._joined_by(row, turn)
+            if turn:
+                self._set_deadline(task, None if turn == agent.turn else GRACE_S, now)
+        is_withheld = task.turn in agent.typed or not self._may_read(task, task.joined or row.from_host)
+        return [*actions, *self._store_binding(task, "" if is_withheld else task.turn)]
+
+    def _joined_by(self, row: InboxRow, turn: str) -> HostId | None:
+        """Return the host whose turn a task has joined. A hook may have failed to report that host's task."""
+        tasks = self._agents[row.gid].tasks.values() if row.when == "now" else ()
+        first = next((task.row for task in tasks if task.turn in ("", turn) and not task.is_ending), None)
+        joined = self._turns.joined_by(row) or (first if first and first.key != row.key else None)
+        return joined.from_host if joined else None
+
+    def _may_read(self, task: _Task, first: HostId) -> bool:
+        """Return whether a task may be answered with the final message of a turn that belongs to the host `first`."""
+        return task.row.from_host == first or self._may_peek(task.row.from_host)
 
     def _task(self, row: InboxRow) -> _Task:
         agent = self._agents[row.gid]
@@ -252,6 +279,9 @@ class ReplyTracker:
             agent.turn, agent.is_working = "", False
         if how == _DONE and event.final_output is not None and self._reply_mode(event.gid) == AUTO:
             text = (SHARED_REPLY_HEADER % len(tasks) if len(tasks) > 1 else b"") + event.final_output
+            private = [task for task in tasks if not self._may_read(task, tasks[0].joined or tasks[0].row.from_host)]
+            actions += self._end(private, "joined", now)
+            tasks = [task for task in tasks if task not in private]
             for msg_id, task in zip(event.ids, tasks, strict=False):
                 reply = self._auto_reply(self._row(task), text, msg_id, now)
                 actions += [*self._settle(self._row(task), AUTO, "", now), *reply]

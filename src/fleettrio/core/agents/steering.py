@@ -4,7 +4,7 @@
 
 Rules:
 1. Only an operator may peek or decide, and on another host only with the grant. The same goes for an interrupt, unless
-   the turn received a task from the requester.
+   the turn received a task from the requester and works for nobody else. A host can refuse all other hosts' grants.
 2. An interrupt names a turn, or a message that it received, and a decision names a permission request. A request that
    is late or repeated therefore finds nothing to act on, and neither requests nor responses need to be stored.
 3. Nothing is delivered to an agent while it is being interrupted, so no later turn can take the place of the named one.
@@ -16,7 +16,6 @@ Rules:
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
 
 import msgspec
 
@@ -28,6 +27,7 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
+from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, AppendJournal, Fail, Resolve, Steer
 from fleettrio.core.model.envelopes import GatewayIdentity, control, human_of
 from fleettrio.core.model.events import Steered
@@ -40,7 +40,6 @@ from fleettrio.core.state.recent import Recent
 from fleettrio.errors import NO_BROKER
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
-from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -80,7 +79,7 @@ class Steering:
         turns: Turns,
         replies: ReplyTracker,
         timers: Timers,
-        fleet: Callable[[], Fleet],
+        trust: Trust,
     ) -> None:
         self._me = me
         self._roster = roster
@@ -90,7 +89,7 @@ class Steering:
         self._turns = turns
         self._replies = replies
         self._timers = timers
-        self._fleet = fleet
+        self._trust = trust
         self._sent: dict[MsgId, _Request] = {}
         self._served = Recent[HostId](1_024)
         self._asked_at = Recent[WallMs](1_024)
@@ -178,14 +177,20 @@ class Steering:
         if len(self._jobs) >= MAX_JOBS:
             raise Refused("busy", "too many requests are being carried out")
         grant, is_operator = STEER_GRANTS[body.op], body.by == human_of(self._me.fleet_id, host)
-        is_granted = is_operator and self._fleet().may_steer(host, self._me.host, grant)
+        is_granted = is_operator and self._trust.may_steer(host, grant)
         if grant == "interrupt":
             return self._turn_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)
         if not is_operator:
             raise Refused("not-a-person", "only an operator can do that")
         if not is_granted:
-            raise Refused("not-granted", f"{host} does not have the `{grant}` grant")
+            raise Refused(*self._lack_of(grant, host))
         return None
+
+    def _lack_of(self, grant: str, host: HostId) -> tuple[str, str]:
+        """Return the reason and the text for an operator who may not steer."""
+        if self._trust.allows_steering:
+            return "not-granted", f"{host} does not have the `{grant}` grant"
+        return "steering-off", f"{self._me.host} refuses steering from other hosts"
 
     def _turn_to_interrupt(self, request: _Request, now: Now, *, is_operator: bool, is_granted: bool) -> Turn:
         body = request.body
@@ -195,11 +200,10 @@ class Steering:
             raise self._not_in_turn(body.agent, body.task)
         if body.op == INTERRUPT and not body.task and (turn is None or turn.id != body.turn):
             raise Refused(TURN_OVER, "that turn is not running")
-        own = (row for row in received.values() if row.from_host == request.host and row.kind not in ANSWER_KINDS)
-        if not is_granted and not any(is_operator or row.sender == body.by for row in own):
-            text = "it is not working on a task of yours"
+        if not is_granted and (text := self._why_not_own(request, turn, is_operator=is_operator)):
             if is_operator:
-                raise Refused("not-granted", f"{text}, and {request.host} does not have the `interrupt` grant")
+                reason, lack = self._lack_of("interrupt", request.host)
+                raise Refused(reason, f"{text}, and {lack}")
             raise Refused("not-yours", text)
         if turn is None:
             raise Refused("no-turn", "it is not running a turn")
@@ -208,6 +212,21 @@ class Steering:
         if body.op == INTERRUPT and body.agent in self._interrupting:
             raise Refused("busy", "it is already being interrupted")
         return turn
+
+    def _why_not_own(self, request: _Request, turn: Turn | None, *, is_operator: bool) -> str:
+        """Say why a turn is not the requester's alone, or return "". An operator owns all its host's messages."""
+
+        def is_own(row: InboxRow) -> bool:
+            return row.from_host == request.host and (is_operator or row.sender == request.body.by)
+
+        gid, received = request.body.agent, turn.messages.values() if turn else ()
+        own = [row for row in received if is_own(row) and row.kind not in ANSWER_KINDS]
+        if turn is None or not own:
+            return "it is not working on a task of yours"
+        affected = (*self._replies.in_progress(gid), *filter(None, map(self._turns.joined_by, own)))
+        if self._replies.is_typed_in(gid, turn) or not all(map(is_own, affected)):
+            return "it is working for someone else in the same turn"
+        return ""
 
     def _not_in_turn(self, gid: Gid, task: MsgId) -> Refused:
         row = self._inbox.rows.get((task, gid))

@@ -7,6 +7,7 @@ Rules:
    writes starts a turn. A message that it polls belongs to none, since the confirmation may come in a later turn.
 4. A message that waited for the agent to be idle starts a turn, whatever its hooks have reported. Until they report
    that message, any other that they report may be from an earlier turn.
+5. Without hooks, a `now` message that is written to a busy agent may continue the previous turn's work.
 """
 
 from __future__ import annotations
@@ -32,6 +33,12 @@ class Turn(msgspec.Struct):
     since: WallMs
     name: str = ""
     messages: dict[MsgId, InboxRow] = msgspec.field(default_factory=dict)
+    continues: InboxRow | None = None
+    """The first message of the work that this turn may continue."""
+
+    def rows(self) -> list[InboxRow]:
+        """Return the messages that the agent may be working on, oldest first."""
+        return [*filter(None, (self.continues,)), *self.messages.values()]
 
 
 class Turns:
@@ -72,6 +79,16 @@ class Turns:
             return False
         return not (turn and turn.name and row.msg_id in turn.messages)
 
+    def joined_by(self, row: InboxRow) -> InboxRow | None:
+        """Return the earlier message whose turn `row` has joined, if any.
+
+        A notice or reply has no turn of its own, unless `row` was delivered in the middle of it.
+        """
+        turn = self._running.get(row.gid)
+        rows = turn.rows() if turn and row.msg_id in turn.messages else []
+        earlier = itertools.takewhile(lambda each: each.msg_id != row.msg_id, rows)
+        return next((each for each in earlier if each.wants_reply or row.when == "now"), None)
+
     def on_write(self, gid: Gid, now: Now) -> None:
         """Apply the write that is in progress, if there is one. Call this before its result is recorded."""
         row, turn = self._being_injected(gid), self._running.get(gid)
@@ -83,7 +100,9 @@ class Turns:
         if row.when != "now":
             self._unreported[gid] = row.msg_id
         if gid not in self._has_hooks:
-            self._begin(gid, now.wall).messages[row.msg_id] = row
+            begun = self._begin(gid, now.wall)
+            begun.messages[row.msg_id] = row
+            begun.continues = next(iter(turn.rows()), None) if turn and row.when == "now" else None
         elif row.when != "now":
             self._begin(gid, now.wall)
 

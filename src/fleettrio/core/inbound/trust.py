@@ -15,7 +15,7 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Trust", "revoked_hosts")
+__all__ = ("Trust", "revoked_hosts", "rights_over")
 
 
 class Trust:
@@ -33,6 +33,7 @@ class Trust:
     ) -> None:
         fleet = settings.fleet
         self.awaits_fleet_file = settings.awaits_fleet_file
+        self.allows_steering = settings.allows_steering
         self._outbox = outbox
         self._fleet_id = fleet.fleet_id
         self.fleet = fleet
@@ -86,6 +87,14 @@ class Trust:
     def grants(self, host: HostId) -> frozenset[str]:
         return self.fleet.grants(host)
 
+    def may_steer(self, host: HostId, grant: str) -> bool:
+        """Return whether the operator of `host` may `peek` at, `interrupt` or `approve` for this host's agents."""
+        return (self.allows_steering or host == self._host) and self.fleet.may_steer(host, self._host, grant)
+
+    def rights(self) -> dict[HostId, list[str]]:
+        """Return what other hosts may do to this host's agents besides messaging them."""
+        return rights_over(self.fleet, self._host, steering=self.allows_steering)
+
     def _trusted_hosts(self) -> list[HostId]:
         """Return the trusted hosts. There are none if this host joined the fleet after the daemon started."""
         has_joined = self.fleet.fleet_id == self._fleet_id
@@ -102,7 +111,16 @@ class Trust:
         for peer in list(self._roster.peers.values()):
             if peer.we_refuse and self.fleet.trusts(peer.host):
                 actions.append(RecordPeer(self._roster.note_refusal(peer.host, by_us="")))
-        return actions
+        return [*actions, *self._callbacks.fleet_changed(now)]
+
+
+def rights_over(fleet: Fleet, target: HostId, *, steering: bool) -> dict[HostId, list[str]]:
+    """Return what other hosts may do to the agents on `target` besides messaging them, with or without steering."""
+    found = {}
+    for host in sorted(filter(fleet.trusts, fleet.hosts.keys() - {target})):
+        rights = [one for one in ("peek", "interrupt", "approve") if steering and fleet.may_steer(host, target, one)]
+        found[host] = rights + sorted(one for one in fleet.grants(host) if one.startswith(("pause", "stop", "spawn:")))
+    return {host: rights for host, rights in found.items() if rights}
 
 
 def revoked_hosts(before: Fleet, after: Fleet) -> list[HostId]:

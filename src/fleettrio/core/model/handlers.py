@@ -49,6 +49,9 @@ class CoreCallbacks(Protocol):
     def local_abandon(self, row: SentRow, now: Now) -> list[Action]:
         """Tell a recipient on this host that the sender no longer waits for an answer."""
 
+    def fleet_changed(self, now: Now) -> list[Action]:
+        """Report that a new fleet file is in force."""
+
     def hosts_revoked(self, now: Now) -> list[Action]:
         """Report that a new fleet file revokes hosts."""
 

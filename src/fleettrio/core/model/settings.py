@@ -79,6 +79,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     opens: str = ""
     """Which hosts could decrypt when the previous process ended (`core.fleet.encryption`)."""
     requires_encryption: bool = False
+    allows_steering: bool = True
+    """Whether other hosts' grants to peek, interrupt and approve apply here."""
+    known_rights: str | None = None
+    """The rights over this host that its operator knows of (`core.notify.rights`). None turns the notices off."""
     limits: InboxLimits = InboxLimits()
     loops: LoopLimits = LoopLimits()
     body_limit: int = 256 * 1024

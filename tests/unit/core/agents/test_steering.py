@@ -202,7 +202,7 @@ def test_command_is_interrupted_before_its_delivery_is_reported():
 @pytest.mark.parametrize("turn", ["", "t1"])
 def test_interrupt_is_refused_while_a_message_is_being_typed(turn):
     fleet = Fleet()
-    fleet.start_task(fleet.alpha, turn=turn)
+    fleet.start_task(fleet.gamma, turn=turn)
     task = fleet.begin_write(fleet.gamma, "now")
     assert fleet.reason(fleet.beta, "turn") == "not-started"
     assert fleet.reason(fleet.gamma, "interrupt", task=task) == "not-started"

@@ -18,6 +18,7 @@ from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.rows import Entity, InboxRow, Peer
+from fleettrio.core.notify.rights import describe_rights
 from fleettrio.daemon.api.admin.bridge import bridge_checks
 from fleettrio.daemon.api.admin.encryption_checks import encryption_checks
 from fleettrio.daemon.api.admin.environment_checks import environment_problems
@@ -113,6 +114,8 @@ class Diagnostics:
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
         checks += [check for check in self._route_checks() if check.ok]
         checks += [check for check in encryption_checks(gateway) if check.ok]
+        if rights := describe_rights(gateway.trust.rights()):
+            checks.append(Check("rights", True, f"other hosts' rights over the agents here: {rights}"))
         if not self._store_problems():
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         if used := self._executor.files_bytes():

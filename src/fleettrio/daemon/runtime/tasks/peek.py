@@ -45,7 +45,7 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
         dialog = None
     if dialog is None and entity.status == "blocked" and acp is None:
         dialog = DialogView(request="", text="")
-    may = [grant for grant in ("interrupt", "approve") if gateway.fleet.may_steer(host, me, grant)]
+    may = [grant for grant in ("interrupt", "approve") if gateway.trust.may_steer(host, grant)]
     # A command runs before its delivery is reported.
     status, since = ("working", turn.since) if turn and entity.status == "idle" else (entity.status, entity.since)
     peeked = Peeked(

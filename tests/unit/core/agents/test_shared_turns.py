@@ -1,0 +1,158 @@
+"""A turn that receives messages from several senders: who gets its final message, and who may end it."""
+
+import pytest
+
+from fleettrio.core.agents.replies import END_DETAILS, SHARED_REPLY_HEADER
+from fleettrio.core.model import events as ev
+from fleettrio.core.model import requests as ask
+from fleettrio.wire.bodies import SteerBody, SteeredBody
+from tests.support.core.builders import TRACE, World, agent, fleet_of, gid_of
+
+WORKER = gid_of("worker", "beta")
+ANSWER = SHARED_REPLY_HEADER % 2 + b"private"
+
+
+class Turn:
+    """A turn of `worker` on beta. Without a name, the agent has no hooks."""
+
+    def __init__(self, name, **grants):
+        self.name, self.world = name, World("desk", "beta", "guest")
+        self.desk, self.beta, self.guest = self.world.hosts
+        self.desk.entities[gid_of("lead", "desk")] = agent("lead", "desk", takes="pull", transport="pull")
+        for host in self.world.hosts:
+            host.start()
+        for host in self.world.hosts:
+            host.trust(fleet_of(("desk", "beta", "guest"), rev=2, grants=grants))
+        self.world.open()
+
+    def receive(self, host, when="now", sender="human", wants_reply=True):
+        task = host.send("worker@beta", sender=sender, wants_reply=wants_reply, when=when)
+        self.world.settle()
+        self.beta.inject(task, "worker")
+        self.beta.run(ev.AgentSeen(WORKER, "working", observed=True))
+        if self.name:
+            self.beta.run(ev.TurnSeen(WORKER, self.name), ev.HookDeliveryObserved(WORKER, (task,), self.name))
+        self.world.settle()
+        return task
+
+    def end(self):
+        ids = tuple(self.beta.new_id() for _ in range(self.beta.gateway.open_task_count(WORKER)))
+        self.beta.run(
+            ev.TurnEnded(WORKER, b"private", "done", ids, self.name), ev.AgentSeen(WORKER, "idle", observed=True)
+        )
+        self.world.settle()
+
+    def steer(self, host, op, by="human", **fields):
+        """Return the reason for which a request is refused, or "" if it is carried out."""
+        call, body = host.call(), SteerBody(op=op, agent=WORKER, by=host.gid(by), **fields)
+        host.run(ask.SteerRequested(call, self.beta.name, body, host.new_id(), TRACE))
+        self.world.settle()
+        if self.beta.steers:
+            self.beta.run(ev.Steered(self.beta.steers.pop().job, SteeredBody(result={})))
+            self.world.settle()
+        return host.results[call].reason
+
+
+def replies(host, task):
+    return [host.bodies[key] for key, row in host.ledger.items() if row.re == task]
+
+
+with_and_without_hooks = pytest.mark.parametrize("name", ["t1", ""])
+
+
+@with_and_without_hooks
+def test_joining_sender_gets_a_reason_and_the_first_task_its_answer(name):
+    turn = Turn(name, guest=["interrupt", "approve", "own"])
+    first, joined = turn.receive(turn.desk, "idle"), turn.receive(turn.guest)
+    turn.end()
+    assert (replies(turn.desk, first), replies(turn.guest, joined)) == ([ANSWER], [])
+    assert (turn.guest.sent(joined).answer, turn.guest.sent(joined).detail) == ("ended", END_DETAILS["joined"])
+
+
+@with_and_without_hooks
+def test_host_that_may_peek_shares_the_answer(name):
+    turn = Turn(name, guest=["peek"])
+    first, joined = turn.receive(turn.desk, "idle"), turn.receive(turn.guest)
+    turn.end()
+    assert replies(turn.desk, first) == replies(turn.guest, joined) == [ANSWER]
+
+
+@with_and_without_hooks
+@pytest.mark.parametrize("wants_reply", [True, False])
+def test_turn_stays_private_without_an_open_task(name, wants_reply):
+    turn = Turn(name)
+    first = turn.receive(turn.desk, "idle", wants_reply=wants_reply)
+    if wants_reply:
+        turn.beta.reply(first, "worker")
+    joined = turn.receive(turn.guest)
+    assert turn.steer(turn.guest, "interrupt", task=joined) == "not-granted"
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).answer) == ([], "ended")
+
+
+def test_turn_stays_private_across_a_restart():
+    turn = Turn("t1")
+    turn.receive(turn.desk, "idle", wants_reply=False)
+    joined = turn.receive(turn.guest)
+    turn.beta.start()
+    turn.beta.open()
+    turn.end()
+    turn.beta.wait(11)
+    turn.world.settle()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).answer) == ([], "ended")
+
+
+@with_and_without_hooks
+def test_urgent_task_for_an_idle_agent_has_its_own_turn(name):
+    turn = Turn(name)
+    turn.receive(turn.desk, "idle")
+    turn.end()
+    task = turn.receive(turn.guest)
+    turn.end()
+    assert replies(turn.guest, task) == [b"private"]
+
+
+@with_and_without_hooks
+def test_joining_sender_cannot_end_the_first_task(name):
+    turn = Turn(name, guest=["peek"])
+    first, joined = turn.receive(turn.desk, "idle"), turn.receive(turn.guest)
+    assert turn.steer(turn.guest, "interrupt", task=joined) == "not-granted"
+    assert turn.steer(turn.guest, "turn") == "not-granted"
+    turn.end()
+    assert replies(turn.desk, first) == [ANSWER]
+
+
+def test_first_sender_cannot_end_a_task_that_joined():
+    turn = Turn("t1")
+    first, _ = turn.receive(turn.guest, "idle"), turn.receive(turn.desk)
+    assert turn.steer(turn.guest, "interrupt", task=first) == "not-granted"
+
+
+@with_and_without_hooks
+def test_agent_cannot_end_its_operators_task_but_the_operator_can_end_both(name):
+    turn = Turn(name)
+    turn.receive(turn.desk, "idle")
+    joined = turn.receive(turn.desk, sender="lead")
+    assert turn.steer(turn.desk, "interrupt", "lead", task=joined) == "not-yours"
+    assert turn.steer(turn.desk, "interrupt", task=joined) == ""
+
+
+def test_sender_cannot_end_a_turn_that_the_operator_typed():
+    turn = Turn("t1")
+    turn.beta.run(ev.TurnSeen(WORKER, "t1"), ev.PromptTyped(WORKER, turn="t1"))
+    assert turn.steer(turn.guest, "interrupt", task=turn.receive(turn.guest)) == "not-granted"
+
+
+def test_local_setting_overrides_every_steering_grant():
+    turn = Turn("t1", guest=["peek", "interrupt", "approve"])
+    turn.beta.allows_steering = False
+    turn.beta.start()
+    turn.beta.open()
+    turn.receive(turn.desk, "idle")
+    joined = turn.receive(turn.guest)
+    assert {turn.steer(turn.guest, op) for op in ("peek", "turn", "approve", "deny")} == {"steering-off"}
+    assert turn.steer(turn.beta, "peek") == ""
+    turn.end()
+    assert replies(turn.guest, joined) == []
+    turn.name = "t2"
+    assert turn.steer(turn.guest, "interrupt", task=turn.receive(turn.guest, "idle")) == ""
