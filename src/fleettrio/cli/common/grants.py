@@ -1,12 +1,17 @@
-"""Parse grants from the command line, and explain `--own`."""
+"""Parse grants from the command line, and explain what they allow."""
 
 from __future__ import annotations
 
 import click
 
-from fleettrio.wire.fleet import ALL_GRANTS, Fleet, is_grant
+from fleettrio.wire.fleet import ALL_GRANTS, DEFAULT_GRANTS, Fleet, is_grant
 
-__all__ = ("describe_own", "own_hosts", "own_option", "parse_grants")
+__all__ = ("TRUST_ADVICE", "describe_member", "describe_own", "own_hosts", "own_option", "parse_grants")
+
+TRUST_ADVICE = (
+    "A fleet is for people who trust each other. To work with anyone else, keep separate fleets and exchange "
+    "lead-to-lead messages (docs/how-to/messaging.md)."
+)
 
 own_option = click.option(
     "--own",
@@ -27,6 +32,12 @@ def parse_grants(text: str) -> frozenset[str]:
 def own_hosts(fleet: Fleet) -> set[str]:
     """Return the trusted hosts that have the `own` grant."""
     return {host for host in fleet.hosts if fleet.trusts(host) and "own" in fleet.grants(host)}
+
+
+def describe_member(who: str, grants: frozenset[str] = DEFAULT_GRANTS) -> str:
+    """Say what a host with these grants can do, besides steering."""
+    tasks = ", have any of them do whatever its permissions allow" if grants & {"send", "ask", "broadcast"} else ""
+    return f"{who} can see every agent{tasks}, and get work that is sent to a shared role or a name without a host"
 
 
 def describe_own(hosts: set[str]) -> list[str]:

@@ -14,7 +14,7 @@ import msgspec
 from fleettrio._util.usertext import decode_lenient
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.grants import describe_own, own_hosts, own_option, parse_grants
+from fleettrio.cli.common.grants import TRUST_ADVICE, describe_member, describe_own, own_hosts, own_option, parse_grants
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import note, print_json
@@ -33,7 +33,7 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.identity.owner import owned_fleet, replacing_generation
 from fleettrio.ids import HostId, WallMs
 from fleettrio.schema import Empty, Status
-from fleettrio.wire.fleet import STEERING_GRANTS, Fleet
+from fleettrio.wire.fleet import DEFAULT_GRANTS, STEERING_GRANTS, Fleet
 from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
 
@@ -78,6 +78,8 @@ def invite(
 
     Run this on the fleet owner's host, and pass the printed line to `fleettrio join` on the new one. The line is a
     secret. It works once, expires after 15 minutes, and replaces any earlier invitation for HOST.
+
+    Invite only people you trust: a member can give tasks to every agent, and get work that is sent to a shared role.
 
     With --own, both hosts get their additional grants when HOST joins. `fleettrio host grant --help` explains each
     grant.
@@ -136,12 +138,18 @@ def invite(
         print_json(InviteResult(host_id, line, invitation.expires_at))
     else:
         click.echo(line)
+    note(
+        describe_member(
+            f"as a member, {host_id}", fleet.grants(host_id) or DEFAULT_GRANTS if granted is None else granted
+        )
+    )
     if own:
         note(f"when {host_id} joins, it and {me} get the grants own, pause and stop")
         for text in describe_own({*own_hosts(fleet), me, host_id}):
             note(f"  {text}")
         if host_id in fleet.hosts and not replace:
             note(f"note: `fleettrio host grant {host_id} --own` does the same at once, without joining again")
+    note(TRUST_ADVICE)
     _advise(invitation, fleet)
 
 

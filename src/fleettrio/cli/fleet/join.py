@@ -22,12 +22,15 @@ from fleettrio._util.usertext import UnreadableText, decode_lenient, decode_text
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.daemon import restart_daemon, stop_daemon
 from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.grants import TRUST_ADVICE, describe_member
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import echo, print_json, warn
+from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.editing import edit_toml, subtable
 from fleettrio.config.settings import Config, load_config
+from fleettrio.core.inbound.trust import rights_over
+from fleettrio.core.notify.rights import describe_rights
 from fleettrio.deploy.broker.admin import password_hash
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
@@ -69,6 +72,8 @@ def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int
     LINE is the line that `fleettrio invite` printed on the owner's host. Without it, the line is read from standard
     input. This host takes the invited host id, keeps its agents and messages, and starts its daemon. If the command is
     interrupted, run it again.
+
+    Join only people you trust: every member can give tasks to your agents, and the owner can grant more.
     """
     config = load_config(os.environ)
     require_operator(config.paths)
@@ -77,6 +82,7 @@ def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int
             invitation = read_invitation(" ".join(line)) if line not in ((), ("-",)) else _read_from_stdin()
             _join(config, invitation, password_file)
             echo(f"joined fleet {invitation.fleet_id} as {invitation.host}")
+            _report_rights(config, invitation)
             if invitation.new_gen:
                 _report_replacement(config)
             code = restart_daemon(wait_ready=True)
@@ -90,6 +96,15 @@ def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int
     if as_json:
         print_json(JoinResult(True, invitation.fleet_id, invitation.host))
     return code
+
+
+def _report_rights(config: Config, invitation: Invitation) -> None:
+    note(describe_member("each member"))
+    fleet = load_fleet(config.paths)
+    if rights := fleet and rights_over(fleet, invitation.host, steering=config.host.remote_steering):
+        note(f"further rights over this host's agents: {describe_rights(rights)}")
+    note("the owner can grant more; [host] remote_steering = false refuses peek, interrupt and approve")
+    note(TRUST_ADVICE)
 
 
 def _report_replacement(config: Config) -> None:
