@@ -6,9 +6,12 @@ import os
 from collections.abc import Mapping
 
 __all__ = (
+    "AGENT_PATH_ENTRY",
     "AUTOSTART",
     "HARNESS_MARKS",
     "LOGIN_PROBLEM",
+    "OPERATOR_PANE",
+    "agent_path",
     "decode_environment",
     "encode_environment",
     "inheritable",
@@ -30,12 +33,16 @@ AUTOSTART = "FLEETTRIO_AUTOSTART"
 """Set for an `up` that another command runs because it needs the daemon."""
 LOGIN_PROBLEM = "FLEETTRIO_LOGIN_PROBLEM"
 """Tells a background process why it may lack variables of the user's login shell."""
+OPERATOR_PANE = "FLEETTRIO_OPERATOR_PANE"
+"""Set in a pane of the private tmux server that a key press or a `fleettrio` command has opened."""
+AGENT_PATH_ENTRY = "/nonexistent/fleettrio-agent"
+"""Marks an agent's PATH, the only variable that a `tmux` command passes to the pane that it opens."""
 
 _NOT_INHERITED = frozenset(
     {
         *HARNESS_MARKS,
         *("FLEETTRIO_TOKEN", "FLEETTRIO_NAME", "FLEETTRIO_MSG_ID", "FLEETTRIO_FAILPOINT", AUTOSTART, LOGIN_PROBLEM),
-        *("TMUX", "TMUX_PANE", "HERDR_ENV", "HERDR_PANE_ID", "HERDR_TAB_ID", "HERDR_WORKSPACE_ID"),
+        *("TMUX", "TMUX_PANE", OPERATOR_PANE, "HERDR_ENV", "HERDR_PANE_ID", "HERDR_TAB_ID", "HERDR_WORKSPACE_ID"),
         *("INVOCATION_ID", "NOTIFY_SOCKET", "PWD", "OLDPWD", "SHLVL", "_"),
         *("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX"),
     }
@@ -54,6 +61,12 @@ _SESSION = frozenset(
 def inheritable(env: Mapping[str, str]) -> dict[str, str]:
     """Return `env` without the variables that describe its process's identity, terminal or directory."""
     return {name: value for name, value in env.items() if name not in _NOT_INHERITED}
+
+
+def agent_path(env: Mapping[str, str]) -> dict[str, str]:
+    """Return the change to `env` by which the tmux panes that an agent opens are recognised."""
+    path = env.get("PATH", "")
+    return {"PATH": f"{path}:{AGENT_PATH_ENTRY}"} if path and AGENT_PATH_ENTRY not in path.split(":") else {}
 
 
 def without_secrets(env: Mapping[str, str]) -> dict[str, str]:

@@ -10,11 +10,23 @@ import sys
 
 TYPE_CHECKING = False  # type checkers recognise the name, and `typing` is slow to import
 if TYPE_CHECKING:
+    from _socket import socket
     from collections.abc import Mapping
     from os import PathLike
 
-__all__ = ("SOCKET_NAME", "SOCKET_PATH_LIMIT", "SocketAddress", "getenv", "home_folders", "socket_path")
+__all__ = (
+    "CLIENT_NAME",
+    "SOCKET_NAME",
+    "SOCKET_PATH_LIMIT",
+    "SocketAddress",
+    "connect_client",
+    "getenv",
+    "home_folders",
+    "socket_path",
+)
 
+CLIENT_NAME = "fleettrio-client-"
+"""Part of the address of each bundled client's socket."""
 SOCKET_NAME = "fleettrio.sock"
 SOCKET_PATH_LIMIT = 100
 """The longest path that is used as a socket address, in bytes. macOS allows 103 and Linux 107."""
@@ -77,6 +89,24 @@ def _expand(path: str) -> str:
         return pwd.getpwuid(os.getuid()).pw_dir.rstrip("/") + path[1:]
     except KeyError:
         return path
+
+
+def connect_client(connection: "socket", path: "str | PathLike[str]") -> None:
+    """Connect to the daemon from an address that shows this process to be the client itself.
+
+    A relay forwards only bytes, so nothing behind one can imitate that.
+    """
+    name = CLIENT_NAME + posix.urandom(12).hex()
+    try:
+        if sys.platform == "linux":
+            connection.bind(f"\0{name}")
+        else:  # there are no abstract addresses
+            connection.bind(file := f"/tmp/{name}")  # noqa: S108  TMPDIR may be too long
+            posix.unlink(file)
+    except OSError:
+        pass  # a sandbox may forbid it, and most callers are identified without it
+    with SocketAddress(path) as address:
+        connection.connect(address)
 
 
 class SocketAddress:

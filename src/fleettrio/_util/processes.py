@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import glob
 import os
 import signal
 import stat
@@ -24,6 +25,8 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
+
+from fleettrio._util.locations import CLIENT_NAME
 
 if TYPE_CHECKING:
     import ctypes
@@ -36,10 +39,13 @@ __all__ = (
     "control_groups_of",
     "descendants_of",
     "environment_of",
+    "group_members",
+    "has_network_socket",
     "has_open",
     "has_own_mounts",
     "is_hidden_from",
     "is_running",
+    "running_pids",
     "session_members",
     "status_of",
     "suspend",
@@ -133,6 +139,29 @@ def has_open(pid: int, path: str) -> bool:
     return _ask_psutil(pid, lambda process: any(file.path == path for file in process.open_files()), False)
 
 
+def has_network_socket(pid: int) -> bool:
+    """Return whether a process has a TCP socket, or a Unix socket on which it serves."""
+    if sys.platform == "linux":
+        return _linux_has_network_socket(pid)
+    import socket
+
+    sockets = _ask_psutil(pid, lambda process: process.net_connections("all"), [])
+    return any(one.type == socket.SOCK_STREAM and one.laddr and CLIENT_NAME not in one.laddr for one in sockets)
+
+
+def running_pids() -> list[int]:
+    """Return the pids of all processes."""
+    import psutil
+
+    return psutil.pids()
+
+
+def group_members(pid: int) -> list[int]:
+    """Return the processes in the same process group as `pid`, such as those of one shell command."""
+    group = _group_of(pid)
+    return [each for each in running_pids() if _group_of(each) == group] if group else []
+
+
 def working_in(folder: str) -> list[int]:
     """Return the processes whose working directory is known to be the resolved `folder`, or below it."""
     import psutil
@@ -209,6 +238,12 @@ def _ask_psutil(pid: int, read: Callable[[psutil.Process], T], default: T) -> T:
         return default
 
 
+def _group_of(pid: int) -> int | None:
+    with contextlib.suppress(OSError):
+        return os.getpgid(pid)
+    return None
+
+
 def _session_of(pid: int) -> int | None:
     with contextlib.suppress(OSError):
         return os.getsid(pid)
@@ -229,6 +264,19 @@ def _read_proc(pid: int, name: str) -> bytes:
 def _namespace_depth(pid: int) -> int:
     """Return the number of PID namespaces that a process is in, or 0 if that is unknown."""
     return len(_read_proc(pid, "status").partition(b"\nNSpid:")[2].partition(b"\n")[0].split())
+
+
+def _linux_has_network_socket(pid: int) -> bool:
+    """Unlike psutil, also find sockets in another network namespace, and connections that the peer has reset."""
+    served = (line.split() for line in _read_proc(pid, "net/unix").splitlines()[1:])
+    named = {int(fields[6]) for fields in served if len(fields) > 7 and CLIENT_NAME.encode() not in fields[7]}
+    for file in glob.glob(f"/proc/{pid}/fd/*"):
+        with contextlib.suppress(OSError):
+            if os.readlink(file).startswith("socket:") and (
+                b"TCP" in os.getxattr(file, "system.sockprotoname") or os.stat(file).st_ino in named
+            ):
+                return True
+    return False
 
 
 def _linux_status(pid: int) -> Status | None:

@@ -12,7 +12,7 @@ import time
 from _thread import RLock
 
 from fleettrio import __version__
-from fleettrio._util.locations import SocketAddress
+from fleettrio._util.locations import connect_client
 from fleettrio.client.errors import STATUS_HINT, CallFailed, ConnectionLost, DaemonEnded, DaemonMissing, SocketDenied
 from fleettrio.client.forks import close_in_children
 from fleettrio.errors import USAGE
@@ -233,8 +233,7 @@ def open_socket(path: str | os.PathLike[str], kind: type[_S]) -> _S:
         connection = kind(_socket.AF_UNIX, _socket.SOCK_STREAM)
         try:
             connection.settimeout(5.0)
-            with SocketAddress(path) as address:
-                connection.connect(address)
+            connect_client(connection, path)
         except BaseException:
             connection.close()
             raise

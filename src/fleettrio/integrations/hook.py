@@ -24,7 +24,7 @@ import sys
 from binascii import Error, a2b_base64, b2a_base64
 from time import monotonic, monotonic_ns, sleep
 
-from fleettrio._util.locations import SocketAddress, getenv, socket_path
+from fleettrio._util.locations import connect_client, getenv, socket_path
 
 __all__ = ("main",)
 
@@ -226,8 +226,7 @@ def _is_harness_alive(parent: int, output: int = 2) -> bool:
 
 def _connect(connection: _socket.socket, request: bytes, limit_s: float) -> None:
     connection.settimeout(limit_s)
-    with SocketAddress(_socket_path()) as address:
-        connection.connect(address)
+    connect_client(connection, _socket_path())
     connection.sendall(request)
 
 

@@ -20,7 +20,7 @@ from typing import IO, Any
 
 import msgspec
 
-from fleettrio._util.locations import SocketAddress
+from fleettrio._util.locations import connect_client
 from fleettrio.attachments.base import Call, FileError
 from fleettrio.attachments.confined import Confinement
 from fleettrio.attachments.handover import handover_instructions
@@ -119,8 +119,7 @@ def _run(call: Call, job: Job, tag: str) -> Outcome:
 def _main() -> None:
     ticket, tag = sys.stdin.read().split()
     with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as lines, contextlib.suppress(_Ended):
-        with SocketAddress(resolve_paths(os.environ).socket) as address:
-            connection.connect(address)
+        connect_client(connection, resolve_paths(os.environ).socket)
         daemon = _Daemon(connection, lines)
         daemon.call("mcp", Mcp(ticket=ticket))
         daemon.send(DONE, _run(daemon.call, daemon.receive(Job), tag))

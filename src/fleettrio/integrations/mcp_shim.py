@@ -30,7 +30,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 
-from fleettrio._util.locations import SocketAddress, socket_path
+from fleettrio._util.locations import connect_client, socket_path
 from fleettrio.integrations import mcp_offline
 
 TYPE_CHECKING = False  # type checkers recognise the name; importing `typing` costs a fifth of the start-up time
@@ -231,8 +231,7 @@ class Shim:
         self._connect_at = time.monotonic() + (HOLD_S if self._refused else _RETRY_S)
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
-            with SocketAddress(socket_path(self._env)) as address:
-                connection.connect(address)
+            connect_client(connection, socket_path(self._env))
         except OSError:
             connection.close()
             return

@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 import trio
 
-from fleettrio._util.environment import session_environment
+from fleettrio._util.environment import OPERATOR_PANE, session_environment
 from fleettrio._util.systemd import scope_prefix
 from fleettrio.panes.processes import process_of
 from fleettrio.panes.tmux import Tmux, TmuxError
@@ -32,6 +32,8 @@ WIDTH, HEIGHT = 160, 50
 MARK = "@fleettrio"
 """The session option that holds the tag identifying a session's agent."""
 _ENV = "/usr/bin/env"
+_OPENING_KEYS = {"c": ("new-window",), '"': ("split-window",), "%": ("split-window", "-h")}
+"""tmux's default keys for a new pane. Unlike a `tmux` command, a key press comes from a person."""
 _DEAD = "Pane is dead"
 _FORMAT = f"#{{pane_id}}|#{{pane_pid}}|#{{pane_dead}}|#{{pane_tty}}|#{{session_id}}|#{{{MARK}}}"
 
@@ -94,6 +96,7 @@ class PrivateTmuxServer(Tmux):
             _quote("set-option", "-g", "remain-on-exit", "on"),
             _quote("set-option", "-g", "update-environment", ""),
             _quote("set-option", "-g", "default-shell", shell),
+            *(_quote("bind-key", key, *opens, "-e", f"{OPERATOR_PANE}=1") for key, opens in _OPENING_KEYS.items()),
             # On one line, so that an existing session of this name is not marked when new-session fails.
             f"{_quote(*session)} ; {_quote('set-option', '-t', f'={name}:', MARK, mark)}",
         ]

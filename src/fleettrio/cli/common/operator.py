@@ -31,7 +31,7 @@ def require_operator(paths: Paths) -> None:
     if reason:
         raise ConfigError(
             [f"only this host's operator can run this command: {reason}"],
-            hint=f"run it in your own terminal, outside any agent and without {TOKEN_VARIABLE}",
+            hint=f"ask the operator, who must run it outside any agent and without {TOKEN_VARIABLE}",
         )
 
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 
 import trio
 
-from fleettrio._util.environment import HARNESS_MARKS, inheritable
+from fleettrio._util.environment import HARNESS_MARKS, OPERATOR_PANE, inheritable
 from fleettrio.cli.common.output import note
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
@@ -44,6 +44,7 @@ class NewPane:
         self._env = env
         self._server = PrivateTmuxServer(server_name(resolve_paths(os.environ)), env)
         name = f"{title}-{secrets.token_hex(2)}"
+        argv = ["/usr/bin/env", f"{OPERATOR_PANE}=1", *argv]  # further panes would inherit it from `env`
         self._pane: Pane = trio.run(self._server.start, name, "", argv, cwd or os.getcwd(), env)
         self.pid = self._pane.pid
 

@@ -27,6 +27,7 @@ from fleettrio.daemon.api.admin.doctor import reporter_permission_error
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, QueueForbidden, RawDelivery
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
@@ -303,7 +304,7 @@ def _interrupted(lost: SessionLost) -> CallError:
 def _require_operator(caller: Caller) -> None:
     if not caller.is_operator:
         text = "only the operator can access dead letters, because they contain other agents' messages"
-        raise CallError(FAILED, "not-a-person", text, "run it at a terminal")
+        raise CallError(FAILED, "not-a-person", text, ASK_OPERATOR)
 
 
 async def _fetch(broker: BrokerSession, queue: str, limit: int) -> AsyncIterator[RawDelivery]:

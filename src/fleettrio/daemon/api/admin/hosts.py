@@ -10,6 +10,7 @@ from fleettrio.core.model.events import FromCoordinator, TrustChanged
 from fleettrio.daemon.api.admin.logins import LoginReconciler
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
 from fleettrio.daemon.runtime.distribution import Distributor
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED
@@ -69,7 +70,7 @@ class HostMethods:
 
 def require_operator(caller: Caller, action: str) -> None:
     if not caller.is_operator:
-        raise CallError(FAILED, "not-a-person", f"only the operator can {action}", "run it at a terminal")
+        raise CallError(FAILED, "not-a-person", f"only the operator can {action}", ASK_OPERATOR)
 
 
 class TrustReloader:

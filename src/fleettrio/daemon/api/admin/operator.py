@@ -7,6 +7,7 @@ from fleettrio.core.model.actions import Notify
 from fleettrio.core.notify.operator import OperatorActed
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
 from fleettrio.daemon.runtime.executor import Executor
@@ -72,7 +73,7 @@ class OperatorMethods:
         section = self._notifier.section
         if params.test:
             if not caller.is_operator:
-                raise CallError(FAILED, "not-a-person", "only the operator can send a test", "run it at a terminal")
+                raise CallError(FAILED, "not-a-person", "only the operator can send a test", ASK_OPERATOR)
             if not section.is_on:
                 text = "no notification channel is configured"
                 raise CallError(

@@ -23,6 +23,7 @@ from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
 from fleettrio.daemon.api.views.files import stalled_transfers
 from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.times import clock
@@ -38,7 +39,6 @@ from fleettrio.wire.kinds import Kind
 __all__ = ("FleetView", "StatusMethods")
 
 PING_S = 5.0
-_AT_A_TERMINAL = "run it at a terminal"
 
 
 class FleetView:
@@ -337,13 +337,13 @@ class StatusMethods:
 
     async def reload(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Reloaded:
         if not caller.is_operator:
-            raise CallError(FAILED, "not-a-person", "only the operator can reload the fleet file", _AT_A_TERMINAL)
+            raise CallError(FAILED, "not-a-person", "only the operator can reload the fleet file", ASK_OPERATOR)
         fleet = await self._trust.reload()
         return schema.Reloaded(fleet.fleet_id, fleet.rev, sorted(fleet.hosts), self._diagnostics.out_of_date())
 
     async def down(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
         if not caller.is_operator:
-            raise CallError(FAILED, "not-a-person", "only the operator can stop the daemon", _AT_A_TERMINAL)
+            raise CallError(FAILED, "not-a-person", "only the operator can stop the daemon", ASK_OPERATOR)
         self._stop()
         host = self._gateway.settings.me.host
         return schema.Done(f"stopping the daemon on {host}; agents keep running and messages stay queued")

@@ -24,6 +24,7 @@ from fleettrio.daemon.api.agents.panes import PaneAgent, check_free, inspect_her
 from fleettrio.daemon.api.auth.callers import Caller, TokenUse, hash_token
 from fleettrio.daemon.api.server import permissions
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree
 from fleettrio.errors import FAILED, USAGE
@@ -96,7 +97,7 @@ class AttachMethods:
 
     async def detach(self, params: schema.Detach, caller: Caller, connection: Connection) -> schema.Done:
         if not caller.is_operator:  # an agent that detached itself from its terminal would be mistaken for the operator
-            hint = caller.hint or "run it at a terminal"
+            hint = caller.hint or ASK_OPERATOR
             raise CallError(FAILED, "not-a-person", "only the operator can detach an agent", hint)
         entity = self._named(params.name)
         if entity.gid == self._gateway.settings.me.human:
@@ -120,7 +121,7 @@ class AttachMethods:
 
     async def token(self, params: schema.Token, caller: Caller, connection: Connection) -> schema.Attached:
         if not caller.is_operator:
-            raise CallError(FAILED, "not-a-person", "only the operator can create tokens", "run it at a terminal")
+            raise CallError(FAILED, "not-a-person", "only the operator can create tokens", ASK_OPERATOR)
         existing = self._gateway.roster.by_name(params.name)
         if existing is None:
             return await self.attach(schema.Attach(name=params.name), caller, connection)

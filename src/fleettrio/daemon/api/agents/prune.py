@@ -14,6 +14,7 @@ from fleettrio.core.model.rows import SpawnState
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
 from fleettrio.daemon.launch.launcher import Launcher
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.session_ports import SessionPorts
@@ -41,7 +42,7 @@ class PruneMethods:
 
     async def prune(self, params: schema.Prune, caller: Caller, _connection: Connection) -> schema.Pruned:
         if not caller.is_operator:
-            raise CallError(FAILED, "not-a-person", "only the operator can prune", "run it at a terminal")
+            raise CallError(FAILED, "not-a-person", "only the operator can prune", ASK_OPERATOR)
         orphans = [*await self._panes(params.take), *await self._worktrees(params.take)]
         if session := self._executor.session:
             orphans += await self._inboxes(session, params.take)

@@ -14,7 +14,8 @@ A process of another user is always refused. Otherwise the first matching rule a
 2. A token identifies the entity or operator that it was issued to. An unknown token is refused, never ignored: an agent
    whose token was revoked must not become the operator through its terminal.
 3. An unregistered process is refused if its environment, or an ancestor's, has a variable that marks a harness.
-4. A process with a controlling terminal is the operator.
+4. A process with a controlling terminal is the operator, unless it is in a tmux pane that an agent opened or may be
+   relaying for another process (`api.auth.terminals`). Such a pane may inherit the operator's token, which is ignored.
 5. Any other process needs a token.
 
 A sandboxed process can create terminals and imitate any harness, so only its ancestors or a token identify it.
@@ -37,6 +38,8 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 
 __all__ = (
+    "AGENT_PANE",
+    "RELAY",
     "AgentIndex",
     "Caller",
     "CallerRules",
@@ -53,6 +56,7 @@ _ABSENT = frozenset({"away", "gone"})
 """States in which an entity's process has exited, so its pid may have been reused."""
 
 _MAX_ANCESTORS = 64
+AGENT_PANE, RELAY = "pane", "relay"
 
 
 class AgentIndex:
@@ -124,6 +128,10 @@ class Process(msgspec.Struct, frozen=True):
     """For a shared server, the hash of the token that it inherited from the session that started it."""
     is_sandboxed: bool = False
     """Whether a sandbox hides the operator's token from it. Known only for the caller itself."""
+    tmux: tuple[str, ...] = ()
+    """Its command line, if it is tmux."""
+    doubt: str = ""
+    """Why its terminal does not identify the operator: `AGENT_PANE` or `RELAY`. Known only for the caller itself."""
 
 
 ProcessTable = Callable[[int], Process | None]
@@ -141,7 +149,7 @@ class Caller(msgspec.Struct, frozen=True):
     rule: str = ""
     """The rule that matched: `process`, `session`, `token` or `terminal`.
 
-    For an unidentified caller it is `away`, `mark`, `nobody` (a token is required) or empty.
+    For an unidentified caller it is `away`, `mark`, `pane`, `relay`, `nobody` (a token is required) or empty.
     """
     terminal_of: str = ""
     """For the rule `away`, the name of the agent that owns the caller's terminal."""
@@ -149,6 +157,7 @@ class Caller(msgspec.Struct, frozen=True):
     """Whether the request comes from an MCP tool, so that status text should name tools instead of commands."""
 
 
+_ASK_FOR_TOKEN = "ask the operator for a FLEETTRIO_TOKEN, which `fleettrio token create --name NAME` prints"  # noqa: S105
 _UNKNOWN_THREAD = Caller(
     problem="this Codex session runs in a shared background server and is not linked to an agent",
     hint="restart it with `fleettrio codex --name NAME`, or attach its pane and run `codex --no-daemon`",
@@ -156,8 +165,18 @@ _UNKNOWN_THREAD = Caller(
 )
 _UNKNOWN_SANDBOX = Caller(
     problem="cannot identify the caller: it runs in a sandbox or container and has no token",
-    hint="pass FLEETTRIO_TOKEN into it; outside, `fleettrio token create --name NAME` prints one",
+    hint=_ASK_FOR_TOKEN,
     rule="nobody",
+)
+_IN_AGENT_PANE = Caller(
+    problem="an agent may have opened this tmux pane, so it is not the operator's terminal",
+    hint="ask the operator, whose own panes are opened with tmux's keys, such as Ctrl-b c",
+    rule=AGENT_PANE,
+)
+_RELAYED = Caller(
+    problem="cannot identify the caller: it has no token, and its process may be forwarding a network connection",
+    hint=_ASK_FOR_TOKEN,
+    rule=RELAY,
 )
 
 
@@ -201,7 +220,8 @@ class CallerRules:
     `uid` is the daemon's user and `human` is the operator's gid. `entities` returns the current local entities, and
     `read` looks up a process. `operator_hash` is the hash of the operator's token, or empty if there is none.
     `extra_tokens` returns the hashes of tokens that are not stored with their agents. `uses` records every use of an
-    agent's token. `is_sandboxed` tells whether a sandbox hides the operator's token from a process.
+    agent's token. `is_sandboxed` tells whether a sandbox hides the operator's token from a process. `doubt`
+    returns `Process.doubt`, given a caller's lineage and whether it is a bundled client.
     """
 
     def __init__(
@@ -215,7 +235,9 @@ class CallerRules:
         extra_tokens: Callable[[], Mapping[bytes, Gid]] = dict,
         uses: TokenUse | None = None,
         is_sandboxed: Callable[[int], bool] = lambda _pid: False,
+        doubt: Callable[[tuple[Process, ...], bool], str] = lambda _ancestors, _is_client: "",
     ) -> None:
+        self._doubt = doubt
         self._is_sandboxed = is_sandboxed
         self._uses = TokenUse() if uses is None else uses
         self._uid = uid
@@ -226,12 +248,13 @@ class CallerRules:
         self._read = read
         self._index = AgentIndex()
 
-    def lineage(self, pid: int) -> tuple[Process, ...]:
+    def lineage(self, pid: int, is_client: bool = False) -> tuple[Process, ...]:
         """Return the caller's process and its ancestors. May block, so call it in a thread."""
         found = lineage(pid, self._read)
-        if found and self._is_sandboxed(pid):
-            return (msgspec.structs.replace(found[0], is_sandboxed=True), *found[1:])
-        return found
+        if not found:
+            return found
+        is_sandboxed, doubt = self._is_sandboxed(pid), self._doubt(found, is_client)
+        return (msgspec.structs.replace(found[0], is_sandboxed=is_sandboxed, doubt=doubt), *found[1:])
 
     def decide(self, ancestors: tuple[Process, ...], uid: int, token: str) -> Caller:
         """Apply the rules to one request."""
@@ -241,6 +264,8 @@ class CallerRules:
                 hint="run the command as the user who started the daemon",
             )
         agents = self._agents()
+        if ancestors and ancestors[0].doubt == AGENT_PANE and self._is_operators(hash_token(token)):
+            token = ""
         if ancestors and ancestors[0].is_sandboxed:
             return _by_process(ancestors, agents) or self._by_token(token, agents) or _UNKNOWN_SANDBOX
         own = below_server(ancestors)
@@ -254,7 +279,7 @@ class CallerRules:
             or self._by_terminal(ancestors)
             or Caller(
                 problem="cannot identify the caller: it has no terminal and no token",
-                hint="at a terminal, `fleettrio token create --name ci` prints the FLEETTRIO_TOKEN to export here",
+                hint=_ASK_FOR_TOKEN,
                 rule="nobody",
             )
         )
@@ -265,11 +290,14 @@ class CallerRules:
             self._index = AgentIndex(entities)
         return self._index
 
+    def _is_operators(self, token_hash: bytes) -> bool:
+        return hmac.compare_digest(token_hash, self._operator_hash)
+
     def _by_token(self, token: str, agents: AgentIndex) -> Caller | None:
         if not token:
             return None
         token_hash = hash_token(token)
-        if self._operator_hash and hmac.compare_digest(token_hash, self._operator_hash):
+        if self._is_operators(token_hash):
             return Caller(self._human, "human", True, rule="token")
         entity = agents.of_token(token_hash) or agents.of_gid(self._extra_tokens().get(token_hash))
         if entity is not None:
@@ -281,6 +309,8 @@ class CallerRules:
         )
 
     def _by_terminal(self, ancestors: tuple[Process, ...]) -> Caller | None:
+        if ancestors and ancestors[0].doubt:
+            return _RELAYED if ancestors[0].doubt == RELAY else _IN_AGENT_PANE
         if ancestors and ancestors[0].tty:
             return Caller(self._human, "human", True, rule="terminal")
         return None

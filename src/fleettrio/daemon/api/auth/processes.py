@@ -5,6 +5,7 @@ from __future__ import annotations
 from fleettrio._util.environment import HARNESS_MARKS
 from fleettrio._util.processes import arguments_of, environment_of, status_of
 from fleettrio.daemon.api.auth.callers import Process, hash_token
+from fleettrio.daemon.api.auth.terminals import tmux_command
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 
 __all__ = ("read_process",)
@@ -26,4 +27,6 @@ def read_process(pid: int) -> Process | None:
     argv = arguments_of(pid)
     is_server = any(test(argv) for test in _SERVER_TESTS)
     token = hash_token(environment.get("FLEETTRIO_TOKEN", "")) if is_server else b""
-    return Process(pid, status.ppid, status.tty, marks, status.session, thread, is_server, token)
+    return Process(
+        pid, status.ppid, status.tty, marks, status.session, thread, is_server, token, tmux=tmux_command(argv)
+    )

@@ -32,7 +32,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import trio
 
 from fleettrio._util.files import make_folder
-from fleettrio._util.locations import SocketAddress
+from fleettrio._util.locations import CLIENT_NAME, SocketAddress
 from fleettrio._util.observe import get_logger
 from fleettrio.daemon.api.auth.callers import CallerRules
 from fleettrio.daemon.api.server import jsonrpc
@@ -172,11 +172,12 @@ class _Server:
     async def _serve_one(self, stream: trio.SocketStream) -> None:
         try:
             connection = Connection(*peer_of(stream.socket))
+            is_client = CLIENT_NAME in os.fsdecode(stream.socket.getpeername())
         except OSError:  # the client has already disconnected
             return
         # Use a thread, because reading a stuck process's environment blocks.
         lineage = self._service.callers.lineage
-        connection.ancestors = await trio.to_thread.run_sync(lineage, connection.pid, abandon_on_cancel=True)
+        connection.ancestors = await trio.to_thread.run_sync(lineage, connection.pid, is_client, abandon_on_cancel=True)
         handler = ConnectionHandler(self._service, stream, connection)
         try:
             async with trio.open_nursery() as nursery:

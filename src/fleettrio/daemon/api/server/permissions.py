@@ -21,9 +21,9 @@ from fleettrio.daemon.api.server.listener import CallError, Connection
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
 
-__all__ = ("check_caller", "check_pane", "check_process", "identity_of")
+__all__ = ("ASK_OPERATOR", "check_caller", "check_pane", "check_process", "identity_of")
 
-_AT_A_TERMINAL = "run it at a terminal"
+ASK_OPERATOR = "ask the operator"
 
 
 def identity_of(caller: Caller) -> Gid:
@@ -40,18 +40,18 @@ def check_caller(params: schema.Attach, caller: Caller, connection: Connection) 
     if caller.is_operator:
         return
     if params.take:
-        raise CallError(FAILED, "not-a-person", "only the operator can use --take", _AT_A_TERMINAL)
+        raise CallError(FAILED, "not-a-person", "only the operator can use --take", ASK_OPERATOR)
     if caller.gid and not (caller.rule == "token" and caller.name == params.name):
         text = f"you are already attached as {caller.name}"
-        raise CallError(FAILED, "attached-already", text, "use another shell, or the operator's terminal")
+        raise CallError(FAILED, "attached-already", text, ASK_OPERATOR)
     if not caller.gid and caller.rule not in ("mark", "away"):
         raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
     if params.command:
         text = "only the operator can attach a command, because the daemon runs it for every message"
-        raise CallError(FAILED, "not-a-person", text, _AT_A_TERMINAL)
+        raise CallError(FAILED, "not-a-person", text, ASK_OPERATOR)
     if params.transport and params.transport != "herdr":
         text = "only the operator can attach by transport, because ownership of the target cannot be verified"
-        raise CallError(FAILED, "not-a-person", text, _AT_A_TERMINAL)
+        raise CallError(FAILED, "not-a-person", text, ASK_OPERATOR)
     if caller.rule == "away" and not params.pane and params.transport != "herdr":
         raise CallError(FAILED, "no-identity", caller.problem, caller.hint)
 
@@ -60,7 +60,7 @@ def check_pane(pane: str, tty: str, pid: int, caller: Caller, connection: Connec
     """Raise `CallError` unless the caller may attach the pane with this terminal and first process."""
     if caller.is_operator or any(is_terminal(tty, pid, process) for process in connection.ancestors):
         return
-    raise CallError(FAILED, "not-yours", f"cannot attach pane {pane}: you are not running in it", _AT_A_TERMINAL)
+    raise CallError(FAILED, "not-yours", f"cannot attach pane {pane}: you are not running in it", ASK_OPERATOR)
 
 
 def check_process(pid: int, caller: Caller, connection: Connection) -> None:
@@ -71,7 +71,7 @@ def check_process(pid: int, caller: Caller, connection: Connection) -> None:
         text = f"process {pid} is an ancestor of the daemon, so unrelated processes would be identified as the agent"
         raise CallError(USAGE, "bad-pid", text, "pass the pid of the agent itself")
     if not caller.is_operator and pid not in _own_pids(connection.ancestors):
-        raise CallError(FAILED, "not-yours", f"process {pid} is not your own", _AT_A_TERMINAL)
+        raise CallError(FAILED, "not-yours", f"process {pid} is not your own", ASK_OPERATOR)
 
 
 def _own_pids(ancestors: tuple[Process, ...]) -> set[int]:
