@@ -143,10 +143,9 @@ def has_network_socket(pid: int) -> bool:
     """Return whether a process has a TCP socket, or a Unix socket on which it serves."""
     if sys.platform == "linux":
         return _linux_has_network_socket(pid)
-    import socket
-
-    sockets = _ask_psutil(pid, lambda process: process.net_connections("all"), [])
-    return any(one.type == socket.SOCK_STREAM and one.laddr and CLIENT_NAME not in one.laddr for one in sockets)
+    else:
+        sockets = _ask_psutil(pid, lambda process: process.net_connections("tcp") + process.net_connections("unix"), [])
+        return any(one.laddr and CLIENT_NAME not in one.laddr for one in sockets)
 
 
 def running_pids() -> list[int]:
