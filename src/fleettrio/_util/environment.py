@@ -6,7 +6,6 @@ import os
 from collections.abc import Mapping
 
 __all__ = (
-    "AGENT_PATH_ENTRY",
     "AUTOSTART",
     "HARNESS_MARKS",
     "LOGIN_PROBLEM",
@@ -14,6 +13,7 @@ __all__ = (
     "agent_path",
     "decode_environment",
     "encode_environment",
+    "has_agent_path",
     "inheritable",
     "session_environment",
     "without_secrets",
@@ -35,8 +35,10 @@ LOGIN_PROBLEM = "FLEETTRIO_LOGIN_PROBLEM"
 """Tells a background process why it may lack variables of the user's login shell."""
 OPERATOR_PANE = "FLEETTRIO_OPERATOR_PANE"
 """Set in a pane of the private tmux server that a key press or a `fleettrio` command has opened."""
-AGENT_PATH_ENTRY = "/nonexistent/fleettrio-agent"
+_AGENT_PATH_ENTRY = "/nonexistent/fleettrio-agent"
 """Marks an agent's PATH, the only variable that a `tmux` command passes to the pane that it opens."""
+_HARNESS_PATH_ENDINGS = ("/codex-path",)
+"""Codex takes its commands' PATH from a login shell, which may drop the mark, and then adds a folder of its own."""
 
 _NOT_INHERITED = frozenset(
     {
@@ -66,7 +68,12 @@ def inheritable(env: Mapping[str, str]) -> dict[str, str]:
 def agent_path(env: Mapping[str, str]) -> dict[str, str]:
     """Return the change to `env` by which the tmux panes that an agent opens are recognised."""
     path = env.get("PATH", "")
-    return {"PATH": f"{path}:{AGENT_PATH_ENTRY}"} if path and AGENT_PATH_ENTRY not in path.split(":") else {}
+    return {"PATH": f"{path}:{_AGENT_PATH_ENTRY}"} if path and not has_agent_path(env) else {}
+
+
+def has_agent_path(env: Mapping[str, str]) -> bool:
+    """Return whether the PATH in `env` comes from an agent."""
+    return any(entry.endswith((_AGENT_PATH_ENTRY, *_HARNESS_PATH_ENDINGS)) for entry in env.get("PATH", "").split(":"))
 
 
 def without_secrets(env: Mapping[str, str]) -> dict[str, str]:

@@ -18,7 +18,7 @@ import itertools
 import os
 from collections.abc import Mapping, Sequence
 
-from fleettrio._util.environment import AGENT_PATH_ENTRY, HARNESS_MARKS, OPERATOR_PANE
+from fleettrio._util.environment import HARNESS_MARKS, OPERATOR_PANE, has_agent_path
 from fleettrio._util.processes import arguments_of, environment_of, group_members, has_network_socket, running_pids
 from fleettrio.daemon.api.auth.callers import AGENT_PANE, RELAY, Process
 
@@ -42,15 +42,11 @@ def tmux_command(argv: Sequence[str]) -> tuple[str, ...]:
 def _is_agents_pane(env: Mapping[str, str], server: tuple[str, ...], private_server: str) -> bool:
     if any(private_server in word for word in server):
         return OPERATOR_PANE not in env
-    return _has_agent_path(env) or ("TMUX_PANE" not in env and any(map(_is_agents_popup_command, running_pids())))
+    return has_agent_path(env) or ("TMUX_PANE" not in env and any(map(_is_agents_popup_command, running_pids())))
 
 
 def _is_agents_popup_command(pid: int) -> bool:
     if {"popup", "display-popup"}.isdisjoint(tmux_command(arguments_of(pid))):
         return False
     env = environment_of(pid)
-    return _has_agent_path(env) or not env.keys().isdisjoint(HARNESS_MARKS)
-
-
-def _has_agent_path(env: Mapping[str, str]) -> bool:
-    return AGENT_PATH_ENTRY in env.get("PATH", "").split(":")
+    return has_agent_path(env) or not env.keys().isdisjoint(HARNESS_MARKS)
