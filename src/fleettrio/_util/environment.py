@@ -9,8 +9,11 @@ __all__ = (
     "AUTOSTART",
     "HARNESS_MARKS",
     "LOGIN_PROBLEM",
+    "OPERATOR_PANE",
+    "agent_path",
     "decode_environment",
     "encode_environment",
+    "has_agent_path",
     "inheritable",
     "session_environment",
     "without_secrets",
@@ -30,12 +33,18 @@ AUTOSTART = "FLEETTRIO_AUTOSTART"
 """Set for an `up` that another command runs because it needs the daemon."""
 LOGIN_PROBLEM = "FLEETTRIO_LOGIN_PROBLEM"
 """Tells a background process why it may lack variables of the user's login shell."""
+OPERATOR_PANE = "FLEETTRIO_OPERATOR_PANE"
+"""Set in a pane of the private tmux server that a key press or a `fleettrio` command has opened."""
+_AGENT_PATH_ENTRY = "/nonexistent/fleettrio-agent"
+"""Marks an agent's PATH, the only variable that a `tmux` command passes to the pane that it opens."""
+_HARNESS_PATH_ENDINGS = ("/codex-path",)
+"""Codex takes its commands' PATH from a login shell, which may drop the mark, and then adds a folder of its own."""
 
 _NOT_INHERITED = frozenset(
     {
         *HARNESS_MARKS,
         *("FLEETTRIO_TOKEN", "FLEETTRIO_NAME", "FLEETTRIO_MSG_ID", "FLEETTRIO_FAILPOINT", AUTOSTART, LOGIN_PROBLEM),
-        *("TMUX", "TMUX_PANE", "HERDR_ENV", "HERDR_PANE_ID", "HERDR_TAB_ID", "HERDR_WORKSPACE_ID"),
+        *("TMUX", "TMUX_PANE", OPERATOR_PANE, "HERDR_ENV", "HERDR_PANE_ID", "HERDR_TAB_ID", "HERDR_WORKSPACE_ID"),
         *("INVOCATION_ID", "NOTIFY_SOCKET", "PWD", "OLDPWD", "SHLVL", "_"),
         *("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX"),
     }
@@ -54,6 +63,17 @@ _SESSION = frozenset(
 def inheritable(env: Mapping[str, str]) -> dict[str, str]:
     """Return `env` without the variables that describe its process's identity, terminal or directory."""
     return {name: value for name, value in env.items() if name not in _NOT_INHERITED}
+
+
+def agent_path(env: Mapping[str, str]) -> dict[str, str]:
+    """Return the change to `env` by which the tmux panes that an agent opens are recognised."""
+    path = env.get("PATH", "")
+    return {"PATH": f"{path}:{_AGENT_PATH_ENTRY}"} if path and not has_agent_path(env) else {}
+
+
+def has_agent_path(env: Mapping[str, str]) -> bool:
+    """Return whether the PATH in `env` comes from an agent."""
+    return any(entry.endswith((_AGENT_PATH_ENTRY, *_HARNESS_PATH_ENDINGS)) for entry in env.get("PATH", "").split(":"))
 
 
 def without_secrets(env: Mapping[str, str]) -> dict[str, str]:
