@@ -274,15 +274,19 @@ class ReplyTracker:
         self._turns.end(event.gid, event.turn)
         turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
         how = "typed" if turn in agent.typed and event.how == _DONE else event.how
-        if event.problem:
-            how = _failure(event, shows_output=turn not in agent.typed and self._reply_mode(event.gid) == AUTO)
+        is_shared = turn not in agent.typed and self._reply_mode(event.gid) == AUTO
+        output = event.final_output if is_shared else None
+        private = [task for task in tasks if not self._may_read(task, tasks[0].joined or tasks[0].row.from_host)]
         if turn in agent.typed:
             agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
         if turn == agent.turn:
             agent.turn, agent.is_working = "", False
-        if how == _DONE and event.final_output is not None and self._reply_mode(event.gid) == AUTO:
-            text = (SHARED_REPLY_HEADER % len(tasks) if len(tasks) > 1 else b"") + event.final_output
-            private = [task for task in tasks if not self._may_read(task, tasks[0].joined or tasks[0].row.from_host)]
+        if event.problem:
+            for task in tasks:
+                actions += self._end([task], _failure(how, event.problem, None if task in private else output), now)
+            return actions
+        if how == _DONE and output is not None:
+            text = (SHARED_REPLY_HEADER % len(tasks) if len(tasks) > 1 else b"") + output
             actions += self._end(private, "joined", now)
             tasks = [task for task in tasks if task not in private]
             for msg_id, task in zip(event.ids, tasks, strict=False):
@@ -392,11 +396,11 @@ class ReplyTracker:
         return [RecordInbox(marked, row, may_wait=True)]  # committed with the reply, which follows it
 
 
-def _failure(event: TurnEnded, *, shows_output: bool) -> str:
+def _failure(how: str, problem: str, output: bytes | None) -> str:
     """Describe a failed turn, with as much of its unfinished output as a receipt holds."""
-    detail = f"{END_DETAILS[event.how]}: {event.problem}"
-    if shows_output and event.final_output:
-        detail += f"; it had written: {' '.join(event.final_output.decode('utf-8', 'replace').split())}"
+    detail = f"{END_DETAILS[how]}: {problem}"
+    if output:
+        detail += f"; it had written: {' '.join(output.decode('utf-8', 'replace').split())}"
     return shorten(detail, MAX_SINGLE_DETAIL)
 
 

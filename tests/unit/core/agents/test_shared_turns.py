@@ -61,6 +61,16 @@ with_and_without_hooks = pytest.mark.parametrize("name", ["t1", ""])
 
 
 @with_and_without_hooks
+def test_joining_sender_does_not_get_the_output_of_a_failed_turn(name):
+    turn = Turn(name)
+    first, joined = turn.receive(turn.desk, "idle"), turn.receive(turn.guest)
+    turn.beta.run(ev.TurnEnded(WORKER, b"private", "error", (), name, "overloaded"))
+    turn.world.settle()
+    details = turn.desk.sent(first).detail, turn.guest.sent(joined).detail
+    assert [("overloaded" in one, "private" in one) for one in details] == [(True, True), (True, False)]
+
+
+@with_and_without_hooks
 def test_joining_sender_gets_a_reason_and_the_first_task_its_answer(name):
     turn = Turn(name, guest=["interrupt", "approve", "own"])
     first, joined = turn.receive(turn.desk, "idle"), turn.receive(turn.guest)
