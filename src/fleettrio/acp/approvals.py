@@ -5,6 +5,7 @@ Invariants:
    its timeout, or the end of its turn.
 2. Only an operator allows anything. A timeout or an unclear reply refuses the request.
 3. Options are selected by kind. One that adds a rule to the program's settings is selected only by its number.
+4. A request whose text was cut is allowed only by a reply that ends with the word `incomplete`.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import dataclasses
+import re
 import secrets
 
 import trio
@@ -22,7 +24,7 @@ from fleettrio.acp.lines import emit, record
 from fleettrio.client.asynchronous import AsyncClient, AsyncMessage, connect_async
 from fleettrio.client.errors import ClientError
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.harnesses.dialogs import describe
+from fleettrio.integrations.harnesses.dialogs import ANNOUNCEMENT, describe, is_incomplete
 
 __all__ = ("Approvals", "Request", "title_of")
 
@@ -30,6 +32,8 @@ _ALLOW, _REJECT = "allow_once", "reject_once"
 _KINDS = {_ALLOW: "allow once", _REJECT: "refuse", "allow_always": "always allow", "reject_always": "always refuse"}
 _YES = frozenset({"y", "yes", "allow", "approve"})
 _NO = frozenset({"n", "no", "refuse", "deny"})
+_INCOMPLETE = " incomplete"
+_FENCE = re.compile(r"^ {0,3}(`+)", re.MULTILINE)
 MAX_LATE = 8
 """Maximum number of closed requests that catch a late reply, which would otherwise reach the agent as a prompt."""
 
@@ -60,14 +64,27 @@ class Request:
         """Describe the call in full. Its title alone may be the model's own words."""
         raw = self.call.get("rawInput")
         details = dict(raw) if isinstance(raw, dict) else {"input": raw} if raw else {}
-        for number, part in enumerate(objects(self.call.get("content")), 1):
+        inputs, counts = list(details.values()), collections.Counter[str]()
+
+        def add(name: str, value: object) -> None:
+            label = name
+            while label in details:
+                counts[name] += 1
+                label = f"{name} ({counts[name] + 1})"
+            details[label] = value
+
+        for place in objects(self.call.get("locations")):
+            add("location", f"{place.get('path')}" + ("" if place.get("line") is None else f":{place['line']}"))
+        for part in objects(self.call.get("content")):
             shown = as_object(part.get("content")).get("text")
-            for name, value in ({"content": shown} if shown else part).items():
-                if name not in ("type", "_meta") and value and value not in details.values():
-                    details[f"{name} ({number})" if name in details else name] = value
+            fields = {"content": shown} if shown else part
+            fields = {name: one for name, one in fields.items() if name not in ("type", "_meta") and one is not None}
+            if any(value not in inputs for value in fields.values()):  # otherwise it only repeats the input
+                for name, value in fields.items():
+                    add(name, value)
         tool = self.call.get("name") or as_object(self.call.get("_meta")).get("toolName") or self.call.get("kind")
         title = str(self.call.get("title") or "")  # in full, because it may be the only copy of a command
-        return describe(f"[{tool or 'tool'}] {title}".rstrip().replace("\n", "\n    "), details)
+        return describe(f"[{tool or 'tool'}] {title}".rstrip(), details)
 
     def option(self, *, allow: bool) -> Json | None:
         return next((one for one in self.options if one["kind"] == (_ALLOW if allow else _REJECT)), None)
@@ -125,7 +142,7 @@ class Approvals:
                         waiting.cancel()
         except* ClientError as errors:
             if not request.closed.is_set():
-                record(f"[cannot ask {self._approver}; use approve or deny] {errors.exceptions[0]}")
+                await self.tell(f"[cannot ask {self._approver}; use peek, approve or deny] {errors.exceptions[0]}")
 
     async def _withdraw(self, request: Request, client: AsyncClient, msg_id: str, waiting: trio.CancelScope) -> None:
         await request.closed.wait()
@@ -139,26 +156,36 @@ class Approvals:
 
     def _message(self, request: Request, task: str) -> str:
         menu = [f"{number}. {_label(option)}" for number, option in enumerate(request.options, 1)]
-        ending = f"Reply with a number. Any other reply, or none within {format_duration(self._limit_s)}, refuses it."
+        text, how = request.text, "Reply with a number."
+        if is_incomplete(text):
+            how = f"Part of this request is not shown. To allow all of it, reply like this: 1{_INCOMPLETE}."
+        ending = f"{how} Any other reply, or none within {format_duration(self._limit_s)}, refuses it."
         cause = f" for task {task}" if task else ""
-        return "\n".join((f"Permission needed{cause}: {request.text}", "", *menu, ending))
+        fence = "`" + max(["``", *_FENCE.findall(text)], key=len)  # for readers that format messages as Markdown
+        return "\n".join((f"{ANNOUNCEMENT}{cause}:", fence, text, fence, *menu, "", ending))
 
 
 async def _apply(reply: AsyncMessage, request: Request) -> None:
-    word = reply.text.strip().rstrip(".").lower()
+    words = " ".join(reply.text.split()).rstrip(".").lower()
+    word = words.removesuffix(_INCOMPLETE)
     numbered = {str(number): option for number, option in enumerate(request.options, 1)}
     request.is_answered = True
     if request.closed.is_set():
         outcome = "granted" if request.is_allowed else "refused"
         await reply.reply(f"Your reply had no effect: that request was already {outcome}.")
         return
-    request.close(numbered.get(word) or request.option(allow=word in _YES))
+    chosen = numbered.get(word) or request.option(allow=word in _YES)
+    if chosen and chosen["kind"].startswith("allow") and word == words and is_incomplete(request.text):
+        request.close(request.option(allow=False))
+        await reply.reply(f"That refused the request. Part of it was not shown, so it needed: {word}{_INCOMPLETE}")
+        return
+    request.close(chosen)
     if word not in (*numbered, *_YES, *_NO):
         await reply.reply("That refused the request. The agent cannot see your reply; to instruct it, send a message.")
 
 
 def _label(option: Json) -> str:
-    return describe(f"{_KINDS[option['kind']]}: {' '.join(str(option.get('name')).split())[:200]}", {})
+    return describe(f"{_KINDS[option['kind']]}: {_one_line(str(option.get('name')))}", {})
 
 
 def title_of(call: Json) -> str:
@@ -166,4 +193,9 @@ def title_of(call: Json) -> str:
     title = str(call.get("title") or call.get("name") or call.get("kind") or "tool")
     if isinstance(command := as_object(call.get("rawInput")).get("command"), str) and not title.startswith(command):
         title = f"{command} ({title})"
-    return " ".join(title.split())[:1_000]
+    return _one_line(title)
+
+
+def _one_line(text: str) -> str:
+    line = " ".join(text.split())
+    return line if len(line) <= 1_000 else f"{line[:700]} […] {line[-295:]}"

@@ -502,9 +502,12 @@ class Operations(Generic[M, K]):
         result: Interrupted = yield from self.pool.call_once("interrupt", Interrupt(agent, turn or ""))
         return result
 
-    def approve(self, agent: str, request: str) -> Operation[None]:
-        """Allow the permission request with the id that `peek` reported, once. Operator only."""
-        yield from self.pool.call_once("approve", _decision(agent, request))
+    def approve(self, agent: str, request: str, *, incomplete: bool = False) -> Operation[None]:
+        """Allow the permission request with the id that `peek` reported, once. Operator only.
+
+        A request whose `dialog.incomplete` is true, because its text was cut, needs `incomplete=True`.
+        """
+        yield from self.pool.call_once("approve", _decision(agent, request, incomplete=incomplete))
 
     def deny(self, agent: str, request: str) -> Operation[None]:
         """Refuse the permission request with the id that `peek` reported. Operator only."""
@@ -625,11 +628,11 @@ def _timeout(awaited: _Awaited) -> ReplyTimeout:
     return ReplyTimeout(text, hint=hint, deliveries=awaited.views, key=awaited.key)
 
 
-def _decision(agent: str, request: str) -> Decide:
+def _decision(agent: str, request: str, *, incomplete: bool = False) -> Decide:
     if not request:  # the daemon would decide whichever request the operator saw last
         text, hint = f"the dialog of {agent} has no request id", "answer it in the agent's terminal"
         raise CallFailed(text, hint=hint, reason="not-decidable", exit_code=FAILED)
-    return Decide(agent, request)
+    return Decide(agent, request, incomplete)
 
 
 def _log_failure(line: str) -> None:

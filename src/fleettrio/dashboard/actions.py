@@ -26,6 +26,8 @@ class Action(msgspec.Struct, forbid_unknown_fields=True):
     key: str = ""
     shown: str = ""
     """The id of the turn or permission request that the page displayed."""
+    incomplete: bool = False
+    """Whether the user has accepted that part of that request is not shown."""
 
 
 def _send(client: Client, action: Action) -> object:
@@ -83,6 +85,10 @@ def _cancel_interrupt(client: Client, action: Action) -> object:
     return client.call("cancel", schema.Cancel(action.target, interrupt=True))
 
 
+def _approve(client: Client, action: Action) -> object:
+    return agents.decide(client, "approve", action.target, action.shown, incomplete=action.incomplete)
+
+
 def _body(client: Client, action: Action) -> object:
     return {"text": client.call("body", schema.BodyOf(action.target)).text}
 
@@ -113,7 +119,7 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "cancel": _cancel,
         "cancel-interrupt": _cancel_interrupt,
         "interrupt": lambda client, action: agents.interrupt(client, action.target, action.shown),
-        "approve": lambda client, action: agents.decide(client, "approve", action.target, action.shown),
+        "approve": _approve,
         "deny": lambda client, action: agents.decide(client, "deny", action.target, action.shown),
         "stop": lambda client, action: agents.stop(client, action.target),
     },

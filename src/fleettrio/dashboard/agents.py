@@ -33,8 +33,8 @@ def interrupt(client: Client, agent: str, turn: str) -> object:
     return client.call("interrupt", Interrupt(agent, _required(turn, "turn")))
 
 
-def decide(client: Client, method: str, agent: str, request: str) -> object:
-    return client.call(method, Decide(agent, _required(request, "request")))
+def decide(client: Client, method: str, agent: str, request: str, *, incomplete: bool = False) -> object:
+    return client.call(method, Decide(agent, _required(request, "request"), incomplete))
 
 
 def _required(shown: str, noun: str) -> str:

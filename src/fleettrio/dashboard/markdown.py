@@ -3,6 +3,9 @@
 Agents mix Markdown with unfenced diffs, logs and JSON, which CommonMark would reflow or turn into lists. Those are
 recognised first and kept verbatim. Link references and entities are off: the first hides lines such as `[INFO]: done`,
 and the second could restore characters that the sanitiser has removed.
+
+Every word of the text is in the tree. A block from which Markdown drops one, such as a link's title or a table's extra
+cell, is kept verbatim too.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import itertools
 import re
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator
 
 import msgspec
@@ -29,6 +33,8 @@ MAX_DEPTH = 40
 """A text that exceeds one of these limits is not formatted."""
 
 _WRAPPED_LINE = 60
+_WORD = re.compile(r"[^\s!-/:-@\[-`{-~]+")
+"""Anything but white space and ASCII punctuation, of which all markup consists."""
 _SAFE_LINK = re.compile(r"https?://[^/]|mailto:", re.IGNORECASE)
 _JSON_OR_SCRIPT = re.compile(r'#!/|\s*(?:\{\s*"|\[\s*[{"\[])')
 _DIFF_START = re.compile(r"diff --git |--- .*\n\+\+\+ |@@ -\d")
@@ -54,7 +60,10 @@ _DIFF_STYLES = {
 
 
 class Element(msgspec.Struct, omit_defaults=True):
-    """A node that is not text. `value` is a link's target, a list's first number or a cell's alignment."""
+    """A node that is not text.
+
+    `value` is a link's target, the number of a list or its item, the words after an opening fence, or a style.
+    """
 
     tag: str
     children: list[Element | str] = []
@@ -72,11 +81,33 @@ def parse(text: str) -> list[Node]:
     """Return the tree of a sanitised text, in bounded time."""
     if not _JSON_OR_SCRIPT.match(text):
         try:
-            tokens = _PARSER.parse(text, {"deadline": time.thread_time() + MAX_CPU_S, "lines": text.split("\n")})
-            return _tree(tokens)
+            lines = text.split("\n")
+            tokens = _PARSER.parse(text, {"deadline": time.thread_time() + MAX_CPU_S, "lines": lines})
+            starts = [token.map[0] for token in tokens if token.map and not token.level]
+            sources = ("\n".join(lines[start:end]) for start, end in itertools.pairwise([*starts, len(lines)]))
+            return [_complete(block, source) for block, source in zip(_tree(tokens), sources, strict=True)]
         except _TooComplex:
             pass
     return [Element("pre", [text])]
+
+
+def _complete(block: Node, source: str) -> Node:
+    """Return a top-level block if it shows every word of its source, and otherwise that source."""
+    return block if Counter(_WORD.findall(source)) <= Counter(_words(block)) else Element("pre", [source.rstrip()])
+
+
+def _words(node: Node) -> Iterator[str]:
+    if isinstance(node, str):
+        yield from _WORD.findall(node)
+        return
+    if node.tag in ("a", "image"):  # the source may have the target with or without its escapes
+        spellings = (node.value, MarkdownIt.normalizeLinkText(_PARSER, node.value))
+        escaped, plain = (Counter(_WORD.findall(spelling)) for spelling in spellings)
+        yield from (escaped | plain).elements()
+    elif node.tag in ("li", "pre", "diff"):
+        yield from _WORD.findall(node.value)
+    for child in node.children:
+        yield from _words(child)
 
 
 def _check_limits(state: StateBlock | StateInline, *_: object) -> bool:
@@ -112,7 +143,8 @@ def _verbatim_block(state: StateBlock, start: int, _end: int, _silent: bool) -> 
     is_diff = _starts_diff(lines, start)
     end = _diff_end(lines, start) if is_diff else _verbatim_end(lines, start)
     if end > start:
-        state.push("fence", "code", 0).content = "\n".join(lines[start:end])
+        token = state.push("fence", "code", 0)
+        token.content, token.map = "\n".join(lines[start:end]), [start, end]
         state.line = end
     return end > start
 
@@ -179,7 +211,7 @@ def _tree(tokens: Iterable[Token]) -> list[Node]:
         elif token.hidden or token.type == "inline":
             continue
         elif token.nesting > 0:
-            value = str(next(iter(token.attrs.values()), "")).removeprefix("text-align:")
+            value = str(next(iter(token.attrs.values()), token.info)).removeprefix("text-align:")
             stack.append(Element(token.tag, [], value))
             siblings.append(stack[-1])
         elif token.nesting < 0:
@@ -207,9 +239,9 @@ def _leaf(token: Token) -> Node:
     content = token.content
     match token.type:
         case "fence" | "code_block":
-            content = content.removesuffix("\n")
-            is_diff = token.info.strip().lower() in ("diff", "patch", "udiff") or _DIFF_START.match(content)
-            return Element("diff", [*_diff_lines(content)]) if is_diff else Element("pre", [content])
+            content, info = content.removesuffix("\n"), token.info.strip()
+            is_diff = info.lower() in ("diff", "patch", "udiff") or _DIFF_START.match(content)
+            return Element("diff", [*_diff_lines(content)], info) if is_diff else Element("pre", [content], info)
         case "code_inline":
             return Element("code", [content])
         case "image":

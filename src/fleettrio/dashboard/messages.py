@@ -9,7 +9,8 @@ import msgspec
 from fleettrio import schema
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.dashboard.daemon import Problem
-from fleettrio.dashboard.markdown import Node, parse
+from fleettrio.dashboard.markdown import Element, Node, parse
+from fleettrio.integrations.harnesses.dialogs import ANNOUNCEMENT
 
 __all__ = ("Formatted", "format_bodies", "format_body", "read_source")
 
@@ -41,6 +42,8 @@ def format_body(client: Client, msg_id: str, *, fold: bool) -> Formatted:
         text = client.call("body", schema.BodyOf(msg_id)).text
     except CallFailed as error:
         return Formatted(problem=Problem.of(error))
+    if text.startswith(ANNOUNCEMENT):
+        return Formatted([Element("pre", [text])])
     shown = text
     if fold and (len(text) > FOLD_CHARS or text.count("\n") > FOLD_LINES):
         shown = "\n".join(text[: FOLD_CHARS // 2].split("\n")[: FOLD_LINES // 2])

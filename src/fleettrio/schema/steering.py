@@ -12,13 +12,15 @@ from fleettrio.schema.base import Line, Methods
 __all__ = ("Decide", "Decided", "DialogView", "Interrupt", "Interrupted", "Peek", "Peeked", "TaskView")
 
 
-class Peek(msgspec.Struct, forbid_unknown_fields=True):
+class Peek(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Ask an agent's host what the agent is doing. Operator only; another host requires the `peek` grant."""
 
     agent: Line
     """`name` or `name@host`."""
     lines: Annotated[int, Meta(ge=0, le=200)] = 40
     """The number of lines of output."""
+    displayed: bool = False
+    """Whether the caller prints the result on its terminal, so that later commands there may decide its request."""
 
 
 class TaskView(msgspec.Struct, kw_only=True):
@@ -41,6 +43,8 @@ class DialogView(msgspec.Struct, kw_only=True):
     """The id to pass to `approve` or `deny`. Empty if the dialog can only be answered in the agent's terminal."""
     text: str
     """What the agent asks for, sanitised. Empty if only `output` shows it."""
+    incomplete: bool = False
+    """Whether `text` was cut, at 128 KiB. A host of release 0.3.0 cuts it at 16 KiB."""
 
 
 class Peeked(msgspec.Struct, kw_only=True):
@@ -93,7 +97,7 @@ class Interrupted(msgspec.Struct):
     """The ids of the messages that the turn had received."""
 
 
-class Decide(msgspec.Struct, forbid_unknown_fields=True):
+class Decide(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Decide an agent's permission request. Operator only; another host requires the `approve` grant.
 
     - `approve`: Allow the request, once.
@@ -103,7 +107,10 @@ class Decide(msgspec.Struct, forbid_unknown_fields=True):
     agent: Line
     """`name` or `name@host`."""
     request: Line = ""
-    """The request's id. By default, the last one that `peek` returned on a connection without `background`."""
+    """The request's id. By default, the last one that `peek` returned to the caller's process group, or else
+    `displayed` on its terminal. A connection with `background` does not count."""
+    incomplete: bool = False
+    """Approve the request even if its text was cut."""
 
 
 class Decided(msgspec.Struct):
@@ -113,6 +120,8 @@ class Decided(msgspec.Struct):
     """`name@host`."""
     request: str
     approved: bool
+    text: str = ""
+    """The request, as `peek` reports it. Empty if this host has not seen it."""
 
 
 METHODS: Methods = {

@@ -28,7 +28,7 @@ from fleettrio.integrations.acp.command import SESSION_VARIABLE, AcpCommand
 from fleettrio.schema.steering import DialogView
 from fleettrio.transports.base import AgentState, NotReady, Reserved, Turn
 from fleettrio.transports.child_process import MAX_NOTE
-from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.steering import SteeringError, check_complete
 from fleettrio.transports.stream import POLL_S, StreamTransport
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.text.stream_dialects import LINES, encode_line, parse_object
@@ -79,7 +79,7 @@ class AcpTransport(StreamTransport):
         requests = self._requests.items() if self.about else ()
         return next((DialogView(request=named, text=request.text) for named, request in requests), None)
 
-    async def decide(self, named: str, *, allow: bool) -> None:
+    async def decide(self, named: str, *, allow: bool, incomplete: bool = False) -> None:
         """Pass a decision to the adapter, and wait until it has applied it. Raises `SteeringError`."""
         if await self.current_request() is None:
             raise SteeringError("no-request", "it has no open permission request")
@@ -87,6 +87,8 @@ class AcpTransport(StreamTransport):
             raise SteeringError("request-changed", "that request is closed, and it has another one open")
         if allow and not request.is_approvable:
             raise SteeringError("not-decidable", "it cannot be allowed just once; reply to its message instead")
+        if allow and not incomplete:
+            check_complete(request.text)
         with trio.move_on_after(DECIDE_S):
             try:
                 await self._child.write_line(encode_line({"type": "decide", "request": named, "allow": allow}))

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
-__all__ = ("INTERRUPT_S", "Interruptible", "Observable", "SteeringError")
+from fleettrio.integrations.harnesses.dialogs import is_incomplete
+
+__all__ = ("INTERRUPT_S", "Interruptible", "Observable", "SteeringError", "check_complete")
 
 INTERRUPT_S = 10.0
 """How long `Interruptible.interrupt` may take before it is cancelled and reported as `not-interrupted`."""
@@ -17,6 +19,13 @@ class SteeringError(Exception):
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
         self.reason = reason
+
+
+def check_complete(text: str) -> None:
+    """Raise `SteeringError` if the permission request with this text cannot be read in full."""
+    if is_incomplete(text):
+        detail = "it is too long to be shown in full, so it needs `approve --incomplete` (release 0.4.0 or later)"
+        raise SteeringError("request-incomplete", detail)
 
 
 @runtime_checkable

@@ -323,6 +323,8 @@ class SteerBody(Body, frozen=True, kw_only=True):
     """An interrupt names its turn, or else a message that the turn received."""
     request: Annotated[str, a_word] = ""
     """The permission request to decide."""
+    incomplete: Annotated[bool, a_flag] = False
+    """Whether to approve it even if its text was cut. Release 0.3.0 neither sends nor checks this."""
 
 
 class SteeredBody(OpenBody, frozen=True, kw_only=True):

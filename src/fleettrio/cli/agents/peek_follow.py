@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from fleettrio.cli.agents.peek_view import Sections, format_peeked
 from fleettrio.cli.common.connect import connect_in_background
-from fleettrio.cli.common.display import one_line
+from fleettrio.cli.common.display import BODY_MARK, one_line
 from fleettrio.cli.common.output import note, write_json
 from fleettrio.cli.common.streams import sleep_while_read
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonMissing
@@ -58,7 +58,7 @@ def _redraw(reports: Iterable[Peeked | str]) -> None:
     from rich.live import Live
     from rich.text import Text
 
-    sections, seen_at = Sections([], [], [], [], []), ""
+    sections, seen_at, printed = Sections([], [], [], [], []), "", list[str]()
     with Live(auto_refresh=False, redirect_stdout=False, redirect_stderr=False) as live:
         for report in reports:
             if isinstance(report, Peeked):
@@ -69,7 +69,13 @@ def _redraw(reports: Iterable[Peeked | str]) -> None:
             excess = len(Text("\n".join(notice + sections.lines())).wrap(console, console.width)) - console.height + 1
             while excess > 0 and output:  # drop the oldest output until the report fits
                 excess -= len(Text(output.pop(0)).wrap(console, console.width))
-            live.update(Text("\n".join(notice + sections._replace(output=output).lines())), refresh=True)
+            dialog = sections.dialog
+            if excess > 0 and dialog:  # a redrawn report is cropped, whereas printed lines can be scrolled
+                if dialog != printed:
+                    console.print(Text("\n".join(printed := dialog)), soft_wrap=True)
+                dialog = [f"{dialog[0]} see above", *(line for line in dialog[1:] if not line.startswith(BODY_MARK))]
+            lines = notice + sections._replace(output=output, dialog=dialog).lines()
+            live.update(Text("\n".join(lines)), refresh=True)
 
 
 def _print_changes(reports: Iterable[Peeked | str], *, as_json: bool) -> None:

@@ -10,9 +10,9 @@ from fleettrio._util.durations import format_duration
 from fleettrio.cli.common.body import quote_body
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import width
-from fleettrio.schema.steering import Peeked, TaskView
+from fleettrio.schema.steering import DialogView, Peeked, TaskView
 
-__all__ = ("Sections", "command_line", "format_peeked")
+__all__ = ("Sections", "command_line", "decision_command", "format_peeked", "quote")
 
 _TASK_LINES = 6
 _QUEUE_LINES = 5
@@ -38,7 +38,7 @@ def format_peeked(peeked: Peeked) -> Sections:
     state = [one_line(f"{peeked.agent}: {peeked.status} for {_age(peeked.since)}{paused}", 200)]
     if peeked.turn and "interrupt" in peeked.may:
         state.append(f"  to interrupt: {command_line('interrupt', peeked.agent, '--turn', peeked.turn)}")
-    return Sections(state, _task(peeked.task), _queue(peeked), _quote(peeked.output), _dialog(peeked))
+    return Sections(state, _task(peeked.task), _queue(peeked), quote(peeked.output), _dialog(peeked))
 
 
 def command_line(*arguments: str) -> str:
@@ -46,10 +46,16 @@ def command_line(*arguments: str) -> str:
     return shlex.join(["fleettrio", *(one_line(argument, 256) for argument in arguments)])
 
 
+def decision_command(method: str, agent: str, dialog: DialogView) -> str:
+    """Return the `approve` or `deny` command for exactly this request."""
+    option = ["--incomplete"] * (dialog.incomplete and method == "approve")
+    return command_line(method, agent, "--request", dialog.request, *option)
+
+
 def _task(task: TaskView | None) -> list[str]:
     if task is None:
         return []
-    lines = _quote(task.text)
+    lines = quote(task.text)
     more = [f"  {len(lines) - _TASK_LINES} more lines; use --json to see them"] * (len(lines) > _TASK_LINES + 1)
     return [f"task {_label(task)}:", *(lines[:_TASK_LINES] if more else lines), *more]
 
@@ -63,9 +69,13 @@ def _queue(peeked: Peeked) -> list[str]:
 def _dialog(peeked: Peeked) -> list[str]:
     if (dialog := peeked.dialog) is None:
         return []
-    lines = ["asks for permission:" if dialog.request else "shows a dialog:", *_quote(dialog.text)]
+    lines = ["asks for permission:" if dialog.request else "shows a dialog:", *quote(dialog.text)]
+    if dialog.incomplete:
+        lines.append("  INCOMPLETE: part of this request is not shown, but an approval covers all of it")
+    elif not dialog.text:
+        lines.append("  only its screen shows the dialog, and the output may lack part of it; --lines 200 shows more")
     if dialog.request and "approve" in peeked.may:
-        commands = (command_line(name, peeked.agent, "--request", dialog.request) for name in ("approve", "deny"))
+        commands = (decision_command(name, peeked.agent, dialog) for name in ("approve", "deny"))
         return [*lines, *(f"  {command}" for command in commands)]
     if dialog.request:
         lines.append("  this host lacks the `approve` grant to decide it")
@@ -81,5 +91,6 @@ def _age(since_ms: int) -> str:
     return format_duration(time.time() - since_ms / 1000)
 
 
-def _quote(text: str) -> list[str]:
+def quote(text: str) -> list[str]:
+    """Return the lines of a text, sanitised and marked."""
     return quote_body(text.rstrip()).split("\n") if text.strip() else []

@@ -6,7 +6,7 @@ import sys
 
 import click
 
-from fleettrio.cli.agents.peek_view import command_line, format_peeked
+from fleettrio.cli.agents.peek_view import command_line, decision_command, format_peeked, quote
 from fleettrio.cli.common.connect import connect, connect_in_background
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.options import json_option, not_blank
@@ -46,7 +46,12 @@ def peek(agent: str, follow: bool, lines: int, as_json: bool) -> int:
         follow_agent(Peek(agent, lines), as_json=as_json)
         return 0
     with connect() as client:
-        peeked: Peeked = client.call("peek", Peek(agent, lines))
+        try:
+            peeked: Peeked = client.call("peek", Peek(agent, lines, displayed=sys.stdout.isatty()))
+        except CallFailed as problem:
+            if problem.reason != "bad-request":
+                raise
+            peeked = client.call("peek", Peek(agent, lines))  # a daemon of release 0.3.0 does not know `displayed`
     if as_json:
         print_json(peeked)
     else:
@@ -80,17 +85,19 @@ def interrupt(agent: str, turn: str, as_json: bool) -> int:
 @click.command(epilog="\b\nExample:\n  fleettrio peek worker@beta\n  fleettrio approve worker@beta")
 @click.argument("agent", callback=not_blank)
 @_request_option
+@click.option("--incomplete", is_flag=True, help="Approve even a request that is too long to be shown in full.")
 @json_option
-def approve(agent: str, request: str, as_json: bool) -> int:
+def approve(agent: str, request: str, incomplete: bool, as_json: bool) -> int:
     """Allow an agent's permission request, once.
 
-    Only a request that you have seen is approved. If `peek` has not shown the current one, this command shows it and
-    asks; without a terminal, it fails and prints the command to run.
+    Only a request that you have seen is approved, and it is printed. If `peek` has not shown the current one on this
+    terminal or to this script, this command shows it and asks; without a terminal, it fails and prints the command to
+    run.
 
     Only an operator can approve. For an agent on another host, this host needs the `approve` grant, or both hosts need
     `own`.
     """
-    return _decide("approve", Decide(agent, request), as_json=as_json)
+    return _decide("approve", Decide(agent, request, incomplete), as_json=as_json)
 
 
 @click.command(epilog="\b\nExample:\n  fleettrio peek worker@beta\n  fleettrio deny worker@beta")
@@ -112,16 +119,19 @@ def _decide(method: str, params: Decide, *, as_json: bool) -> int:
         except CallFailed as problem:
             if params.request or problem.reason not in ("not-seen", "request-changed"):
                 raise
-            decided = client.call(method, _confirm_current(method, params.agent, problem, may_ask=not as_json))
+            decided = client.call(method, _confirm_current(method, params, problem, may_ask=not as_json))
     if as_json:
         print_json(decided)
     else:
         echo(f"{'approved' if decided.approved else 'denied'} the request of {decided.agent}", indent="  ")
+        if decided.approved:
+            print("\n".join(quote(decided.text)) or f"  this host has not seen request {one_line(decided.request, 64)}")
     return 0
 
 
-def _confirm_current(method: str, agent: str, problem: CallFailed, *, may_ask: bool) -> Decide:
+def _confirm_current(method: str, params: Decide, problem: CallFailed, *, may_ask: bool) -> Decide:
     """Show the agent's current request, and return it if the operator confirms the decision."""
+    agent = params.agent
     # In the background, so that merely repeating the command does not decide the request.
     with connect_in_background(warns=False) as client:
         peeked: Peeked = client.call("peek", Peek(agent, lines=0))
@@ -134,10 +144,11 @@ def _confirm_current(method: str, agent: str, problem: CallFailed, *, may_ask: b
     if not peeked.dialog.request:
         text = f"the dialog of {peeked.agent} can only be answered in its terminal"
         raise FleetTrioError(text, hint=f"to see its screen: {command_line('peek', agent)}")
-    if not (may_ask and sys.stdin.isatty() and sys.stderr.isatty()):
-        command = command_line(method, peeked.agent, "--request", peeked.dialog.request)
+    lacks_option = method == "approve" and peeked.dialog.incomplete and not params.incomplete
+    if lacks_option or not (may_ask and sys.stdin.isatty() and sys.stderr.isatty()):
+        command = decision_command(method, peeked.agent, peeked.dialog)
         raise FleetTrioError(str(problem), hint=f"to {method} the request above: {command}")
     if problem.reason == "request-changed":
         note("this is not the request that `peek` last showed")
     click.confirm(f"{method.capitalize()} this request of {one_line(peeked.agent, 140)}?", abort=True, err=True)
-    return Decide(peeked.agent, peeked.dialog.request)
+    return Decide(peeked.agent, peeked.dialog.request, params.incomplete)

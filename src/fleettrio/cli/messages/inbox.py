@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from collections.abc import Sequence
 
 import click
 
-from fleettrio.cli.common.body import file_lines, flush, write_body
+from fleettrio.cli.common.body import file_lines, flush, quote_body, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import print_details, print_messages
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.output import echo, note, print_error, print_json
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.client.cancelling import cancel_exit_code, why_too_late
+from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import FAILED
+from fleettrio.integrations.harnesses.dialogs import ANNOUNCEMENT
 from fleettrio.schema import (
     Body,
     BodyOf,
@@ -69,10 +72,13 @@ def inbox(take: bool, wait: float, sender: str, limit: int | None, sent: bool, w
         if take:
             return take_messages(client, sender=sender, limit=limit, wait=wait, as_json=as_json)
         rows: InboxRows = client.call("inbox", Inbox(sent, with_final, limit or 50))
+        requests = [] if as_json else _requests(client, [one for one in rows.messages if one.state in _OPEN_QUESTION])
     if as_json:
         print_json(rows)
     elif rows.messages:
         _print_questions(rows.messages)
+        for request in requests:
+            print(request, end="\n\n")
         print_messages(rows.messages, owner=rows.owner)
         if rows.total > len(rows.messages):
             sys.stdout.flush()
@@ -89,6 +95,18 @@ def _print_questions(messages: Sequence[MessageView]) -> None:
         if message.direction == "in" and message.kind == "ASK" and message.state in _OPEN_QUESTION:
             echo(f"{message.sender} asks: {one_line(message.preview, 200)}")
             print(f"  fleettrio answer {message.short} 'TEXT'")
+
+
+def _requests(client: Client, messages: Sequence[MessageView]) -> list[str]:
+    """Format the received permission requests in full, because a reply to a preview would approve unread text."""
+    requests = []
+    for message in messages:
+        if message.direction == "in" and message.preview.startswith(ANNOUNCEMENT):
+            with contextlib.suppress(CallFailed):  # the body is no longer kept
+                body = quote_body(client.call("body", BodyOf(message.msg_id)).body, message.short)
+                sender = one_line(message.sender, 140)
+                requests.append(f"{sender} asks:\n{body}\n  fleettrio reply {message.short} 'TEXT'")
+    return requests
 
 
 @click.command(
@@ -122,7 +140,11 @@ def show(message_id: str, framed: bool, body: bool, as_json: bool) -> int:
                 write_body(found.body)
             return 0
         shown: Shown = client.call("show", Show(message_id))
-    return print_details(shown, as_json=as_json)
+        requests = [] if as_json else _requests(client, shown.messages)
+    code = print_details(shown, as_json=as_json)
+    for request in requests:
+        print(f"\n{request}")
+    return code
 
 
 def _print_framed(message: Framed, *, as_json: bool) -> int:

@@ -22,7 +22,7 @@ from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.schema.steering import DialogView
 from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
-from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.steering import SteeringError, check_complete
 
 __all__ = ("PermissionRequests", "Request")
 
@@ -80,8 +80,8 @@ class PermissionRequests:
             return None
         return DialogView(request=request.id if request.is_decidable else "", text=request.event.dialog)
 
-    async def decide(self, gid: Gid, request: str, *, allow: bool) -> None:
-        """Pass a decision to the harness. Raises `SteeringError`: `no-request`, `request-changed`, `not-decidable`."""
+    async def decide(self, gid: Gid, request: str, *, allow: bool, incomplete: bool = False) -> None:
+        """Pass a decision to the harness. `incomplete` also allows a cut request. Raises `SteeringError`."""
         await self.refresh(gid)
         found = next((one for one in self._open(gid) if one.id == request), None)
         if not self._open(gid):
@@ -90,6 +90,8 @@ class PermissionRequests:
             raise SteeringError("request-changed", "that request is closed, and it has another one open")
         if found is None or not found.is_decidable:
             raise SteeringError("not-decidable", "its dialog can only be answered in its terminal")
+        if allow and not incomplete:
+            check_complete(found.event.dialog)
         found.allow = allow
         found.settled.set()
         with trio.move_on_after(HOOK_S) as limit:

@@ -51,12 +51,13 @@ function peekProblem(peek, problem) {
 
 function dialog(agent, peek, isLive) {
   if (peek ? !peek.dialog : agent.status !== "blocked") return null;
-  const { request = "", text = "" } = peek?.dialog ?? {};
+  const { request = "", text = "", incomplete = false } = peek?.dialog ?? {};
   const attach = peek?.attach || agent.attach;
   const mayDecide = request && peek.may.includes("approve");
   return card("dialog", [badge("blocked"), heading(request ? "Asks for permission" : "Waiting at a dialog")],
     text && h("pre", { dir: "ltr", "data-key": `text ${request}` }, text),
-    request && decisionButtons(request, mayDecide && isLive),
+    peek && !text && explanation("screen-only", "Only its screen shows the dialog, and the output below may lack part of it."),
+    request && decisionButtons(request, incomplete, mayDecide && isLive),
     request && !mayDecide && missingGrant("approve", "decide this request"),
     !mayDecide && explanation("not-decidable", request ? "Or answer it" : "Answer it", " in the agent's terminal on ", name(agent.host),
       attach ? [": ", h("code", {}, attach)] : "."));

@@ -20,10 +20,15 @@ const blocked = (agent) =>
 const loop = (id) =>
   item(`loop ${id}`, badge("loop"), ["Messages are held in ", conversationLink(id)], button("Resume", "resume", id));
 
+/** A reply decides a permission request, so it is offered only beside the whole text. */
+const isRequest = (message) => message.preview.startsWith("Permission needed");
+
 const unread = (message) =>
   item(`unread ${message.msg_id}`, badge("working", "unread"),
     [h("strong", {}, agentLink(message.sender)), " ", h("a", { class: "excerpt", href: conversationUrl(message.trace_id) }, name(message.preview || "(no text)"))],
-    canReply(message) && button("Reply", "compose-reply", message.msg_id, `to ${message.sender}`),
+    isRequest(message)
+      ? h("a", { class: "button", href: conversationUrl(message.trace_id), "aria-label": `Review the request of ${message.sender}` }, "Review")
+      : canReply(message) && button("Reply", "compose-reply", message.msg_id, `to ${message.sender}`),
     canReply(message) && button("Mark read", "mark-read", message.msg_id));
 
 const check = (found, index) =>

@@ -27,6 +27,8 @@ function link(target, label) {
 
 const checkbox = (text) => text.replace(/^\[ \] /, "☐ ").replace(/^\[x\] /i, "☑ ");
 
+const caption = (text) => Boolean(text) && h("div", { class: "hint caption" }, text);
+
 function build(node) {
   if (typeof node === "string") return node;
   const { tag, value = "" } = node;
@@ -39,11 +41,11 @@ function build(node) {
     case "a": return link(value, children);
     case "image": return [h("span", { class: "hint" }, "Image, not loaded: "), link(value, children.filter(Boolean))];
     case "ol": return h("ol", { dir: "auto", start: /^\d+$/.test(value) && value }, children);
-    case "li": return h("li", {}, children.map((child, index) => (index || typeof child !== "string" ? child : checkbox(child))));
+    case "li": return h("li", { value: /^\d+$/.test(value) && value }, children.map((child, index) => (index || typeof child !== "string" ? child : checkbox(child))));
     case "table": return h("div", { class: "scrolls" }, h("table", {}, children));
     case "th": case "td": return h(tag, { class: oneOf(ALIGNMENTS) }, children);
-    case "pre": return h("pre", {}, children);
-    case "diff": return h("pre", { class: "diff" }, h("code", {}, children));
+    case "pre": return [caption(value), h("pre", {}, children)];
+    case "diff": return [caption(value), h("pre", { class: "diff" }, h("code", {}, children))];
     case "line": return h("span", { class: oneOf(LINE_STYLES) }, children);
     default: return children;
   }

@@ -38,15 +38,22 @@ function steeringButton(label, action, id, isEnabled, className = "") {
 export const interruptButton = (turn, isAllowed) =>
   steeringButton("Interrupt", "interrupt", turn, display("turn", turn).isSettled && isAllowed);
 
-/** A request that has replaced an undecided one cannot be decided until the user has acknowledged the change. */
-export function decisionButtons(request, isAllowed) {
-  const { isSettled, isReplacement, isDecided } = display("request", request);
+/**
+ * A request that has replaced an undecided one cannot be decided until the user has acknowledged the change. One whose
+ * text was cut cannot be approved until the user has accepted that.
+ */
+export function decisionButtons(request, isIncomplete, isAllowed) {
+  const { isSettled, isReplacement, isDecided, acceptsIncomplete } = display("request", request);
   const isEnabled = isAllowed && isSettled && !isReplacement && !isDecided;
   return [
     isAllowed && isReplacement && h("div", { class: "replaced", role: "alert", "data-key": "replaced" },
       "This request has replaced the one that you were shown.", steeringButton("I have read it", "acknowledge", request, isSettled)),
+    isIncomplete && h("div", { class: "incomplete", role: "alert", "data-key": "incomplete" },
+      "Part of this request is not shown, but an approval covers all of it.",
+      isAllowed && steeringButton("I accept that", "accept-incomplete", request, isSettled && !acceptsIncomplete)),
     h("div", { class: "actions", "data-key": "decide" },
-      steeringButton("Deny", "deny", request, isEnabled), steeringButton("Approve once", "approve", request, isEnabled, "primary")),
+      steeringButton("Deny", "deny", request, isEnabled),
+      steeringButton("Approve once", "approve", request, isEnabled && (!isIncomplete || acceptsIncomplete), "primary")),
   ];
 }
 
@@ -62,7 +69,7 @@ for (const action of ["approve", "deny"]) {
     // Set first, because the next request may be displayed before the response arrives.
     const decided = Object.assign(displayed.request, { isDecided: true });
     try {
-      await post(action, { target: agent, shown });
+      await post(action, { target: agent, shown, incomplete: decided.acceptsIncomplete });
     } catch (problem) {
       decided.isDecided = false;
       if (displayed.request !== decided) displayed.request.isReplacement = true;
@@ -73,6 +80,7 @@ for (const action of ["approve", "deny"]) {
 }
 
 handlers.set("acknowledge", () => (displayed.request.isReplacement = false));
+handlers.set("accept-incomplete", () => (displayed.request.acceptsIncomplete = true));
 
 const confirmation = document.body.appendChild(h("dialog", { id: "confirm-stop", "aria-labelledby": "confirm-stop-title" }));
 

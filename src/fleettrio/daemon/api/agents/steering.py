@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -12,6 +13,7 @@ from fleettrio.core.agents.steering import MAX_JOBS, NOT_STARTED, TURN_OVER
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.requests import SteerRequested
 from fleettrio.core.model.rows import SentRow, SentState
+from fleettrio.daemon.api.agents.seen import SeenRequests, Viewer, viewer_of
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
@@ -19,7 +21,9 @@ from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
+from fleettrio.integrations.harnesses.dialogs import is_incomplete
 from fleettrio.schema import steering as schema
+from fleettrio.transports.steering import SteeringError, check_complete
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.bodies import APPROVE, DENY, INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
 
@@ -41,6 +45,7 @@ _HINTS = {
     "not-interruptible": "interrupt it on {host}, or hold its next messages: fleettrio pause {agent}",
     "not-interrupted": "see its screen with `fleettrio peek {agent}`; `fleettrio stop {agent}` removes it",
     "not-decidable": "answer it in the agent's terminal on {host}",
+    "request-incomplete": "deny it, or approve it unread: fleettrio approve {agent} --request {request} --incomplete",
     "recipient-gone": "fleettrio list",
     "busy": "try again in a moment",
     "unknown-kind": "update fleettrio on {host}",
@@ -61,23 +66,31 @@ class SteeringMethods:
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._roster = executor.gateway.roster
-        self._seen: dict[Gid, str] = {}
-        """The permission request that the operator last saw, for each agent."""
+        self._seen = SeenRequests()
+        self._dialogs: dict[Gid, schema.DialogView] = {}
+        """The dialog that each agent last reported, until it is decided or gone."""
 
     def methods(self) -> dict[str, Handler]:
         return {"peek": self.peek, "interrupt": self.interrupt, "approve": self.approve, "deny": self.deny}
 
     async def peek(self, params: schema.Peek, caller: Caller, connection: Connection) -> schema.Peeked:
         gid, host = self._agent(params.agent)
-        body = SteerBody(op=PEEK, agent=gid, by=_operator(caller, "peek at an agent"), lines=params.lines)
-        peeked = await self._ask(host, body, schema.Peeked)
+        peeked = await self._peek(gid, host, _operator(caller, "peek at an agent"), params.lines)
         peer = self._roster.peers.get(host)
         offset_ms = round(peer.offset_ms, -3) if peer else 0  # whole seconds, so that repeated results are equal
         peeked.since -= offset_ms
         for task in filter(None, (peeked.task, *peeked.queue)):
             task.since -= offset_ms
         if peeked.dialog and not connection.is_background:
-            self._seen[gid] = peeked.dialog.request
+            self._seen.record(gid, await _viewer(connection), peeked.dialog.request, is_displayed=params.displayed)
+        return peeked
+
+    async def _peek(self, gid: Gid, host: HostId, by: Gid, lines: int) -> schema.Peeked:
+        peeked = await self._ask(host, SteerBody(op=PEEK, agent=gid, by=by, lines=lines), schema.Peeked)
+        self._dialogs.pop(gid, None)
+        if peeked.dialog:
+            peeked.dialog.incomplete = is_incomplete(peeked.dialog.text)
+            self._dialogs[gid] = peeked.dialog
         return peeked
 
     async def interrupt(self, params: schema.Interrupt, caller: Caller, _: Connection) -> schema.Interrupted:
@@ -136,24 +149,39 @@ class SteeringMethods:
                     raise
             await trio.sleep(START_POLL_S)
 
-    async def approve(self, params: schema.Decide, caller: Caller, _: Connection) -> schema.Decided:
-        return await self._decide(APPROVE, params, caller)
+    async def approve(self, params: schema.Decide, caller: Caller, connection: Connection) -> schema.Decided:
+        return await self._decide(APPROVE, params, caller, connection)
 
-    async def deny(self, params: schema.Decide, caller: Caller, _: Connection) -> schema.Decided:
-        return await self._decide(DENY, params, caller)
+    async def deny(self, params: schema.Decide, caller: Caller, connection: Connection) -> schema.Decided:
+        return await self._decide(DENY, params, caller, connection)
 
-    async def _decide(self, op: str, params: schema.Decide, caller: Caller) -> schema.Decided:
+    async def _decide(self, op: str, params: schema.Decide, caller: Caller, connection: Connection) -> schema.Decided:
         (gid, host), by = self._agent(params.agent), _operator(caller, "decide a permission request")
-        address, request = self._roster.address(gid, host), _checked_id(params.request) or self._seen.get(gid)
-        gateway = self._executor.gateway
-        if not request and not gateway.fleet.may_steer(me := gateway.settings.me.host, host, STEER_GRANTS[op]):
+        request = _checked_id(params.request) or self._seen.get(gid, await _viewer(connection))
+        address, gateway = self._roster.address(gid, host), self._executor.gateway
+        is_granted = gateway.fleet.may_steer(me := gateway.settings.me.host, host, STEER_GRANTS[op])
+        if not request and not is_granted:
             text = f"cannot {_ACTIONS[op]} {address}: {me} does not have the `approve` grant"
             raise CallError(FAILED, "not-granted", text, _HINTS["not-granted"].format(me=me, grant="peek approve"))
         if not request:
-            text = f"you have not seen a permission request of {address} that can be decided from here"
+            text = f"this terminal or script has not seen a permission request of {address} that can be decided here"
             raise CallError(FAILED, "not-seen", text, f"fleettrio peek {address}")
-        body = SteerBody(op=op, agent=gid, by=by, request=request)
-        return await self._ask(host, body, schema.Decided, request=request, approved=op == APPROVE)
+        if op == APPROVE and is_granted and not self._text(gid, request) and gateway.fleet.may_steer(me, host, "peek"):
+            await self._peek(gid, host, by, 0)
+        body = SteerBody(op=op, agent=gid, by=by, request=request, incomplete=params.incomplete)
+        text = self._text(gid, request)
+        if op == APPROVE and is_granted and not params.incomplete:
+            try:
+                check_complete(text)  # the agent's host checks this too, unless it runs release 0.3.0
+            except SteeringError as error:
+                raise self._refusal(host, body, error.reason, str(error)) from None
+        decided = await self._ask(host, body, schema.Decided, request=request, approved=op == APPROVE, text=text)
+        self._dialogs.pop(gid, None)
+        return decided
+
+    def _text(self, gid: Gid, request: str) -> str:
+        dialog = self._dialogs.get(gid)
+        return dialog.text if dialog and dialog.request == request else ""
 
     def _agent(self, address: str) -> tuple[Gid, HostId]:
         found = self._roster.resolve(address)
@@ -171,15 +199,24 @@ class SteeringMethods:
         response = await executor.calls.result(call)
         assert isinstance(response, SteeredBody)
         if response.reason:
-            me, hint = executor.gateway.settings.me.host, _HINTS.get(response.reason, "fleettrio peek {agent}")
-            hint = hint.format(agent=address, host=host, me=me, grant=STEER_GRANTS[body.op])
-            text = f"cannot {_ACTIONS.get(body.op, body.op)} {address}: {clean(response.detail)}"
-            raise CallError(FAILED, response.reason, text, hint, _TOOL_HINTS.get(response.reason, _TOOL_HINT))
+            raise self._refusal(host, body, response.reason, response.detail)
         try:
             return msgspec.convert({**_cleaned(response.result or {}), **known, "agent": address}, result_type)
         except msgspec.ValidationError as error:
             text = f"{host} sent an invalid response: {clean(str(error))}"
             raise CallError(FAILED, "malformed", text, f"update fleettrio on {host}") from None
+
+    def _refusal(self, host: HostId, body: SteerBody, reason: str, detail: str) -> CallError:
+        address, me = self._roster.address(body.agent, host), self._executor.gateway.settings.me.host
+        hint = _HINTS.get(reason, "fleettrio peek {agent}").format(
+            agent=address, host=host, me=me, grant=STEER_GRANTS[body.op], request=shlex.quote(body.request)
+        )
+        text = f"cannot {_ACTIONS.get(body.op, body.op)} {address}: {clean(detail)}"
+        return CallError(FAILED, reason, text, hint, _TOOL_HINTS.get(reason, _TOOL_HINT))
+
+
+async def _viewer(connection: Connection) -> Viewer:
+    return await trio.to_thread.run_sync(viewer_of, connection.ancestors, abandon_on_cancel=True)
 
 
 def _operator(caller: Caller, action: str) -> Gid:

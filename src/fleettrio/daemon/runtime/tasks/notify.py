@@ -42,6 +42,7 @@ LIMIT_S = 10.0
 NOTIFY_CAPACITY = 32
 TEXT_LIMIT = 300
 BODY_LIMIT = 2_000
+_CUT = "\n[… {:,} characters are not shown …]\n"
 _PLACEHOLDER = re.compile(r"\{(text|what|host)\}")
 
 log = get_logger("notify")
@@ -93,7 +94,11 @@ class Notifier:
             stored = await self._executor.store.message(*notification.about)
         except StoreError:
             return ""
-        return clean(stored.body[: 4 * BODY_LIMIT])[:BODY_LIMIT] if stored else ""
+        text = clean(stored.body) if stored else ""
+        if len(text) <= BODY_LIMIT:
+            return text
+        kept = BODY_LIMIT // 2 - len(_CUT)
+        return text[:kept] + _CUT.format(len(text) - 2 * kept) + text[-kept:]
 
     async def _run(self, what: str, text: str, body: str) -> str:
         """Run the command with the text and body on its standard input. Return the error, or an empty string."""

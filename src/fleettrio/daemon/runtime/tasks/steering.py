@@ -44,15 +44,15 @@ async def _run(action: Steer, executor: Executor, paths: Paths) -> None:
 
 
 async def _perform(action: Steer, executor: Executor, paths: Paths) -> Mapping[str, Any]:
-    request = action.request
+    request, allow = action.request, action.request.op == APPROVE
     if request.op == PEEK:
         return await peek(request.agent, request.lines, action.host, executor, paths)
     if request.op == INTERRUPT:
         await _interrupt(request.agent, request.turn, executor)
     elif acp := acp_transport(request.agent, executor):
-        await acp.decide(request.request, allow=request.op == APPROVE)
+        await acp.decide(request.request, allow=allow, incomplete=request.incomplete)
     else:
-        await executor.permissions.decide(request.agent, request.request, allow=request.op == APPROVE)
+        await executor.permissions.decide(request.agent, request.request, allow=allow, incomplete=request.incomplete)
     return {}
 
 
