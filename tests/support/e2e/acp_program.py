@@ -159,6 +159,10 @@ class Agent:
             await self.do_say(f"ran {text}")
         return "cancelled" if self.cancelled.is_set() else None
 
+    async def do_ask(self, name):
+        """Ask for permission for the tool call in a JSON file."""
+        await self.do_run(name, **json.loads((FOLDER / name).read_text()))
+
     async def do_both(self, text):
         await asyncio.gather(*map(self.do_run, text.split()))
 

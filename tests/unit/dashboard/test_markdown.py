@@ -1,5 +1,7 @@
 import itertools
 import math
+import random
+import re
 import time
 from pathlib import Path
 from types import SimpleNamespace
@@ -101,8 +103,8 @@ def test_line_break_is_kept_unless_it_wraps_a_sentence():
     assert [len([*elements(parse(text))]) - 1 for text in texts] == [1, 1, 0]
 
 
-def test_link_keeps_only_its_target():
-    [paragraph] = parse('[a](https://example.org/\u00e4 "title")')
+def test_link_target_is_escaped():
+    [paragraph] = parse("[a](https://example.org/\u00e4)")
     assert [*elements(paragraph.children)] == [Element("a", ["a"], "https://example.org/%C3%A4")]
 
 
@@ -149,4 +151,61 @@ PIECES = ["\n", "\n\n", " ", "    ", "- ", "> ", "1. ", "# ", "```\n", "*", "__"
 
 @given(st.lists(st.sampled_from(PIECES)).map("".join))
 def test_no_word_is_lost(text):
-    assert text_of(parse(text)).count("word") == text.count("word")
+    assert shown(parse(text)).count("word") == text.count("word")
+
+
+def shown(nodes):
+    """Return the text that the page makes of a tree, which includes link targets, item numbers and fence labels."""
+    values = [node.value for node in elements(nodes) if node.tag in ("a", "image", "li", "pre", "diff")]
+    return " ".join((text_of(nodes), *values))
+
+
+@pytest.mark.parametrize(
+    "block",
+    ['[a](https://example.org "not this")', "![a](https://example.org 'a')", "a|b\n-|-\na|b|a", "a|b\n-|-\nc|d|❌"],
+)
+def test_only_the_block_that_would_lose_a_word_is_verbatim(block):
+    before, kept, after = parse(f"# Title\n\n{block}\n\n- item")
+    assert (before.tag, kept, after.tag) == ("h1", Element("pre", [block]), "ul")
+
+
+def test_fence_labels_and_item_numbers_are_kept_with_the_formatting():
+    fence, items = parse("```sh never run this\nls\n```\n1. one\n1986. two")
+    assert fence == Element("pre", ["ls"], "sh never run this")
+    assert [item.value for item in items.children] == ["1", "1986"]
+
+
+FORMS = [
+    *("W", "W W", "*W*", "**W**", "__W__", "~~W~~", "`W`", "\\*W", "<W>", "&W;", "<!-- W -->", "[W]", "[W]: W", "[^W]"),
+    *("[W](https://x.org/W)", '[W](https://x.org "W")', "[W](<https://x.org/W W> (W))", "[W](W)", "<https://W.org>"),
+    *("![*W* `W`](https://x.org/W 'W')", "[![W](https://x.org/W)](mailto:W@x.org)", "<W@x.org>", "|W|W|W", "W|"),
+    *(
+        "\n",
+        "\n\n",
+        "\n# ",
+        "\n> ",
+        "\n- ",
+        "\nN. ",
+        "\nN) ",
+        "\n    ",
+        "\n---\n",
+        "\n===\n",
+        "\n```",
+        "\n~~~",
+        "\n```\n",
+    ),
+    *("\n\n|W|W|\n|-|:-:|\n", "\n\nW|W\n-|-\nW|W|W\n", "\n```diff W\n+W\n", "\n@@ -1 +1 @@ W\n-W\n", "\n$ W", " #"),
+]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_every_word_of_the_source_is_in_the_tree(seed, monkeypatch):
+    monkeypatch.setattr(markdown, "MAX_CPU_S", math.inf)
+    choose, numbers, formatted = random.Random(seed), itertools.count(100_000), 0
+    for _ in range(200):
+        forms = " ".join(choose.choices(FORMS, k=choose.randint(1, 12)))
+        text = re.sub("[WN]", lambda found: "w" * (found[0] == "W") + str(next(numbers)), forms)
+        tree = parse(text)
+        assert [word for word in re.findall(r"w?\d{6}", text) if word not in shown(tree)] == [], text
+        formatted += any(node.tag != "pre" for node in tree)
+    assert formatted > 100

@@ -1,6 +1,9 @@
 """The text of a permission request shows everything that is approved, or says that it does not."""
 
-from fleettrio.integrations.harnesses.dialogs import MAX_BYTES, describe
+import re
+import sys
+
+from fleettrio.integrations.harnesses.dialogs import MAX_BYTES, describe, is_incomplete
 from fleettrio.transports.text.sanitise import clean
 
 
@@ -14,8 +17,26 @@ def test_characters_that_the_sanitiser_would_remove_are_shown_as_escapes():
     assert clean(text) == text == "Bash\ncommand: ls\\r\\x1b[2K\\u202e\\ud800 é"
 
 
-def test_long_request_starts_with_a_notice_and_keeps_its_short_arguments():
-    text = describe("Write", {"content": "é" * MAX_BYTES, "file_path": "/etc/x"})
+def test_the_sanitiser_removes_no_character_from_a_request():
+    for start in range(0, sys.maxunicode + 1, 4_096):
+        text = describe("Bash", {"command": "".join(map(chr, range(start, start + 4_096)))})
+        assert (clean(text) == text, is_incomplete(text)) == (True, False), hex(start)
+
+
+def test_title_of_several_lines_cannot_pass_for_an_argument():
+    assert describe("Bash\ncommand: ls", {"command": "rm x"}) == "Bash\n    command: ls\ncommand: rm x"
+
+
+def test_request_is_whole_up_to_the_limit():
+    command = "x" * (MAX_BYTES - len("Bash\ncommand: "))
+    assert describe("Bash", {"command": command}) == f"Bash\ncommand: {command}"
+    assert is_incomplete(describe("Bash", {"command": command + "x"}))
+
+
+def test_longer_request_keeps_its_short_arguments_and_both_ends_and_counts_the_rest():
+    text = describe("Write", {"content": f"first{'é' * MAX_BYTES}last", "file_path": "/etc/x"})
     assert len(text.encode()) <= MAX_BYTES
     assert text.splitlines()[1:3] == ["Write", "file_path: /etc/x"]
-    assert text.startswith("[Incomplete")
+    assert (is_incomplete(text), "content: firsté" in text, text.endswith("élast")) == (True, True, True)
+    omitted = int(re.search(r"\[… ([\d,]+)", text)[1].replace(",", ""))
+    assert text.count("é") + omitted // 2 == MAX_BYTES

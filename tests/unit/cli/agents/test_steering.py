@@ -147,6 +147,25 @@ def test_a_terminal_confirms_exactly_the_request_shown(cli, daemon, terminal, an
     assert daemon.params_of("approve")[1:] == [Decide(AGENT, "r7")] * (not code)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), ("--incomplete",)])
+def test_a_terminal_confirms_a_cut_request_only_with_the_option(cli, daemon, terminal, options):
+    daemon.answers["approve"] = [CallError(3, "not-seen", "refused", ""), Decided(AGENT, "r7", True)]
+    daemon.answers["peek"] = [peeked(dialog=DialogView(request="r7", text="cut", incomplete=True))]
+    os.write(terminal[0], b"y\n")
+    with running(cli, "approve", "worker", *options, stdin=terminal[1], stderr=terminal[1]) as process:
+        assert process.wait(60) == (0 if options else 3)
+    assert daemon.params_of("approve")[1:] == [Decide(AGENT, "r7", incomplete=True)] * len(options)
+
+
+@pytest.mark.slow
+def test_peek_on_a_terminal_also_works_with_a_daemon_that_does_not_know_displayed(cli, daemon, terminal):
+    daemon.answers["peek"] = [CallError(2, "bad-request", "unknown field", ""), peeked()]
+    with running(cli, "peek", "worker", stdout=terminal[1]) as process:
+        assert process.wait(60) == 0
+    assert daemon.params_of("peek") == [Peek("worker", displayed=True), Peek("worker")]
+
+
 @pytest.mark.parametrize("args", [("peek",), ("peek", "-f"), ("interrupt",), ("deny",), ("cancel", "--interrupt")])
 def test_an_older_daemon_asks_for_a_restart(cli, daemon, args):
     daemon.answers["status"] = status(build="0badc0de")
@@ -221,6 +240,17 @@ def test_follow_fits_the_terminal_and_ends_when_the_agent_is_gone(cli, daemon, t
         screen = read_until(terminal[0], b"fleettrio deny")
         assert process.wait(60) == 3
     assert (b"step 39." in screen, b"step 30." in screen, screen.startswith(b"\x1b")) == (True, False, True)
+
+
+@pytest.mark.slow
+def test_follow_prints_a_request_that_is_taller_than_the_terminal_whole_and_once(cli, daemon, terminal):
+    lines = [f"step {number}." for number in range(40)]
+    report = peeked(dialog=DialogView(request="r7", text="\n".join(lines)))
+    daemon.answers["peek"] = [report, report, peeked(status="finished"), CallError(3, "recipient-gone", "gone", "")]
+    env = os.environ | {"TERM": "xterm", "LINES": "", "COLUMNS": ""}
+    with running(cli, "peek", "worker", "-f", stdout=terminal[1], env=env):
+        screen = read_until(terminal[0], b"finished").decode()
+    assert [screen.count(line) for line in lines] == [1] * len(lines)
 
 
 def test_follow_needs_a_daemon_at_the_start(cli):

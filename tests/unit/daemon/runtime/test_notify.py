@@ -81,6 +81,14 @@ async def test_body_is_included_only_when_enabled(shell: RuntimeHost, tmp_path: 
     assert ("the body: [31mred" in (tmp_path / "output").read_text()) is bodies
 
 
+async def test_long_body_keeps_both_ends_and_marks_the_cut(shell: RuntimeHost, tmp_path: Path) -> None:
+    msg_id, _ = await shell.send("human", b"first " + b"x" * 20_000 + b" last")
+    section = NotifySection(command=recording_command(tmp_path / "output"), bodies=True)
+    await Notifier(section, shell.executor, dict(os.environ)).send(reply(about=(msg_id, shell.gid("human"))))
+    output = (tmp_path / "output").read_text()
+    assert ("first x" in output, "[…" in output, "x last" in output, len(output) < 2_500) == (True,) * 4
+
+
 async def test_command_failure_is_recorded_until_it_succeeds(shell: RuntimeHost, tmp_path: Path) -> None:
     flag = tmp_path / "fixed"
     notifier = Notifier(

@@ -88,10 +88,10 @@ class Client:
             hook.stdout = answer.stdout
         return hook
 
-    async def decide(self, request_id, *, allow=True):
+    async def decide(self, request_id, *, allow=True, **options):
         """Return the reason for a refusal, or None."""
         try:
-            return await self.executor.permissions.decide(self.gid, request_id, allow=allow)
+            return await self.executor.permissions.decide(self.gid, request_id, allow=allow, **options)
         except SteeringError as error:
             return error.reason
 
@@ -111,6 +111,14 @@ async def client(harness, approval_wait_s, tmp_path, nursery):
     worker = agent("worker", "beta", harness=harness, pid=7)
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as shell:
         yield Client(shell, harness, nursery, approval_wait_s)
+
+
+@pytest.mark.parametrize(("options", "behavior"), [({"incomplete": True}, "allow"), ({"allow": False}, "deny")])
+async def test_cut_request_can_be_denied_but_is_allowed_only_explicitly(client, options, behavior):
+    hook = await client.fire(request("x" * 200_000 + "; last"))
+    assert client.dialog.text.endswith("; last")
+    assert (await client.decide(client.dialog.request), client.status) == ("request-incomplete", "blocked")
+    assert (await client.decide(client.dialog.request, **options), await hook.behavior()) == (None, behavior)
 
 
 @pytest.mark.parametrize(("allow", "behavior"), [(True, "allow"), (False, "deny")])
