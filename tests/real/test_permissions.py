@@ -86,14 +86,15 @@ class TestEachClient:
     def test_long_request_is_read_to_its_end_before_it_runs(self, session, is_cut):
         operator, client = session
         client.wait_status("idle")
-        path, filler = client.work / word(), "é" * 4_000 + "\u200b" * (20_000 if is_cut else 3_000)
-        task = operator.send(client.shell(f"touch {path} 'b{filler}e' 2>/dev/null; touch {path}.last"))
-        operator.wait_dialog(f"touch {path}.last")
+        path, filler = client.work / word(), f"{'word ' * 20}\n" * (1_400 if is_cut else 200)
+        task = operator.send(client.shell(f"cat > {path}.txt <<'END'\n{filler}END\ntouch {path}"))
+        operator.wait_dialog(f"touch {path}")
         if is_cut:
             assert (operator.host.cli("approve", AGENT).code, path.exists()) == (3, False)
         printed = operator.host.ok("approve", AGENT, *["--incomplete"] * is_cut).text
-        assert (f"touch {path}.last" in printed, "\\u200b" * 3_000 in printed) == (True, True)
-        assert (task.result(), path.exists()) == ((0, [("done", True)]), True)
+        assert (f"touch {path}" in printed, printed.count("word") >= filler.count("word")) == (True, not is_cut)
+        assert task.result() == (0, [("done", True)])
+        assert is_cut or path.exists()  # the system may refuse to run a command of that length
 
     def test_denied_tool_does_not_run(self, asked):
         operator, client, path, task, request = asked

@@ -74,10 +74,10 @@ def test_request_that_only_a_script_or_another_terminal_has_seen_is_not_approved
 
 @pytest.mark.parametrize("has_terminal", [True, False], ids=["terminal", "unattended"])
 def test_script_approves_the_request_that_it_has_read(host, agent, has_terminal):
-    scripts = ["seen=$($PEEK --json | cat); $APPROVE", "timeout 60 $PEEK >/dev/null; done=$(timeout 60 $APPROVE)"]
+    scripts = ["seen=$($PEEK --json | cat); timeout 60 $APPROVE", "timeout 60 $PEEK >/dev/null; done=$($APPROVE)"]
     with terminal(agent) as run:
         for script in scripts:
             result, _, _ = ask(agent, host, "make all")
-            line = f"sh -c '{script}; exit $?' </dev/null"
+            line = f"timeout 90 sh -c '{script}; exit $?' </dev/null"
             detach = shlex.join([COMMAND[0], "-c", DETACH])
             assert (run(line if has_terminal else f"{detach} {line}")[0], result()[0]) == (0, 0)

@@ -24,24 +24,28 @@ _WRAPPERS = ("timeout", "gtimeout")
 
 
 class Viewer(NamedTuple):
-    """A caller's process group, and its terminal with the session, since terminals are reused. Empty if unknown."""
+    """A caller's process groups, and its terminal with the session, since terminals are reused."""
 
-    job: str = ""
+    jobs: tuple[str, ...]
     terminal: str = ""
 
 
 def viewer_of(ancestors: tuple[Process, ...]) -> Viewer:
-    """Locate the caller with this lineage. May block."""
-    if not ancestors:
-        return Viewer()
-    caller, group = ancestors[0], 0
-    with contextlib.suppress(OSError):  # the process has exited
-        group = os.getpgid(caller.pid)
-        leader = next((process for process in ancestors if process.pid == group), None)
-        is_detached = leader is caller and not caller.tty  # a program has started it in a new session
-        if leader and (is_detached or os.path.basename("".join(arguments_of(group)[:1])) in _WRAPPERS):
-            group = os.getpgid(leader.ppid)
-    return Viewer(str(group), caller.tty and f"{caller.tty} {caller.session}")
+    """Locate the caller with this lineage. Callers whose process cannot be read count as one job. May block.
+
+    A command that a program has given a group of its own, by a new session or a wrapper, is also in that program's job.
+    """
+    groups = list[int]()
+    with contextlib.suppress(OSError, IndexError):  # a process has exited, or is in another namespace
+        caller = ancestors[0]
+        groups.append(group := os.getpgid(caller.pid))
+        if group == caller.pid and not caller.tty:
+            groups.append(os.getpgid(ancestors[1].pid))
+        elif group == caller.ppid and os.path.basename(arguments_of(group)[0]) in _WRAPPERS:
+            groups.append(os.getpgid(ancestors[2].pid))
+    if not groups:
+        return Viewer(("unknown",))
+    return Viewer(tuple(map(str, groups)), caller.tty and f"{caller.tty} {caller.session}")
 
 
 class SeenRequests:
@@ -51,7 +55,7 @@ class SeenRequests:
         self._requests: OrderedDict[tuple[Gid, str], str] = OrderedDict()
 
     def record(self, gid: Gid, viewer: Viewer, request: str, *, is_displayed: bool) -> None:
-        for place in viewer if is_displayed and viewer.terminal else (viewer.job,):
+        for place in (*viewer.jobs, viewer.terminal) if is_displayed and viewer.terminal else viewer.jobs:
             self._requests[gid, place] = request
             self._requests.move_to_end((gid, place))
         while len(self._requests) > MAX_ENTRIES:
@@ -59,4 +63,5 @@ class SeenRequests:
 
     def get(self, gid: Gid, viewer: Viewer) -> str:
         """Return the request that the job has seen, or else its terminal. Empty if there is none."""
-        return self._requests.get((gid, viewer.job), self._requests.get((gid, viewer.terminal or viewer.job), ""))
+        keys = ((gid, place) for place in (*viewer.jobs, viewer.terminal))
+        return next((self._requests[key] for key in keys if key in self._requests), "")
