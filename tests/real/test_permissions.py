@@ -82,6 +82,20 @@ class TestEachClient:
         assert path.exists()
         assert operator.decide("approve", request) == 3
 
+    @pytest.mark.parametrize("is_cut", [False, True], ids=["whole", "cut"])
+    def test_long_request_is_read_to_its_end_before_it_runs(self, session, is_cut):
+        operator, client = session
+        client.wait_status("idle")
+        path, filler = client.work / word(), f"{'word ' * 20}\n" * (1_400 if is_cut else 200)
+        task = operator.send(client.shell(f"cat > {path}.txt <<'END'\n{filler}END\ntouch {path}"))
+        operator.wait_dialog(f"touch {path}")
+        if is_cut:
+            assert (operator.host.cli("approve", AGENT).code, path.exists()) == (3, False)
+        printed = operator.host.ok("approve", AGENT, *["--incomplete"] * is_cut).text
+        assert (f"touch {path}" in printed, printed.count("word") >= filler.count("word")) == (True, not is_cut)
+        assert task.result() == (0, [("done", True)])
+        assert is_cut or path.exists()  # the system may refuse to run a command of that length
+
     def test_denied_tool_does_not_run(self, asked):
         operator, client, path, task, request = asked
         assert operator.decide("deny", request) == 0
