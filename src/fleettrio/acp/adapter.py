@@ -200,8 +200,8 @@ class _Adapter:
         call["_meta"] = as_object(before.get("_meta")) | as_object(update.get("_meta"))
         is_over = call.get("status") in ("completed", "failed")
         self._calls[key] = {"title": call.get("title"), "is_over": True} if is_over else call
-        if len(self._calls) > MAX_CALLS:
-            del self._calls[next(iter(self._calls))]
+        if len(self._calls) > MAX_CALLS:  # an open call may yet need permission, so a finished one goes first
+            del self._calls[max(self._calls, key=lambda name: "is_over" in self._calls[name])]
         if self._starts_call(key, update, known) and self._is_own(params) and not is_subagent(call):
             self._answer.on_call()
             self._last_key = key

@@ -176,6 +176,12 @@ def test_an_update_of_an_evicted_call_is_not_a_new_call():
     )
 
 
+def test_a_request_describes_an_open_call_that_many_finished_ones_have_followed():
+    finished = [start(f"call-{number}", status="completed") for number in range(adapter.MAX_CALLS)]
+    lines = run([start("delete"), *finished, ask("delete"), end()])
+    assert "[permission granted] delete" in [line.get("text") for line in lines]
+
+
 @pytest.mark.parametrize("call", [start("a"), ask("a")])
 def test_text_before_a_call_is_replaced_by_text_after_it(call):
     assert result([say("Let me look."), call, say("\n"), say("  done\n"), end()]) == ("\n  done\n", "")
