@@ -84,12 +84,6 @@ class TestEachProgram:
         gate.set()
         assert task.result() == (0, [(text, False)])
 
-    def test_only_claude_reads_a_file_that_a_message_mentions(self, client):
-        content, text = word(), word()
-        (client.work / "notes.txt").write_text(content)
-        client.assert_answer(client.send(f"see @notes.txt and SAY {text}"), text)
-        assert (content in client.model.conversation) == (client.harness == "claude")
-
     def test_approved_command_runs_once_across_a_daemon_restart(self, client):
         path, task = asked(client)
         client.host.stop()

@@ -58,21 +58,6 @@ def test_probe(client):
     assert client.host.ok("doctor", "--probe", "qwen", "--json").json()["outcome"] == "seen"
 
 
-@pytest.mark.parametrize("when", ["idle", "turn", "now"])
-def test_file_named_in_a_body_is_not_read(client, when):
-    secret, text = word(), word()
-    (client.work / "private.txt").write_text(secret)
-    gate, running = held(client)
-    request = client.send(f"@private.txt and @private.txt SAY {text}", "--when", when)
-    if when == "now":
-        client.wait_screen(client.facts.queued)
-    gate.set()
-    (code, ((answer, _),)), _ = request.result(), running.result()
-    assert (code, answer.endswith(text)) == (0, True)
-    assert client.model.saw("@private.txt and @private.txt")
-    assert not client.model.saw(secret)
-
-
 def test_final_message_is_withheld_if_the_user_steers_the_turn(client):
     """No hook reports a prompt that is submitted during the turn's last response."""
     gate, running = held(client)

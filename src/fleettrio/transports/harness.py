@@ -26,6 +26,7 @@ from fleettrio._util.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.config.decoding import decode_section
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses.mentions import mentions_in_paste
 from fleettrio.panes.foreground import unwrapped
 from fleettrio.panes.terminal import EnterForm, Screen
 from fleettrio.transports.base import AgentState, NotReady
@@ -128,7 +129,7 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     turn_s: float
     """How long to wait for a turn to start after Enter."""
     paste_alters: re.Pattern[str] | None = None
-    """Matches text that the program changes in a paste. Such a message is announced by a notice instead."""
+    """Matches text that the program changes in a paste, or takes for a file. Such a message gets a notice instead."""
     interrupt_key: str = ""
     """The key that ends a turn: `Escape`, or a control key such as `C-c`. Empty if the program has none."""
     interrupt_confirm: re.Pattern[str] | None = None
@@ -255,7 +256,7 @@ def parse_harness(name: str, data: bytes) -> Harness:
         settle_s=file.settle_s,
         echo_s=file.echo_s,
         turn_s=file.turn_s,
-        paste_alters=_compile(name, "paste_alters", file.paste_alters),
+        paste_alters=_compile(name, "paste_alters", [*file.paste_alters, *mentions_in_paste(name, *file.programs)]),
         interrupt_key=file.interrupt_key,
         interrupt_confirm=_compile(name, "interrupt_confirm", file.interrupt_confirm),
         draft_hides_busy=file.draft_hides_busy,

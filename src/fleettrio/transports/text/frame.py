@@ -13,6 +13,7 @@ Invariants:
 from __future__ import annotations
 
 import bisect
+import re
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -29,6 +30,7 @@ NAME_LIMIT = 140
 NOTE_LIMIT = 400
 _SHORT_LIST = 200
 """In a frame that does not fit, a list of files that is longer than this is reduced to their number and size."""
+_ESCAPED_MENTIONS = "read \\@ as a plain at sign: the backslash was added so that no file is loaded"
 
 _KINDS = {
     "SEND": "message",
@@ -77,12 +79,14 @@ def frame(
     *,
     offset: int = 0,
     escaped: bool = False,
+    mentions: re.Pattern[str] | None = None,
     size: Callable[[str], int] = _utf8_size,
 ) -> Text:
     """Frame a message, starting at character `offset` of the sanitised body, and build its one-line notice.
 
     If the frame's `size` would exceed `max_size`, shorten the list of files, then cut the body and say how to read the
-    rest. With `escaped`, show the exact bytes in escaped form instead of sanitising them.
+    rest. With `escaped`, show the exact bytes in escaped form instead of sanitising them. A backslash precedes each
+    `@` that `mentions` matches, in the body or in any other line.
     """
     short, nonce = one_line(facts.short_id, NAME_LIMIT), one_line(facts.nonce, NAME_LIMIT)
     tag = f"[fleettrio {nonce}]"
@@ -110,7 +114,11 @@ def frame(
             how = facts.interface.read(short, offset + length, escaped=escaped)
             cut = [f"{tag} cut {where} · read the rest first: {how}"]
         lines = [MARK + shown.removesuffix("\n").replace("\n", "\n" + MARK)] if shown else []
-        return "\n".join((*head, *files, *lines, *cut, foot))
+        text = "\n".join((*head, *files, *lines, *cut, foot))
+        if mentions is None or not mentions.search(text):
+            return text
+        note = f"{tag} {_alteration_note([_ESCAPED_MENTIONS], short, facts.interface)}"
+        return mentions.sub(r"\\@", "\n".join((*head, note, *files, *lines, *cut, foot)))
 
     text = render(len(body))
     if files and max_size is not None and size(text) > max_size and len(files[0]) > _SHORT_LIST:
