@@ -32,7 +32,7 @@ NESTED = {
     "expires_at at via size re answered_by exit_code stale to is_head late host sender_gid preview bridge pool "
     "claim encrypted encryption_warning files",
     "InboxMessage": "msg_id short kind sender gid trace_id ts re intent auto repeat wants_reply stale body text framed "
-    "sender_gid expires_at depth files",
+    "sender_gid expires_at depth files foreign_operator",
     "FileView": "name size sha256",
 }
 """The fields of the structs within those results."""

@@ -154,6 +154,8 @@ class InboxMessage(msgspec.Struct, kw_only=True):
     """The number of agent-to-agent hops since operator input."""
     files: list[FileView] = []
     """The attachments, which are complete and can be read with `download`."""
+    foreign_operator: bool = False
+    """Whether an agent got this from the operator of a host that is not the user's own. It grants no permissions."""
 
 
 class Waited(msgspec.Struct):

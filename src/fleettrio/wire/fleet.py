@@ -174,10 +174,13 @@ class Fleet(msgspec.Struct, frozen=True):
 
         The grant itself applies to the whole fleet. `own` gives all three, but only between hosts that both have it.
         """
+        return self.same_user(host, target_host) or (self.trusts(host) and grant in self.grants(host))
+
+    def same_user(self, host: str, target_host: str) -> bool:
+        """Return whether the operator of `host` is known to be the user of `target_host`: both hosts have `own`."""
         if host == target_host:
             return True
-        grants = self.grants(host)
-        return self.trusts(host) and (grant in grants or "own" in grants & self.grants(target_host))
+        return self.trusts(host) and "own" in self.grants(host) and "own" in self.grants(target_host)
 
     def is_expired(self, now: WallMs | int) -> bool:
         """Return whether this revision has expired.

@@ -77,6 +77,10 @@ def _print_message(message: InboxMessage) -> None:
     if message.repeat:
         labels.append("possible redelivery")
     echo(one_line(f"{message.sender} · {format_time(message.ts)} · {' · '.join(labels)}", 200), indent="  ")
+    if message.foreign_operator:
+        from fleettrio.transports.text.frame import FOREIGN_OPERATOR
+
+        print(FOREIGN_OPERATOR)
     if message.stale:
         echo(f"stale: {one_line(message.stale, 400)}", indent="  ")
     print(quote_body(message.body, message.short))

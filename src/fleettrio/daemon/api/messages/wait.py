@@ -32,7 +32,7 @@ from fleettrio.daemon.runtime.calls import CallFailed, CallGroup
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree
-from fleettrio.daemon.runtime.tasks.framing import frame_for_display
+from fleettrio.daemon.runtime.tasks.framing import frame_for_display, is_from_foreign_operator
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.schema.messages import Ack, Outcome, Watch, Watched
@@ -242,6 +242,7 @@ class WaitMethods:
                 sender_gid=row.sender,
                 depth=row.depth,
                 files=file_views(row.files) if row.files else [],
+                foreign_operator=is_from_foreign_operator(row, self._gateway),
             )
             for row, message in zip(rows, stored, strict=True)
             if row is not None and message is not None

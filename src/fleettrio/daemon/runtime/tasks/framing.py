@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.envelopes import human_of
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.runtime.executor import Executor
@@ -17,14 +18,30 @@ from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import FrameInfo, frame
 from fleettrio.transports.tools import Interface
 from fleettrio.wire.files import decode_files
+from fleettrio.wire.kinds import Kind
 
-__all__ = ("frame_for_display", "frame_metadata", "framed", "interface_of")
+__all__ = ("frame_for_display", "frame_metadata", "framed", "interface_of", "is_from_foreign_operator")
 
 
 def interface_of(gid: Gid, executor: Executor) -> Interface:
     """Return whether, and under which names, instructions for this agent refer to MCP tools."""
     entity = executor.gateway.roster.entities.get(gid)
     return executor.tools.interface(gid, entity.harness if entity else "")
+
+
+def is_from_foreign_operator(row: InboxRow, gateway: Gateway) -> bool:
+    """Return whether an agent must be told that the person who sent this message is not its user."""
+    me = gateway.settings.me
+    return (
+        _is_from_operator(row, gateway)
+        and row.gid != human_of(me.fleet_id, me.host)
+        and not gateway.fleet.same_user(row.from_host, me.host)
+    )
+
+
+def _is_from_operator(row: InboxRow, gateway: Gateway) -> bool:
+    """Return whether an operator of this fleet sent the message. A remote lead's host may share a name with ours."""
+    return row.kind != Kind.COORD and row.sender == human_of(gateway.settings.me.fleet_id, row.from_host)
 
 
 async def framed(row: InboxRow, executor: Executor, room: int | None = None) -> Text:
@@ -55,7 +72,7 @@ def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str) -> F
     gateway = executor.gateway
     return FrameInfo(
         sender=gateway.leads.correspondent(row),
-        is_person=row.sender == human_of(gateway.settings.me.fleet_id, row.from_host),
+        is_person=_is_from_operator(row, gateway),
         verified=row.from_host != gateway.settings.me.host,
         kind=row.kind,
         intent=row.intent,
@@ -63,6 +80,7 @@ def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str) -> F
         short_id=short_id(row.msg_id),
         nonce=nonce,
         wants_reply=row.wants_reply,
+        foreign_operator=is_from_foreign_operator(row, gateway),
         auto=row.auto,
         repeat=row.repeat,
         stale=row.stale,
