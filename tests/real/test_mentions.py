@@ -46,10 +46,10 @@ FORMS = [
 """The lines of each message. They are separate, so that no form shields another. The last has an attachment."""
 
 
-def assert_no_file_is_read(client, send, *, is_exact=True):
+def assert_no_file_is_read(client, send, *, forms=FORMS, is_exact=True):
     """Call `send` with each message and its answer. The model must get the message, but no file that it names."""
     model = client.model
-    for form in FORMS:
+    for form in forms:
         secret, name, answer = word(), word(), word()
         for folder in (client.work, client.home):
             (folder / f"{name}.txt").write_text(secret)
@@ -113,6 +113,22 @@ class TestInATerminal:
 
         assert_no_file_is_read(session, send)
 
+    def test_during_a_tool_call(self, session):
+        """A draft keeps the message from being typed, so a hook after the call delivers it, if there is one."""
+
+        def send(body, answer, *options):
+            gate = word()
+            running = session.send(f"HOLD {gate} {session.call('fleet_list')}")
+            session.wait_model(gate)
+            session.draft(word())
+            request = session.send(body, "--when", "now", *options)
+            session.model.gates[gate].set()
+            running.result()
+            session.keys("C-u")
+            assert_answered(request, answer)
+
+        assert_no_file_is_read(session, send)
+
     def test_while_the_screen_is_not_recognised(self, session):
         """Only hooks, plugins, Codex's queue and Qwen Code's input file are left."""
         host, shipped = session.host, resources.files("fleettrio.transports") / "harness" / f"{session.harness}.toml"
@@ -139,6 +155,17 @@ class TestInATerminal:
                 assert_answered(request, answer)
 
         assert_no_file_is_read(session, send)
+
+
+@pytest.mark.parametrize("harness", TERMINALS)
+def test_as_the_first_prompt_of_a_spawned_agent(harness):
+    def send(body, answer):
+        client.host.ok("stop", client.name)
+        client.host.ok("spawn", client.name, body)
+        client.wait_model(f"SAY {answer}")
+
+    with installed(harness) as client, client.spawned():
+        assert_no_file_is_read(client, send, forms=FORMS[:1])
 
 
 @pytest.mark.clients("opencode")
