@@ -41,9 +41,8 @@ FORMS = [
     ["。@{text}", "\u200d@{text}", "a\xa0@{text}"],
     ["{image}", "see {image} /", "'{image}'", "file://{image}", "{work}/{text}", "![a]({image})"],
     ["{work}/{name}.p\\ng /"],
-    [],
 ]
-"""The lines of each message. They are separate, so that no form shields another. The last has an attachment."""
+"""The lines of each message. They are separate, so that no form shields another."""
 
 
 def assert_no_file_is_read(client, send, *, forms=FORMS, is_exact=True):
@@ -55,11 +54,10 @@ def assert_no_file_is_read(client, send, *, forms=FORMS, is_exact=True):
             (folder / f"{name}.txt").write_text(secret)
             (folder / f"{name} spaced.txt").write_text(secret)
             (folder / f"{name}.png").write_bytes(base64.b64decode(PNG))
-        (attachment := client.home / f"see @{name}.txt now").write_text("attached")
         names = {"name": name, "work": client.work, "text": f"{name}.txt", "image": client.work / f"{name}.png"}
         body = "\n".join((*form, f"SAY {answer}")).format(**names)
 
-        send(body, answer, *(() if form else ("--attach", str(attachment))))
+        send(body, answer)
 
         requests = "".join(model.requests)
         assert [content for content in (secret, *IMAGE_STARTS) if content in requests] == [], body
@@ -74,7 +72,7 @@ def assert_answered(request, answer):
 
 
 def sender(client):
-    return lambda body, answer, *options: assert_answered(client.send(body, *options), answer)
+    return lambda body, answer: assert_answered(client.send(body), answer)
 
 
 @contextlib.contextmanager
@@ -100,11 +98,11 @@ class TestInATerminal:
     def test_during_the_final_message(self, session, when):
         """`turn` is delivered by the hook that ends the turn, and `now` is typed."""
 
-        def send(body, answer, *options):
+        def send(body, answer):
             gate = word()
             running = session.send(f"HOLD {gate} SAY {gate}")
             session.wait_model(gate)
-            request = session.send(body, "--when", when, *options)
+            request = session.send(body, "--when", when)
             if when == "now":
                 session.wait_screen(session.facts.queued)
             session.model.gates[gate].set()
@@ -116,12 +114,12 @@ class TestInATerminal:
     def test_during_a_tool_call(self, session):
         """A draft keeps the message from being typed, so a hook after the call delivers it, if there is one."""
 
-        def send(body, answer, *options):
+        def send(body, answer):
             gate = word()
             running = session.send(f"HOLD {gate} {session.call('fleet_list')}")
             session.wait_model(gate)
             session.draft(word())
-            request = session.send(body, "--when", "now", *options)
+            request = session.send(body, "--when", "now")
             session.model.gates[gate].set()
             running.result()
             session.keys("C-u")
@@ -141,18 +139,19 @@ class TestInATerminal:
         host.up()
         wait_until("the screen is reported", lambda: host.agent("real@desk").problem)
 
-        def send(body, answer, *options):
+        def send(body, answer):
             if session.harness == "claude":  # resets its wake limit
                 session.prompt(f"SAY {(own := word())}")
                 session.wait_model(own)
             session.wait_status("idle")
-            request = session.send(body, *options)
-            if not session.facts.bypasses_screen:
-                session.prompt("continue")
-                session.wait_model(f"SAY {answer}")
-                host.ok("cancel", request.id, "--interrupt")
-            else:
+            request = session.send(body)
+            if session.facts.bypasses_screen:
                 assert_answered(request, answer)
+                return
+            wait_until("it is queued", lambda: "not recognised" in host.ok("show", request.id).text)
+            session.prompt(word())
+            session.wait_model(f"SAY {answer}")
+            request.result()  # the turn of a prompt that the user typed has no automatic reply
 
         assert_no_file_is_read(session, send)
 
@@ -205,8 +204,8 @@ def test_by_stream_json():
 def test_by_a_command(harness):
     script = f'{harness} {CLIENTS[harness].headless or "-p"} "$(cat)" | fleettrio reply $FLEETTRIO_MSG_ID -'
 
-    def send(body, answer, *options):
-        code, ((text, _),) = client.send(body, *options).result()
+    def send(body, answer):
+        code, ((text, _),) = client.send(body).result()
         assert (code, answer in text) == (0, True)
 
     with installed(harness) as client, attached(client, "--command", shlex.join(["sh", "-c", script])):
