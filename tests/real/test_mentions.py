@@ -163,8 +163,10 @@ def test_as_the_first_prompt_of_a_spawned_agent(harness):
         client.host.ok("spawn", client.name, body)
         client.wait_model(f"SAY {answer}")
 
-    with installed(harness) as client, client.spawned():
-        assert_no_file_is_read(client, send, forms=FORMS[:1])
+    with installed(harness) as client:
+        client.env["ENABLE_TOOL_SEARCH"] = "false"  # the scripted model cannot look up Claude Code's deferred tools
+        with client.spawned():
+            assert_no_file_is_read(client, send, forms=FORMS[:1])
 
 
 @pytest.mark.clients("opencode")
