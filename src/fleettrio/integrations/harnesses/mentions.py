@@ -13,7 +13,7 @@ import functools
 import re
 from typing import NamedTuple
 
-__all__ = ("mentions_in_input", "mentions_in_paste")
+__all__ = ("mentions_in_input", "mentions_in_paste", "mentions_without_tools")
 
 _WORD_START = r"(?<![!-~])@"
 """Clients differ in which non-ASCII characters separate words or are dropped, so all of them count."""
@@ -31,12 +31,14 @@ class _Mentions(NamedTuple):
     """A client's patterns, or "" where it expands nothing. Except in `paste`, they match only the `@`."""
 
     paste: str = ""
+    without_tools: str = ""
+    """The part of `paste` that is escaped instead if the client lacks the tools, and so needs a shell for a notice."""
     headless: str = ""
     acp: str = ""
 
 
 _CLIENTS = {
-    "claude": _Mentions(paste=f"{_WORD}|{_IMAGE}", headless=_WORD, acp=_WORD),
+    "claude": _Mentions(paste=f"{_WORD}|{_IMAGE}", without_tools=_WORD, headless=_WORD, acp=_WORD),
     "codex": _Mentions(),
     "copilot": _Mentions(paste=r"(?<![a-zA-Z0-9])@[^ \t\n@]"),
     "gemini": _Mentions(headless=_ANYWHERE),
@@ -52,6 +54,12 @@ _CLIENT_NAME = re.compile(rf"(?<![a-zA-Z0-9.])({'|'.join(_CLIENTS)})(?![a-zA-Z0-
 def mentions_in_paste(*programs: str) -> list[str]:
     """Return the patterns for mentions that are pasted into the terminal of a program with one of these names."""
     return [client.paste for client in _named_in(" ".join(programs)) if client.paste]
+
+
+def mentions_without_tools(harness: str) -> re.Pattern[str] | None:
+    """Return a pattern for each `@` to escape in the terminal of a harness that lacks the fleet tools."""
+    pattern = _CLIENTS.get(harness, _Mentions()).without_tools
+    return re.compile(pattern) if pattern else None
 
 
 @functools.lru_cache(maxsize=256)

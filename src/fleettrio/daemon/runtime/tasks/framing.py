@@ -12,7 +12,7 @@ from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, Now, short_id
 from fleettrio.integrations.acp.command import ACP
-from fleettrio.integrations.harnesses.mentions import mentions_in_input
+from fleettrio.integrations.harnesses.mentions import mentions_in_input, mentions_without_tools
 from fleettrio.transports.base import Text
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import FrameInfo, frame
@@ -51,15 +51,16 @@ async def framed(row: InboxRow, executor: Executor, room: int | None = None) -> 
         raise StoreError("the message is damaged in the store", reason="corrupt")
     nonce = executor.nonces.issue(row.msg_id, row.gid)
     facts = frame_metadata(row, executor, executor.clock.now(), nonce)
-    return frame(facts, stored.body, room, mentions=_mentions_of(row.gid, executor))
+    return frame(facts, stored.body, room, mentions=_mentions_of(row.gid, facts.interface, executor))
 
 
-def _mentions_of(gid: Gid, executor: Executor) -> re.Pattern[str] | None:
-    """Return what the agent's command would take for a file mention. A terminal's harness has its own pattern."""
-    entity = executor.gateway.roster.entities.get(gid)
-    if entity is None or entity.transport not in ("process", "stream"):
+def _mentions_of(gid: Gid, interface: Interface, executor: Executor) -> re.Pattern[str] | None:
+    """Return the file mentions to escape for this agent. For any others, a terminal types a notice."""
+    if (entity := executor.gateway.roster.entities.get(gid)) is None:
         return None
-    return mentions_in_input(f"{entity.harness} {entity.target}", is_acp=entity.harness == ACP)
+    if entity.transport in ("process", "stream"):
+        return mentions_in_input(f"{entity.harness} {entity.target}", is_acp=entity.harness == ACP)
+    return mentions_without_tools(entity.harness) if interface.commands else None
 
 
 def frame_for_display(row: InboxRow, body: bytes, executor: Executor) -> Text:
