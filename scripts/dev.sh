@@ -44,6 +44,8 @@ if [ "${1:-}" = test-tools ]; then
     if [ -e /etc/debian_version ]; then
         command -v systemd-analyze > /dev/null || missing+=(systemd) # for the services
         for shell in zsh fish tcsh; do command -v "$shell" > /dev/null || missing+=("$shell"); done # as login shells
+        [ -x /usr/sbin/sshd ] || missing+=(openssh-server openssh-client) # for forwarded sockets
+        command -v socat > /dev/null || missing+=(socat) # likewise
         command -v bwrap > /dev/null || missing+=(bubblewrap) # for the example sandbox
         command -v valgrind > /dev/null || missing+=(valgrind) # for `make gate`
     fi

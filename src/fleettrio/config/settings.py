@@ -80,7 +80,7 @@ class NotifySection(msgspec.Struct, frozen=True):
     url: str = ""
     """An `https://` URL to which each notification is posted as JSON. `http://` is allowed only for this machine."""
     bodies: bool = False
-    """Include the first 2,000 characters of the message body."""
+    """Include the message body. Beyond 2,000 characters, its middle is left out."""
 
     @property
     def is_on(self) -> bool:

@@ -39,7 +39,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, Spawnable
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, LoopLimits
-from fleettrio.core.notify import operator
+from fleettrio.core.notify import operator, rights
 from fleettrio.core.state import clock_guard
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
 from fleettrio.daemon.api.activity.traffic import TrafficLog
@@ -351,6 +351,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
     entities = {entity.gid: entity for entity in contents.entities}
     if me.human not in entities:
         entities[me.human] = Entity(gid=me.human, name="human", salt=HUMAN_SALT, since=now)
+    is_owner = config.paths.owner_key_file.exists()  # it grants the rights itself
     return Gateway(
         Settings(
             me=me,
@@ -370,6 +371,8 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             budgets=contents.settings.get(budgets.SETTING, ""),
             opens=contents.settings.get(encryption.setting_name(me.fleet_id), ""),
             requires_encryption=config.host.encryption == "required",
+            allows_steering=config.host.remote_steering,
+            known_rights=None if is_owner else contents.settings.get(rights.setting_name(me.fleet_id), ""),
             loops=LoopLimits(
                 budget=config.loops.budget,
                 repeats=config.loops.repeats,

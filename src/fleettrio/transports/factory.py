@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from fleettrio._util.environment import inheritable, without_secrets
+from fleettrio._util.environment import agent_path, inheritable, without_secrets
 from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.rows import Entity
@@ -221,7 +221,7 @@ async def _terminate(folder: Path) -> None:
 
 def _child_env(env: Mapping[str, str], token: str = "") -> dict[str, str]:
     """Build a child's environment, without the daemon's secrets or the identity of an agent that started it."""
-    return without_secrets(inheritable(env)) | ({"FLEETTRIO_TOKEN": token} if token else {})
+    return without_secrets(inheritable(env)) | ({"FLEETTRIO_TOKEN": token, **agent_path(env)} if token else {})
 
 
 def _argv(entity: Entity) -> list[str]:

@@ -16,7 +16,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.acp import PROGRAM
-from tests.support.e2e.calls import call, inbox, send, view, wait_state, wait_status_text
+from tests.support.e2e.calls import call, failing_checks, inbox, send, view, wait_state, wait_status_text
 
 URL, KEY = "ANTHROPIC_BASE_URL", "ANTHROPIC_API_KEY"
 PRIVATE = {URL: "http://127.0.0.1:1", KEY: "hunter2"}
@@ -77,6 +77,8 @@ def test_agent_keeps_its_endpoint_or_stays_away_and_everyone_learns_why(host, ki
     wait_until("it is away", lambda: host.agent("a@alpha").status == "away")
     task = send(host, "a", f"env {URL}", wants_reply=True).msg_id
     wait_status_text(host, task, KEY)
+    assert KEY in host.agent("a@alpha").problem
+    assert "agent a" in [check.name for check in failing_checks(host)]
     assert any(KEY in host.ok("show", one.msg_id, "--body").text for one in inbox(host))
     done = host.cli("relaunch", "--json")
     assert (done.code, done.json()["agents"][0]["differences"]) == (FAILED, [KEY])

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 
 import click
 
-from fleettrio._util.environment import AUTOSTART
+from fleettrio._util.environment import AUTOSTART, agent_path
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect, try_connect
 from fleettrio.cli.common.current_pane import current_pane
 from fleettrio.cli.common.ignored import given_options
@@ -155,6 +155,7 @@ def _exec(program: str, launch: Launch, identity: dict[str, str]) -> int:
     for number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, signal.SIG_DFL)
     env = {**os.environ, **launch.env, **identity}
+    env |= agent_path(env) if identity else {}
     os.execve(program, [os.path.basename(program), *launch.arguments], env)  # noqa: S606  deliberately without a shell
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from collections.abc import Awaitable, Callable, Mapping
 
@@ -30,6 +31,7 @@ from fleettrio.daemon.api.agents.relaunch import RelaunchMethods
 from fleettrio.daemon.api.agents.spawn import SpawnMethods
 from fleettrio.daemon.api.auth.callers import CallerRules, TokenUse, hash_token
 from fleettrio.daemon.api.auth.processes import read_process
+from fleettrio.daemon.api.auth.terminals import terminal_doubt
 from fleettrio.daemon.api.hooks.handler import HookMethods
 from fleettrio.daemon.api.mcp.context import McpContext
 from fleettrio.daemon.api.mcp.endpoint import McpEndpoint
@@ -41,6 +43,7 @@ from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.server.listener import Connection, serve
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.launch.inheritance import Inheritance
+from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
@@ -153,5 +156,6 @@ def _callers(config: Config, gateway: Gateway, former: FormerGids, uses: TokenUs
         operator_hash=hash_token(operator_token) if operator_token else b"",
         extra_tokens=extra_tokens,
         uses=uses,
+        doubt=functools.partial(terminal_doubt, server_name(config.paths)),
         is_sandboxed=lambda pid: has_sandboxes and is_hidden_from(pid, token_file),
     )

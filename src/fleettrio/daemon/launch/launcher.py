@@ -21,7 +21,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from fleettrio._util.environment import inheritable, without_secrets
+from fleettrio._util.environment import agent_path, inheritable, without_secrets
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
@@ -216,7 +216,7 @@ class Launcher:
             herdr_env = {key: value for key, value in env.items() if key in agent_keys or key == "FLEETTRIO_HOME"}
             return await self._launch_in_herdr(spec, name, herdr_env, cwd, worktree)
         try:
-            pane = await self._tmux.start(name, spec.spawn_id, argv, cwd, env)
+            pane = await self._tmux.start(name, spec.spawn_id, argv, cwd, env | agent_path(env))
         except TmuxError as error:
             raise LaunchError("runtime", str(error)) from error
         process = process_of(pane.pid)

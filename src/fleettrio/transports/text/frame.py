@@ -23,6 +23,7 @@ from fleettrio.transports.base import Text
 from fleettrio.transports.text.sanitise import BODY_MARK as MARK
 from fleettrio.transports.text.sanitise import clean, clean_with_changes, escape, one_line
 from fleettrio.transports.tools import SHELL, Interface
+from fleettrio.wire.files import OMISSIONS
 
 __all__ = ("FOREIGN_OPERATOR", "MARK", "FrameInfo", "frame", "quote", "reminder", "unframe")
 
@@ -140,7 +141,8 @@ def _file_lines(files: Sequence[tuple[str, int]], short_id: str, tag: str, inter
     if not files:
         return []
     listed = ", ".join(f"{one_line(name, NAME_LIMIT)} ({format_size(size)})" for name, size in files)
-    return [f"{tag} attached: {listed}", f"{tag} to save the files: {interface.save(short_id)}"]
+    omissions = [f"{tag} the git work has omissions: read {OMISSIONS} first" for name, _ in files if name == OMISSIONS]
+    return [f"{tag} attached: {listed}", *omissions, f"{tag} to save the files: {interface.save(short_id)}"]
 
 
 def _alteration_note(changed: list[str], short_id: str, interface: Interface) -> str:

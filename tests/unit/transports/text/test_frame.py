@@ -81,6 +81,15 @@ def test_longest_list_of_files_is_shortened_before_the_body_is_cut():
     assert unframe(tight) == body
 
 
+def test_omissions_of_git_work_are_mentioned_even_if_the_list_of_files_is_shortened():
+    files = [("work-omissions.txt", 1), *((f"{number:0100}", 2**20) for number in range(15))]
+    facts, body = msgspec.structs.replace(FACTS, files=files, interface=Interface(harness="claude")), "x" * 300
+    tight = frame(facts, body, len(body) + FRAME_OVERHEAD).framed
+    assert files[1][0] not in tight
+    assert tight.index("work-omissions.txt") < tight.index("fleet_files")
+    assert unframe(tight) == body
+
+
 def test_only_a_binary_body_gets_the_advice_to_attach_it():
     assert "attach" in frame(FACTS, b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR").framed
     assert "attach" not in frame(FACTS, b"caf\xe9\r\n").framed

@@ -31,7 +31,7 @@ from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.status_text import describe_pause
 from fleettrio.daemon.api.views.times import ago
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.runtime.tasks.deliver import acp_transport
+from fleettrio.daemon.runtime.tasks.deliver import program_problem
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.errors import NODE_DOWN_FIX, StoreError
 from fleettrio.ids import HostId, WallMs
@@ -335,9 +335,9 @@ class Diagnostics:
         for entity in self._gateway.roster.entities.values():
             if problem := self._executor.agent_states.screen_problems.get(entity.gid):
                 problems.append(Check(f"screen {entity.name}", False, f"{entity.name}: {problem}", SCREEN_FIX))
-            if (acp := acp_transport(entity.gid, self._executor)) and acp.problem:
+            if problem := program_problem(entity.gid, self._executor):
                 fix = f"fix that, and the daemon starts it again; to see its output: fleettrio peek {entity.name}"
-                problems.append(Check(f"agent {entity.name}", False, f"{entity.name}: {acp.problem}", fix))
+                problems.append(Check(f"agent {entity.name}", False, f"{entity.name}: {problem}", fix))
             else:
                 problems += self._queue_problems(entity, now)
         if self._gateway.refusal_counts["conflict"]:

@@ -29,7 +29,7 @@ from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.times import clock
 from fleettrio.daemon.launch.launcher import attach_command
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.runtime.tasks.deliver import acp_transport
+from fleettrio.daemon.runtime.tasks.deliver import acp_transport, program_problem
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.ids import HostId, WallMs
@@ -159,7 +159,7 @@ class FleetView:
             attach=attach_command(self._config.paths, entity),
             session=entity.session,
             pid=entity.process,
-            problem=acp.problem if acp else agent_states.screen_problems.get(entity.gid, ""),
+            problem=program_problem(entity.gid, self._executor) or agent_states.screen_problems.get(entity.gid, ""),
             head=entity.head,
             about=acp.about if acp else "",
             has_tools=acp is not None and self._executor.tools.has_listed(entity.gid),

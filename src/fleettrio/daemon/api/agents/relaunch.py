@@ -113,5 +113,5 @@ class RelaunchMethods:
 def _require_operator(caller: Caller) -> None:
     if not caller.is_operator:
         reason = caller.problem or f"you are {caller.name}"
-        hint = "run it in your own terminal, outside any agent; over ssh, use `ssh -t`"
+        hint = "ask the operator, who needs a terminal outside any agent; over ssh, that takes `ssh -t`"
         raise CallError(FAILED, "not-a-person", f"only the operator can relaunch agents: {reason}", hint)

@@ -41,6 +41,7 @@ _HINTS = {
     "not-a-person": "ask this host's operator",
     "not-granted": "on the fleet owner's host: fleettrio host grant {me} {grant}",
     "not-yours": "`fleettrio cancel ID --interrupt` ends a task that you sent; for any other, ask the operator",
+    "steering-off": "ask the operator of {host}, who has set [host] remote_steering = false",
     "not-started": "try again in a moment",
     "not-interruptible": "interrupt it on {host}, or hold its next messages: fleettrio pause {agent}",
     "not-interrupted": "see its screen with `fleettrio peek {agent}`; `fleettrio stop {agent}` removes it",
