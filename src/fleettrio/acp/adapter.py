@@ -26,6 +26,7 @@ MAX_CALLS = 64
 MAX_CALL_IDS = 1_024
 QUIET_S = 0.25
 """How long the text must pause after the end of a turn. Some programs send its last chunks after their response."""
+_STOP_PROBLEMS = {"end_turn": "", "max_tokens": OUTPUT_LIMIT}
 _MAX_PROBLEM = 10_000
 _EXIT_S = 1.0
 """Timeout for the rest of the output after the program's exit, or for its exit after the output ends."""
@@ -76,6 +77,7 @@ class _Adapter:
         """The title of the last call that was refused."""
         self._last_key = ""
         self._last_call: Json = {}
+        """The latest call that the agent itself has started, with its key above."""
         self._task = ""
         """The short id of the latest message."""
         self._calls: dict[str, Json] = {}
@@ -121,14 +123,8 @@ class _Adapter:
             end = await self._agent.call(
                 "session/prompt", sessionId=session.id, prompt=[{"type": "text", "text": text}]
             )
-            reason = end.get("stopReason")
-            problem = (
-                ""
-                if reason == "end_turn"
-                else OUTPUT_LIMIT
-                if reason == "max_tokens"
-                else f"the agent stopped: {reason}"
-            )
+            reason = str(end.get("stopReason"))
+            problem = _STOP_PROBLEMS.get(reason, f"the agent stopped: {reason}")
         except AgentError as error:
             problem = f"{LOG_IN}: {error}" if error.needs_login else str(error) or "the agent reported an error"
         self._in_turn = False
@@ -212,7 +208,7 @@ class _Adapter:
         return call
 
     def _starts_call(self, key: str, update: Json, known: Json) -> bool:
-        """Return whether an update or a permission request is the first word of a call. Some programs repeat it."""
+        """Return whether an update or a permission request starts a call. Some programs repeat the start."""
         match update.get("sessionUpdate"):
             case "tool_call_update":
                 return False

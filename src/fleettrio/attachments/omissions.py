@@ -1,4 +1,4 @@
-"""What git work leaves out, and the attachment that tells its recipient.
+"""Describe the omissions from git work, and list them in an attachment for its recipient.
 
 The attachment is plain text, so that a host of any release can show it. It has a line `REASON: explanation` for each
 kind, followed by the paths, each indented by two spaces. A reader takes only the reason codes and the paths from it.

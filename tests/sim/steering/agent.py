@@ -3,6 +3,7 @@
 import dataclasses
 import itertools
 
+from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
@@ -116,7 +117,10 @@ class SteeredAgent(Agent):
         if self.style != HOOKS or faults.fires("lost-hook"):
             return
         output = f"{self.party.address} {turn.name}"  # like a warning, it has no message number
-        event = HookEvent(kind=kind, name="", session="s", turn=turn.name, prompt=prompt, final_output=output)
+        problem = OUTPUT_LIMIT if kind is EventType.TURN_ENDED and self.turns.index(turn) % 5 == 4 else ""
+        event = HookEvent(
+            kind=kind, name="", session="s", turn=turn.name, prompt=prompt, final_output=output, problem=problem
+        )
         at = self._world.now
 
         async def arrive():
@@ -139,7 +143,9 @@ class SteeredAgent(Agent):
         await executor.handle(*step.events)
         if step.end:
             await executor.handle(
-                turn_ended(gid, step.end.final_output.encode(), ENDS[step.end.kind], executor, step.turn)
+                turn_ended(
+                    gid, step.end.final_output.encode(), ENDS[step.end.kind], executor, step.turn, step.end.problem
+                )
             )
         if is_end and not step.is_late:
             await executor.handle(AgentSeen(gid, "idle", observed=True))

@@ -94,11 +94,14 @@ class Checker:
         for message in (each for each in turn.messages if each.msg_id in rows):
             row, there = rows[message.msg_id], message.sender.host
             is_first = there == first.sender.host
+            has_output = row.answer == "auto" or event.final_output.decode() in row.detail
+            if event.problem and row.answer == "auto":
+                self._report(f"S7 {message.name} was answered with unfinished output")
             if row.detail == END_DETAILS["joined"]:
                 self._counts["reply-withheld"] += 1
                 if message is first and not turn.follows_unreported:
                     self._report(f"S7 {message.name} was denied the final message of its own turn")
-            elif row.answer == "auto" and not is_first and first.kind != "REPLY":
+            elif has_output and not is_first and first.kind != "REPLY":
                 self._counts["reply-shared"] += 1
                 if not _has_grant(process.host, there, "peek") and turn.writers[0] is process:
                     self._report(f"S7 {message.name} got the final message of the turn of {first.name}")

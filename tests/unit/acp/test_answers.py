@@ -1,4 +1,4 @@
-"""What the adapter reports as a turn's answer, whatever else the program sends and in whatever order."""
+"""The adapter reports a turn's whole answer, whatever else the program sends and in whatever order."""
 
 import contextlib
 import io

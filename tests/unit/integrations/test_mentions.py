@@ -24,7 +24,7 @@ PARSERS = {
     ("qwen --acp", True): r"(?<!\\)@\\?/",
     ("./wrapper", True): r"[\s。、？！]@\S+\b|(?<!\\)@\\?/",
 }
-"""What each client expands, after its own source."""
+"""The mentions that each client expands, taken from its source."""
 
 
 def delivered(command, body, *, is_acp=False, facts=FACTS):

@@ -283,7 +283,7 @@ class ReplyTracker:
             agent.turn, agent.is_working = "", False
         if event.problem:
             for task in tasks:
-                actions += self._end([task], _failure(how, event.problem, None if task in private else output), now)
+                actions += self._end([task], _failure(event.problem, None if task in private else output), now)
             return actions
         if how == _DONE and output is not None:
             text = (SHARED_REPLY_HEADER % len(tasks) if len(tasks) > 1 else b"") + output
@@ -396,9 +396,9 @@ class ReplyTracker:
         return [RecordInbox(marked, row, may_wait=True)]  # committed with the reply, which follows it
 
 
-def _failure(how: str, problem: str, output: bytes | None) -> str:
+def _failure(problem: str, output: bytes | None) -> str:
     """Describe a failed turn, with as much of its unfinished output as a receipt holds."""
-    detail = f"{END_DETAILS[how]}: {problem}"
+    detail = f"{END_DETAILS['error']}: {problem}"
     if output:
         detail += f"; it had written: {' '.join(output.decode('utf-8', 'replace').split())}"
     return shorten(detail, MAX_SINGLE_DETAIL)

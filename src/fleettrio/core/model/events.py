@@ -335,7 +335,7 @@ class TurnEnded(Event, frozen=True):
     turn: str = ""
     """Empty from a transport that runs one turn at a time and reports its end in order: it ends all open tasks."""
     problem: str = ""
-    """The cause of an error, as one line for the sender. `final_output` is then what the agent had written so far."""
+    """Why the turn has no answer, whatever `how` says, in one line. `final_output` is then the unfinished text."""
 
 
 class Steered(Event, frozen=True):

@@ -508,8 +508,7 @@ class HookMethods:
     async def _end_turn(self, gid: Gid, step: Step) -> None:
         if end := step.end:
             output = end.final_output.encode("utf-8", "replace") if end.final_output else None
-            how = "error" if end.problem else ENDS[end.kind]
-            await self._deliverer.turn_ended(gid, output, how, step.turn, end.problem)
+            await self._deliverer.turn_ended(gid, output, ENDS[end.kind], step.turn, end.problem)
 
     async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
         """Take and frame the messages that may be delivered at this event, after `notes`."""
