@@ -33,7 +33,11 @@ __all__ = ("CHANGED", "MISSING", "SETTINGS", "Restored", "Variables", "without_l
 
 SETTINGS = "settings"
 """The reason for which an agent with differences stays away."""
-MISSING, CHANGED, _OTHER_KEY = "is missing", "has changed", "has changed, and may belong to another endpoint"
+MISSING, CHANGED, _OTHER_KEY = (
+    "is missing",
+    "has changed",
+    "has changed, and may belong to another endpoint: {} differs too",
+)
 
 _NEVER_SECRET = ("HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "NO_PROXY", "no_proxy")
 _ANY_PROVIDER = re.compile(
@@ -65,11 +69,13 @@ class Restored(msgspec.Struct):
     """What is wrong with each setting that the operator must supply or accept."""
     restored: list[str] = []
     """The variables in which `env` departs from the current environment."""
+    endpoints: list[str] = []
+    """The current endpoints to accept together with a changed key, which would otherwise go to the earlier ones."""
     unknown: str = ""
 
     def refusal(self, name: str, remedy: str) -> Relaunched:
         found = ", ".join(f"{setting} {problem}" for setting, problem in self.differences.items())
-        accept = shlex.join(f"--accept={setting}" for setting in self.differences)
+        accept = shlex.join(f"--accept={setting}" for setting in (*self.differences, *self.endpoints))
         detail = (
             f"it could get another provider or other restrictions: {found}; {remedy}, or accept that with "
             f"`fleettrio relaunch {name} {accept}`"
@@ -124,11 +130,14 @@ class Variables:
             )
         moved = [name for name in result.restored if _is_endpoint(name, env.get(name) or saved.get(name, ""))]
         for name, expected in hashed.items():
-            has_moved = any(self._is_read(other) or words_of(other)[0] == words_of(name)[0] for other in moved)
+            endpoints = [other for other in moved if self._is_read(other) or words_of(other)[0] == words_of(name)[0]]
             if not env.get(name):
                 result.differences[name] = MISSING
-            elif self._hash(env[name]) != expected and (has_moved or not is_credential(name)):
-                result.differences[name] = _OTHER_KEY if is_credential(name) else CHANGED
+            elif self._hash(env[name]) != expected and not is_credential(name):
+                result.differences[name] = CHANGED
+            elif self._hash(env[name]) != expected and endpoints:
+                result.differences[name] = _OTHER_KEY.format(" and ".join(endpoints))
+                result.endpoints += [other for other in endpoints if env.get(other) and other not in result.endpoints]
         return result
 
     def _hash(self, value: str) -> str:

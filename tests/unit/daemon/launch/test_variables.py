@@ -1,6 +1,7 @@
 """The variables with which an agent starts again."""
 
 import json
+import re
 
 import msgspec
 import pytest
@@ -94,6 +95,16 @@ def test_key_for_another_endpoint_is_not_sent_to_the_saved_one(again):
     assert again({KEY: "hunter"}, {URL: PUBLIC, KEY: "other"}) == [KEY]
     assert again(before, {KEY: "hunter"}) == before
     assert again(before, now := {URL: PRIVATE, KEY: "rotated"}) == now
+
+
+def test_the_suggested_command_keeps_a_new_key_with_its_endpoint(tmp_path):
+    variables = Variables(LaunchRecords(Paths(*[tmp_path] * 3)), ["claude"], str(tmp_path))
+    now = {URL: PUBLIC, KEY: "other"}
+    saved, hashed = variables.record({URL: PRIVATE, KEY: "hunter"})
+    record = LaunchRecord(program=1, arguments=[], dropped=[], env=saved, hashed=hashed)
+    accepted = re.findall(r"--accept=(\w+)", variables.restore(record, now, ()).refusal("coder", "").detail)
+    restored = variables.restore(record, now, accepted)
+    assert (restored.env, restored.differences) == (now, {})
 
 
 @pytest.mark.parametrize(
