@@ -3,7 +3,7 @@
 `fleettrio-hook` imports this module, so it has no imports.
 """
 
-__all__ = ("MAX_BODY_BYTES", "OUTPUT_LIMIT", "fit_answer", "omission", "shorten")
+__all__ = ("MAX_BODY_BYTES", "OUTPUT_LIMIT", "fit_answer", "has_omission", "omission", "shorten")
 
 MAX_BODY_BYTES = 1024 * 1024
 """The highest body limit that a host can set. No answer is cut below this size before it becomes a reply."""
@@ -13,6 +13,11 @@ OUTPUT_LIMIT = "the model reached its output limit (max_tokens)"
 def omission(what: str) -> str:
     """Return the paragraph that stands in for a missing part of an answer."""
     return f"\n\n[incomplete: {what}]\n\n"
+
+
+def has_omission(answer: bytes) -> bool:
+    """Return whether a line of an answer is such a mark."""
+    return b"\n[incomplete: " in b"\n" + answer
 
 
 def fit_answer(answer: bytes, limit: int) -> bytes:

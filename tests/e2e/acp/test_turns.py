@@ -1,5 +1,8 @@
 """An ACP program that fleettrio has never seen answers tasks, and a failed turn harms no other."""
 
+import base64
+import json
+
 import pytest
 
 from fleettrio.core.agents.replies import END_DETAILS
@@ -50,6 +53,23 @@ def test_a_long_answer_arrives_byte_for_byte(make):
     agent, text = make().started(), "".join(f"  {number} é\r\n" for number in range(20_000))
     (agent.folder / "report").write_bytes(text.encode())
     assert agent.ask("quote report") == (0, text)
+
+
+def test_a_batch_has_the_exact_bytes_of_an_answer(make, host):
+    agent = make().started()
+    (agent.folder / "report").write_bytes(b"a patch\r\n")
+    line = json.dumps({"to": agent.name, "text": "quote report"}).encode()
+    (reply,) = host.ok("send", "--lines", "--wait", given=line).json()["replies"]
+    assert (reply["text"], base64.b64decode(reply["body"])) == ("a patch", b"a patch\r\n")
+
+
+@pytest.mark.parametrize("options", [["quote report"], ["quote report", "--json"], []], ids=["text", "json", "batch"])
+def test_an_answer_above_the_body_limit_is_marked_and_warned_of(make, host, options):
+    agent = make().started()
+    (agent.folder / "report").write_text("x" * 300_000)
+    line = json.dumps({"to": agent.name, "text": "quote report"}).encode()
+    done = host.ok("send", "--wait", *([agent.name, *options] if options else ["--lines"]), given=line)
+    assert ("x" * 262_000 in done.text, "[incomplete: " in done.text, "incomplete" in done.err) == (True, True, True)
 
 
 def test_a_turn_that_stops_at_a_limit_gives_its_text_so_far(make):

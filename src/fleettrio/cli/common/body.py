@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import sys
 
+from fleettrio._util.answers import has_omission
 from fleettrio.cli.common.display import BODY_MARK, clean, clean_unframed, clean_with_changes, one_line
 from fleettrio.cli.common.output import note, warn
 
@@ -23,6 +24,7 @@ __all__ = (
     "quote_body",
     "read_body",
     "read_optional_body",
+    "warn_if_incomplete",
     "warn_unless_utf8",
     "with_text",
     "write_body",
@@ -118,6 +120,13 @@ def quote_body(body: bytes | str, short_id: str = "") -> str:
         lines.append(f"altered for display: {', '.join(changed)}")
         lines.append(f"exact bytes: fleettrio show {short_id} --body > FILE")
     return "\n".join(lines)
+
+
+def warn_if_incomplete(replies: Sequence[InboxMessage]) -> None:
+    """Warn of an automatic reply that lacks a part, since its own mark may go to a file unread."""
+    for reply in replies:
+        if reply.auto and has_omission(reply.body):
+            warn(f"the reply {reply.short} is incomplete; its line that starts with `[incomplete:` says why")
 
 
 def describe_files(files: Sequence[FileView]) -> str:

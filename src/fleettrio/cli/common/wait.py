@@ -12,7 +12,7 @@ from __future__ import annotations
 import sys
 import time
 
-from fleettrio.cli.common.body import file_lines, flush, quote_body, with_text, write_body
+from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_if_incomplete, with_text, write_body
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json, warn
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
@@ -205,6 +205,7 @@ class Waiter:
             self.line.clear()
             self._cursor = waited.cursor
             self._answers.extend(waited.answers)
+            warn_if_incomplete(waited.answers)
             if not self._as_json:
                 for answer in waited.answers:
                     self._print_answer(answer)

@@ -6,6 +6,7 @@ result, with its last known status.
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import os
 import select
@@ -18,7 +19,7 @@ import click
 import msgspec
 
 from fleettrio._util.durations import format_duration
-from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_unless_utf8
+from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_if_incomplete, warn_unless_utf8
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.options import DURATION, json_option
@@ -69,7 +70,8 @@ def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
     \b
       {"line": 1, "messages": [...], "replies": [{"from", "text"}]}
 
-    A reply with attachments also has "files", and the "msg_id" to pass to `fleettrio files`.
+    If sanitising has changed the text, "body" has the exact bytes in base64. A reply with attachments also has "files",
+    and the "msg_id" to pass to `fleettrio files`.
     """
     with connect() as client:
         runner = _Runner(timeout, as_json=as_json or not sys.stdout.isatty())
@@ -232,6 +234,7 @@ class _Runner:
         for view in task.missing_replies:
             print_error(f"the reply to {view.short} was pruned or not delivered", f"fleettrio trace {view.short}")
             codes.add(FAILED)
+        warn_if_incomplete(task.replies)
         self._printed += [reply.msg_id for reply in task.replies]
         self._codes.append(worst_code(codes))
         self._failed += is_failure(self._codes[-1])
@@ -262,7 +265,9 @@ class _Runner:
 
 def _reply_fields(reply: InboxMessage) -> dict[str, object]:
     attached = {"msg_id": reply.msg_id, "files": reply.files} if reply.files else {}
-    return {"from": reply.sender, "text": clean(reply.body), **attached}
+    text = clean(reply.body)
+    exact = {} if text.encode() == reply.body else {"body": base64.b64encode(reply.body).decode()}
+    return {"from": reply.sender, "text": text, **exact, **attached}
 
 
 def _statuses(task: Task) -> list[SentStatus]:
