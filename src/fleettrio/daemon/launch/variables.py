@@ -33,11 +33,8 @@ __all__ = ("CHANGED", "MISSING", "SETTINGS", "Restored", "Variables", "without_l
 
 SETTINGS = "settings"
 """The reason for which an agent with differences stays away."""
-MISSING, CHANGED, _OTHER_KEY = (
-    "is missing",
-    "has changed",
-    "has changed, and may belong to another endpoint: {} differs too",
-)
+MISSING, CHANGED = "is missing", "has changed"
+_OTHER_KEY = "has changed, and may belong to another endpoint: {} differs too"
 
 _NEVER_SECRET = ("HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "NO_PROXY", "no_proxy")
 _ANY_PROVIDER = re.compile(
