@@ -95,8 +95,9 @@ def test_pool_tasks_are_delivered_once_and_in_order(home):
 
 def test_agents_are_relaunched_with_their_sessions_and_settings(home):
     station, results = home.station, home.host.cli("relaunch", "--json")
-    outcomes = {one["name"]: one["detail"] or one["outcome"] for one in results.json()["agents"]}
-    assert (results.code, outcomes) == (0, {agent.name: "resumed" for agent in home.agents})
+    outcomes = {one["name"]: (one["outcome"], bool(one["detail"])) for one in results.json()["agents"]}
+    # The detail warns that this release did not record the provider.
+    assert (results.code, outcomes) == (0, {agent.name: ("resumed", True) for agent in home.agents}), results
     for before in home.agents:
         after = converse(station, before.name)
         assert (after.gid, station.events(after, "begun")[0]["session"]) == (before.gid, before.session)
