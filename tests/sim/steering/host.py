@@ -114,7 +114,7 @@ class SteeringProcess(Process):
         turn = self.host.agents[gid].running if gid in self.host.agents else None
         return DialogView(request=turn.request, text=SECRET) if turn and turn.request else None
 
-    async def decide(self, gid, request, *, allow):
+    async def decide(self, gid, request, *, allow, incomplete):
         dialog = self.current(gid)
         if dialog is None or dialog.request != request:
             raise SteeringError("request-changed" if dialog else "no-request", "that request is closed")

@@ -22,6 +22,7 @@ Rules:
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 
@@ -201,11 +202,16 @@ class ReplyTracker:
         return [*actions, *self._store_binding(task, "" if is_withheld else task.turn)]
 
     def _joined_by(self, row: InboxRow, turn: str) -> HostId | None:
-        """Return the host whose turn a task has joined. A hook may have failed to report that host's task."""
+        """Return the host whose turn a task has joined.
+
+        A hook may have failed to report that host's task, so any earlier open task of another host could be it.
+        """
+        if joined := self._turns.joined_by(row):
+            return joined.from_host
         tasks = self._agents[row.gid].tasks.values() if row.when == "now" else ()
-        first = next((task.row for task in tasks if task.turn in ("", turn) and not task.is_ending), None)
-        joined = self._turns.joined_by(row) or (first if first and first.key != row.key else None)
-        return joined.from_host if joined else None
+        earlier = itertools.takewhile(lambda task: task.row.key != row.key, tasks)
+        hosts = (task.row.from_host for task in earlier if task.turn in ("", turn) and not task.is_ending)
+        return next((host for host in hosts if host != row.from_host), None)
 
     def _may_read(self, task: _Task, first: HostId) -> bool:
         """Return whether a task may be answered with the final message of a turn that belongs to the host `first`."""

@@ -60,6 +60,16 @@ def replies(host, task):
 with_and_without_hooks = pytest.mark.parametrize("name", ["t1", ""])
 
 
+def test_an_unreported_task_of_its_own_does_not_give_a_sender_another_hosts_turn():
+    turn = Turn("")
+    for host in (turn.guest, turn.desk):  # no hook reports either
+        turn.receive(host)
+    turn.name = "t1"
+    joined = turn.receive(turn.guest)
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
+
+
 @with_and_without_hooks
 def test_joining_sender_does_not_get_the_output_of_a_failed_turn(name):
     turn = Turn(name)
