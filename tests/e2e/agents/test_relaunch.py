@@ -327,7 +327,7 @@ def refused(station, *arguments, env=None):
 
 
 def warnings(station):
-    messages = wait_until("the operator is told", lambda: [one for one in inbox(station.host) if one.kind == "SEND"])
+    messages = wait_until("a warning is queued", lambda: [one for one in inbox(station.host) if one.kind == "SEND"])
     return [station.host.ok("show", message.msg_id, "--body").text for message in messages]
 
 

@@ -1,4 +1,4 @@
-"""An agent is told when the person who sent a message is not on one of its user's own hosts."""
+"""A message is marked if its sender is the operator of a host that is not the user's own."""
 
 import secrets
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import sys
 
-from fleettrio._util.answers import has_omission
+from fleettrio._util.answers import MAX_BODY_BYTES, has_omission
 from fleettrio.cli.common.display import BODY_MARK, clean, clean_unframed, clean_with_changes, one_line
 from fleettrio.cli.common.output import note, warn
 
@@ -30,7 +30,7 @@ __all__ = (
     "write_body",
 )
 
-BODY_LIMIT = 1024 * 1024
+BODY_LIMIT = MAX_BODY_BYTES
 """Maximum body size in bytes. The daemon's limit (`[limits] body_bytes`) may be lower."""
 _IDLE_INPUT_S = 0.5
 

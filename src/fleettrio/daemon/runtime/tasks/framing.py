@@ -6,7 +6,7 @@ import re
 
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.envelopes import human_of
-from fleettrio.core.model.rows import InboxRow
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
 from fleettrio.errors import StoreError
@@ -58,7 +58,7 @@ def _mentions_of(gid: Gid, interface: Interface, executor: Executor) -> re.Patte
     """Return the file mentions to escape for this agent. For any others, a terminal types a notice."""
     if (entity := executor.gateway.roster.entities.get(gid)) is None:
         return None
-    if entity.transport in ("process", "stream"):
+    if entity.transport in COMMAND_TRANSPORTS:
         return mentions_in_input(f"{entity.harness} {entity.target}", is_acp=entity.harness == ACP)
     return mentions_without_tools(entity.harness) if interface.commands else None
 
