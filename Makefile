@@ -4,7 +4,7 @@
 BIN := .venv/bin
 READY := .venv/.ready
 PURE := .venv-pure
-FAST := src/fleettrio/_accel/_fast.pyx $(wildcard src/fleettrio/_accel/_fast_parts/*.pxi)
+FAST := src/fleettrio/_fast.pyx $(wildcard src/fleettrio/_fast_parts/*.pxi)
 # One worker per core, and one more that runs while others wait for real timers.
 WORKERS := $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) --maxprocesses 4 --dist loadfile --no-loadscope-reorder
@@ -107,7 +107,7 @@ lock: dev ## regenerate requirements.lock from pyproject.toml
 	@bash scripts/relock.sh
 
 clean: ## remove environments, caches and build output
-	rm -rf .clients .matrix .venv .venv-fuzz .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_accel/_fast.c src/fleettrio/_accel/_fast.html
+	rm -rf .clients .matrix .venv .venv-fuzz .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
 	rm -rf .mypy_cache .ruff_cache .hypothesis .import_linter_cache
 	find src -name '_fast*.so' -delete
 	find src tests benchmarks -name __pycache__ -prune -exec rm -rf {} + 2> /dev/null || true

@@ -43,9 +43,9 @@ def extensions() -> list[Extension]:
             raise
         return []
     extension = Extension(
-        "fleettrio._accel._fast",
-        ["src/fleettrio/_accel/_fast.pyx"],
-        depends=sorted(glob.glob("src/fleettrio/_accel/_fast_parts/*.pxi")),
+        "fleettrio._fast",
+        ["src/fleettrio/_fast.pyx"],
+        depends=sorted(glob.glob("src/fleettrio/_fast_parts/*.pxi")),
         libraries=["dl", "pthread"] if sys.platform == "linux" else [],
         extra_compile_args=["-O0", "-g"] if debug else ["-O3", "-g0"],
         define_macros=[("CYTHON_TRACE_NOGIL", "1")] if trace else [],

@@ -58,7 +58,7 @@ import fleettrio
 from fleettrio import _accel
 
 assert pathlib.Path(fleettrio.__file__).is_relative_to(sys.prefix), fleettrio.__file__
-optional = ("fleettrio.bench", "fleettrio.testing", "fleettrio._accel._fast")
+optional = ("fleettrio.bench", "fleettrio.testing", "fleettrio._fast")
 optional += ("fleettrio.daemon.broker.trio_asyncio_loop",)
 for module in pkgutil.walk_packages(fleettrio.__path__, "fleettrio."):
     if not module.name.startswith(optional) and not module.name.endswith("__main__"):

@@ -55,9 +55,7 @@ def test_the_model_broker_itself_has_no_tasks_and_no_clock() -> None:
 
 
 def test_only_accel_imports_the_extension() -> None:
-    assert {name for name, tree in package().items() if "fleettrio._accel._fast" in set(imported(tree))} <= {
-        "_accel/__init__.py"
-    }
+    assert {name for name, tree in package().items() if "fleettrio._fast" in set(imported(tree))} <= {"_accel.py"}
 
 
 def test_catch_all_handlers_exist_only_at_isolation_boundaries() -> None:

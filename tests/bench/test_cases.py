@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from fleettrio._accel import _pure
+from fleettrio import _pure
 from fleettrio.bench import sample_data
 from fleettrio.bench.cases import CASES, PIPELINES, cost
 from fleettrio.bench.instructions import COUNTED

@@ -11,10 +11,10 @@ from pathlib import Path
 import atheris
 
 # The C code is instrumented by the compiler. Coverage of `_pure` also steers towards checks that only `_pure` has.
-with atheris.instrument_imports(include=["fleettrio._accel._pure"]):
-    from fleettrio._accel import _pure as pure
+with atheris.instrument_imports(include=["fleettrio._pure"]):
+    from fleettrio import _pure as pure
 
-from fleettrio._accel import _fast as fast
+from fleettrio import _fast as fast
 from fleettrio.errors import MalformedEnvelope, UnsupportedVersion
 
 __all__ = ("compare", "fast", "fuzz", "pure")

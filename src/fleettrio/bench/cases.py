@@ -17,8 +17,7 @@ from collections.abc import Callable, Mapping
 from types import ModuleType
 from typing import NamedTuple
 
-from fleettrio import _accel
-from fleettrio._accel import _pure
+from fleettrio import _accel, _pure
 from fleettrio.bench import sample_data
 from fleettrio.bench.sample_data import BATCH, CHANNEL, FRAME_MAX, NOW
 from fleettrio.bench.samples import cpu_per_item

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio._accel._pure.tables import DecodeError, take_counted, take_value
+from fleettrio._pure.tables import DecodeError, take_counted, take_value
 from fleettrio.ids import WallMs
 
 __all__ = ("MAX_DEATHS", "Death", "read_deaths")

@@ -22,9 +22,9 @@ from nacl import bindings as sodium
 from nacl.exceptions import CryptoError
 
 from fleettrio._accel import leaf_of
-from fleettrio._accel.cipher import decrypt, encrypt
 from fleettrio._util.entropy import random_bytes
 from fleettrio.errors import Undecryptable, WireError
+from fleettrio.wire.cipher import decrypt, encrypt
 from fleettrio.wire.envelope import Envelope, decode_envelope, encode_envelope
 from fleettrio.wire.kinds import MESSAGE_KINDS, NEVER_PLAIN, Kind
 

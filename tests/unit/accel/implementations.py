@@ -8,15 +8,12 @@ import subprocess
 import sys
 from types import ModuleType
 
-from fleettrio import _accel
-from fleettrio._accel import _pure
+from fleettrio import _accel, _pure
 from fleettrio.errors import MalformedEnvelope
 
 __all__ = ("COMPILED", "IMPLEMENTATIONS", "outcome", "selected_implementation")
 
-COMPILED: list[ModuleType] = (
-    [importlib.import_module("fleettrio._accel._fast")] if _accel.IMPLEMENTATION == "compiled" else []
-)
+COMPILED: list[ModuleType] = [importlib.import_module("fleettrio._fast")] if _accel.IMPLEMENTATION == "compiled" else []
 IMPLEMENTATIONS: list[ModuleType] = [_pure, *COMPILED]
 
 

@@ -16,8 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fleettrio import _accel
-from fleettrio._accel import _pure
+from fleettrio import _accel, _pure
 from tests.unit.accel.implementations import IMPLEMENTATIONS
 
 each_implementation = pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import msgspec
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from fleettrio._accel import _pure
+from fleettrio import _pure
 from fleettrio.errors import MalformedEnvelope, UnsupportedVersion
 from fleettrio.wire import envelope as wire
 from fleettrio.wire.envelope import Envelope, Kind

@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from fleettrio._accel import cipher
 from fleettrio.testing.hosts import clean_environment
+from fleettrio.wire import cipher
 from tests.architecture.sources import ROOT
 from tests.unit.accel.implementations import selected_implementation
 
@@ -35,7 +35,7 @@ def test_the_installed_library_is_called_directly():
 
 @pytest.mark.parametrize("change", CHANGES)
 def test_the_public_functions_take_over(change):
-    check = "from fleettrio._accel import cipher; assert (cipher.encrypt, cipher.decrypt) == cipher._PUBLIC"
+    check = "from fleettrio.wire import cipher; assert (cipher.encrypt, cipher.decrypt) == cipher._PUBLIC"
     implementation, _ = selected_implementation(PREPARE, CHANGES[change], check)
     assert implementation == "pure" or CHANGES[change] not in (MISSING, EMPTY)
 

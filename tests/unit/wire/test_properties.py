@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fleettrio._accel import _pure
+from fleettrio import _pure
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.wire import records
 from fleettrio.wire.bodies import Outcome, RosterPart, RpcBody

@@ -11,8 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 import psutil
 
-from fleettrio import _accel
-from fleettrio._accel import _pure
+from fleettrio import _accel, _pure
 from fleettrio.bench import sample_data
 from fleettrio.bench.cases import CASES, PEERS, PIPELINES, cost
 from fleettrio.bench.context import Context

@@ -15,7 +15,7 @@ from typing import Protocol, TypeAlias
 import msgspec
 import trio
 
-from fleettrio._accel._pure.tables import take_counted, take_value
+from fleettrio._pure.tables import take_counted, take_value
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.daemon.broker.port import (
     BrokerSession,

@@ -13,15 +13,15 @@ Invariants (see `docs/reference/wire.md`):
 
 from __future__ import annotations
 
-from fleettrio._accel._pure.contents import ContentHeader, RawHeaders, read_content_header, read_header_table
-from fleettrio._accel._pure.forms import RESERVED_NAMES, is_gid, is_key, is_msg_id, is_name, is_trace_id, is_word
-from fleettrio._accel._pure.frames import Broken, Confirm, Delivered, FrameReader, Incoming, Returned
-from fleettrio._accel._pure.header import MAX_HEADER, Value, decode_header, encode_header
-from fleettrio._accel._pure.layout import Field, Form, KindRule, Layout
-from fleettrio._accel._pure.plain import is_plain
-from fleettrio._accel._pure.publishes import Outgoing, encode_ack, encode_publishes, encode_reject, table_size
-from fleettrio._accel._pure.seen import SeenSet
-from fleettrio._accel._pure.trees import MAX_BATCH, leaf_of, leaves_of, merkle, root_of, roots_of, verify_many
+from fleettrio._pure.contents import ContentHeader, RawHeaders, read_content_header, read_header_table
+from fleettrio._pure.forms import RESERVED_NAMES, is_gid, is_key, is_msg_id, is_name, is_trace_id, is_word
+from fleettrio._pure.frames import Broken, Confirm, Delivered, FrameReader, Incoming, Returned
+from fleettrio._pure.header import MAX_HEADER, Value, decode_header, encode_header
+from fleettrio._pure.layout import Field, Form, KindRule, Layout
+from fleettrio._pure.plain import is_plain
+from fleettrio._pure.publishes import Outgoing, encode_ack, encode_publishes, encode_reject, table_size
+from fleettrio._pure.seen import SeenSet
+from fleettrio._pure.trees import MAX_BATCH, leaf_of, leaves_of, merkle, root_of, roots_of, verify_many
 
 __all__ = (
     "MAX_BATCH",

@@ -1,5 +1,5 @@
 # cython: language_level=3, embedsignature=True, binding=True, boundscheck=True, cdivision=True
-"""The compiled implementation of `fleettrio._accel._pure`, with the same names, results, exceptions and error messages.
+"""The compiled implementation of `fleettrio._pure`, with the same names, results, exceptions and error messages.
 
 `_pure` is the reference and documents the behaviour. This extension also follows these rules:
 
@@ -38,7 +38,7 @@ import os
 # Importing the bindings initialises libsodium, which selects the fastest code for this processor.
 import nacl.bindings
 
-from fleettrio._accel import _pure
+from fleettrio import _pure
 
 __all__ = (
     "FrameReader",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from fleettrio._accel._pure import (
+from fleettrio._pure import (
     MAX_BATCH,
     MAX_HEADER,
     RESERVED_NAMES,
@@ -78,7 +78,7 @@ PROBLEM = ""
 
 if not TYPE_CHECKING and not os.environ.get("FLEETTRIO_NO_EXTENSIONS"):
     try:
-        from fleettrio._accel._fast import (
+        from fleettrio._fast import (
             FrameReader,
             Layout,
             SeenSet,
@@ -110,7 +110,7 @@ if not TYPE_CHECKING and not os.environ.get("FLEETTRIO_NO_EXTENSIONS"):
 
 if TYPE_CHECKING or IMPLEMENTATION == "pure":
     # Import every name, even after a partial import above, so that the two implementations are never mixed.
-    from fleettrio._accel._pure import (
+    from fleettrio._pure import (
         FrameReader,
         Layout,
         SeenSet,

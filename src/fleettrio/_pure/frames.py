@@ -12,8 +12,8 @@ from typing import TypeAlias
 
 import msgspec
 
-from fleettrio._accel._pure.contents import ContentHeader, RawHeaders, read_content_header
-from fleettrio._accel._pure.tables import DecodeError, take, take_counted
+from fleettrio._pure.contents import ContentHeader, RawHeaders, read_content_header
+from fleettrio._pure.tables import DecodeError, take, take_counted
 
 __all__ = ("Broken", "Confirm", "Delivered", "FrameReader", "Incoming", "Returned")
 

@@ -13,8 +13,8 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from fleettrio._accel._pure.forms import is_gid, is_key, is_msg_id, is_name, is_trace_id, is_word
-from fleettrio._accel._pure.header import Value, decode_header, encode_header
+from fleettrio._pure.forms import is_gid, is_key, is_msg_id, is_name, is_trace_id, is_word
+from fleettrio._pure.header import Value, decode_header, encode_header
 from fleettrio.errors import MalformedEnvelope, UnsupportedVersion
 
 __all__ = ("Field", "Form", "KindRule", "Layout")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio._accel._pure.tables import DecodeError, take, take_counted, take_value
+from fleettrio._pure.tables import DecodeError, take, take_counted, take_value
 
 __all__ = ("ContentHeader", "RawHeaders", "read_content_header", "read_header_table")
 
