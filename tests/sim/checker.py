@@ -6,11 +6,11 @@ and clients really received.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 from tests.sim.history import TRANSFER_S, History, Injection, Message, PulledMessage, Question, Status
 
-__all__ = ("ACCEPTED", "DEFERRED", "TERMINAL", "UNDECRYPTABLE", "find_violations")
+__all__ = ("ACCEPTED", "DEFERRED", "TERMINAL", "UNDECRYPTABLE", "Exemptions", "find_violations")
 
 TERMINAL = frozenset({"injected", "drained", "unconfirmed", "failed", "expired", "recalled", "superseded"})
 NOT_DELIVERED = frozenset({"failed", "expired", "recalled", "superseded"})
@@ -28,8 +28,20 @@ POLL_S = 120.0
 """How long a host waits for confirmation of a polled message before it reports `unconfirmed`."""
 
 
-def find_violations(history: History) -> list[str]:
-    """Describe every violated guarantee. Call this only after all deadlines have passed."""
+class Exemptions(Counter[str]):
+    """How many messages each exemption removed from a check, by `check: exemption`."""
+
+    def apply(self, check: str, **conditions: object) -> bool:
+        """Return whether any condition exempts a message from `check`, and count the first that does."""
+        name = next((name for name, holds in conditions.items() if holds), None)
+        if name:
+            self[f"{check}: {name.replace('_', ' ')}"] += 1
+        return name is not None
+
+
+def find_violations(history: History, exempt: Exemptions | None = None) -> list[str]:
+    """Describe every violated guarantee, and add to `exempt`. Call this only after all deadlines have passed."""
+    exempt = Exemptions() if exempt is None else exempt
     statuses_of: dict[tuple[str, str], list[Status]] = defaultdict(list)
     injections_of: dict[tuple[int, str], list[Injection]] = defaultdict(list)
     pulls_of: dict[tuple[int, str], list[PulledMessage]] = defaultdict(list)
@@ -47,21 +59,14 @@ def find_violations(history: History) -> list[str]:
     ]
     for key, message in history.messages.items():
         statuses, injections, pulls = statuses_of[message.msg_id, message.row_gid], injections_of[key], pulls_of[key]
-        violations += [
-            f"P1 {problem}" for problem in _check_one_outcome(message, statuses, bool(injections or pulls), history)
+        problems = [
+            *_check_one_outcome(message, statuses, bool(injections or pulls), history, exempt),
+            *_check_not_lost(message, statuses, bool(injections or pulls), history, exempt),
+            *_check_no_false_failure(message, statuses, injections, pulls, history, exempt),
+            *_check_reported_in_time(message, statuses, injections, pulls, history, exempt),
+            *_check_failure_is_final(message, statuses, [*injections, *pulls], history, exempt),
         ]
-        violations += [
-            f"P1 {problem}" for problem in _check_not_lost(message, statuses, bool(injections or pulls), history)
-        ]
-        violations += [
-            f"P1 {problem}" for problem in _check_no_false_failure(message, statuses, injections, pulls, history)
-        ]
-        violations += [
-            f"P1 {problem}" for problem in _check_reported_in_time(message, statuses, injections, pulls, history)
-        ]
-        violations += [
-            f"P1 {problem}" for problem in _check_failure_is_final(message, statuses, [*injections, *pulls], history)
-        ]
+        violations += [f"P1 {problem}" for problem in problems]
         violations += [f"P2 {problem}" for problem in _check_injected_once(message, injections)]
         violations += [f"P3 {problem}" for problem in _check_repeats_marked(message, pulls)]
     for question in history.questions.values():
@@ -70,10 +75,12 @@ def find_violations(history: History) -> list[str]:
             for problem in _check_question(question, statuses_of[question.msg_id, question.to.gid])
         ]
     violations += [f"presence: {problem}" for problem in history.presence_violations]
-    return [*violations, *(f"P7 {problem}" for problem in _check_order(history))]
+    return [*violations, *(f"P7 {problem}" for problem in _check_order(history, exempt))]
 
 
-def _check_one_outcome(message: Message, statuses: list[Status], was_delivered: bool, history: History) -> list[str]:
+def _check_one_outcome(
+    message: Message, statuses: list[Status], was_delivered: bool, history: History, exempt: Exemptions
+) -> list[str]:
     """Check that an accepted message has exactly one terminal status, and that the status is true."""
     name = message.name
     if not statuses:
@@ -81,20 +88,20 @@ def _check_one_outcome(message: Message, statuses: list[Status], was_delivered: 
             return [f"{name} was accepted but has no status"]
         return [f"{name} was delivered but never accepted"] if was_delivered else []
     last = statuses[-1].state
-    if message.kind == "COORD" and last == "unknown":
+    if exempt.apply("one outcome", other_fleet=message.kind == "COORD" and last == "unknown"):
         # Another lead's host is never queried. It sends a receipt if it has the message (see
         # `_check_reported_in_time`), but the message may not have reached it.
         return []
     if last not in TERMINAL:
         return [f"{name} has no terminal status: it is still {last} ({statuses[-1].reason})"]
-    if history.has_clone:
+    if exempt.apply("one outcome", clone=history.has_clone):
         return []
     violations = []
     # The refusal may concern a different copy of the message. The receipt that corrects it is resent only until the
     # broker confirms it, so it can still be dropped, or rejected because of clock skew.
     may_lose_receipts = history.has_lost_control or history.has_large_skew
     is_correction_lost = statuses[-1].reason.startswith("refused") and may_lose_receipts
-    if last in NOT_DELIVERED and was_delivered and not is_correction_lost:
+    if last in NOT_DELIVERED and was_delivered and not exempt.apply("one outcome", lost_correction=is_correction_lost):
         violations.append(f"{name} is reported as {last} ({statuses[-1].reason}) but was delivered")
     if last == "injected" and not was_delivered:
         violations.append(f"{name} is reported as injected but never reached the agent")
@@ -107,29 +114,39 @@ def _check_one_outcome(message: Message, statuses: list[Status], was_delivered: 
     return violations
 
 
-def _check_not_lost(message: Message, statuses: list[Status], was_delivered: bool, history: History) -> list[str]:
+def _check_not_lost(
+    message: Message, statuses: list[Status], was_delivered: bool, history: History, exempt: Exemptions
+) -> list[str]:
     """Check that a message accepted by the broker was delivered, if it outlived the faults by long enough."""
-    if history.has_clone:
+    if was_delivered or message.send_state not in ACCEPTED | DEFERRED:
         return []
-    due_at = history.healed_at + (TRANSFER_S if history.has_files else DELIVERY_S)
-    is_due = message.expires_at > due_at and message.send_state in ACCEPTED | DEFERRED
-    is_unwanted = message.was_cancelled or message.was_superseded
-    is_exempt = is_unwanted or message.number in history.dropped or history.has_large_skew
-    if not is_due or is_exempt or was_delivered or (statuses and statuses[-1].state in ("unconfirmed", "failed")):
+    last = statuses[-1].state if statuses else "no status"
+    if exempt.apply(
+        "not lost",
+        cancelled=message.was_cancelled,
+        superseded=message.was_superseded,
+        short_lifetime=message.expires_at <= history.healed_at + (TRANSFER_S if history.has_files else DELIVERY_S),
+        reported_unconfirmed=last == "unconfirmed",
+        reported_failed=last == "failed",
+        dropped=message.number in history.dropped,
+        clone=history.has_clone,
+        large_skew=history.has_large_skew,
+        # A COORD cannot be queried, so it ends `unknown` if the broker drops the receipt that it is unconfirmed.
+        other_fleet=message.kind == "COORD" and message.to.is_push and history.has_lost_control and last == "unknown",
+    ):
         return []
-    # A COORD cannot be queried, so it ends `unknown` if the broker drops the receipt that an injection is unconfirmed.
-    may_lack_receipt = message.kind == "COORD" and message.to.is_push and history.has_lost_control
-    if may_lack_receipt and statuses and statuses[-1].state == "unknown":
-        return []
-    return [f"{message.name} was accepted but lost: {statuses[-1].state if statuses else 'no status'}"]
+    return [f"{message.name} was accepted but lost: {last}"]
 
 
 def _check_reported_in_time(
-    message: Message, statuses: list[Status], injections: list[Injection], pulls: list[PulledMessage], history: History
+    message: Message,
+    statuses: list[Status],
+    injections: list[Injection],
+    pulls: list[PulledMessage],
+    history: History,
+    exempt: Exemptions,
 ) -> list[str]:
     """Check that the sender learns of a delivery without having to wait for the message to expire."""
-    if history.has_lost_control or history.has_large_skew or history.has_clone or not statuses:
-        return []
     is_confirmed = (message.number, message.to.gid) in history.confirmed
     delivery_times = [text.at + (POLL_S if text.is_polled else 0.0) for text in injections] + [
         pull.at
@@ -138,25 +155,43 @@ def _check_reported_in_time(
     ]
     reported = [status for status in statuses if status.at <= history.settled_at]
     if (
-        not delivery_times
-        or min(delivery_times) > history.settled_at - RECEIPT_S
-        or (reported and reported[-1].state in TERMINAL)
+        not statuses
+        or not delivery_times
+        or exempt.apply(
+            "reported in time",
+            late_delivery=min(delivery_times) > history.settled_at - RECEIPT_S,
+            lost_control=history.has_lost_control,
+            large_skew=history.has_large_skew,
+            clone=history.has_clone,
+        )
     ):
+        return []
+    if reported and reported[-1].state in TERMINAL:
         return []
     return [f"{message.name} was delivered but is still reported as {reported[-1].state}"]
 
 
 def _check_no_false_failure(
-    message: Message, statuses: list[Status], injections: list[Injection], pulls: list[PulledMessage], history: History
+    message: Message,
+    statuses: list[Status],
+    injections: list[Injection],
+    pulls: list[PulledMessage],
+    history: History,
+    exempt: Exemptions,
 ) -> list[str]:
     """Check that no valid message is refused, and that none is declared undelivered after its delivery."""
     refused = [status.reason for status in statuses if status.state == "failed" and status.reason.startswith("refused")]
-    if history.has_missing_key:
-        refused = [reason for reason in refused if not reason.startswith(UNDECRYPTABLE)]
-    if refused and not history.has_forgery and not history.has_large_skew:
+    if refused and not exempt.apply(
+        "not refused",
+        missing_key=history.has_missing_key and all(reason.startswith(UNDECRYPTABLE) for reason in refused),
+        forgery=history.has_forgery,
+        large_skew=history.has_large_skew,
+    ):
         return [f"{message.name} was valid but failed with {reason}" for reason in refused]
     delivery_times = [text.at for text in injections] + [pull.at for pull in pulls]
-    if not delivery_times or history.has_large_skew or history.has_clone:
+    if not delivery_times or exempt.apply(
+        "no failure after delivery", large_skew=history.has_large_skew, clone=history.has_clone
+    ):
         return []
     late = [
         status
@@ -167,26 +202,32 @@ def _check_no_false_failure(
 
 
 def _check_failure_is_final(
-    message: Message, statuses: list[Status], deliveries: list[Injection | PulledMessage], history: History
+    message: Message,
+    statuses: list[Status],
+    deliveries: list[Injection | PulledMessage],
+    history: History,
+    exempt: Exemptions,
 ) -> list[str]:
     """Check that a message that was ever shown as undelivered is delivered only if its sender then retried it.
 
     A refusal is exempt if it may concern a copy that the sender did not make: a forgery, or the broker's duplicate.
     """
-    if not deliveries or history.has_clone:
+    if not deliveries or exempt.apply("failure is final", clone=history.has_clone):
         return []
     delivered_at = min(delivery.at for delivery in deliveries)
-    has_foreign_copies = history.has_forgery or history.has_large_skew
-    return [
-        f"{message.name} was reported as {status.state} ({status.reason}) while a copy could still arrive"
+    failures = [
+        status
         for status in statuses
         if status.state in NOT_DELIVERED
-        and not (has_foreign_copies and status.reason.startswith("refused"))
         and not any(status.position < position and at <= delivered_at for at, position in message.retries)
     ]
+    is_refused = any(status.reason.startswith("refused") for status in failures)
+    if is_refused and exempt.apply("failure is final", forgery=history.has_forgery, large_skew=history.has_large_skew):
+        failures = [status for status in failures if not status.reason.startswith("refused")]
+    return [f"{message.name} was reported as {s.state} ({s.reason}) while a copy could still arrive" for s in failures]
 
 
-def _check_order(history: History) -> list[str]:
+def _check_order(history: History, exempt: Exemptions) -> list[str]:
     """Check that messages accepted at the first attempt arrive in order, per sender, recipient, kind and `when`.
 
     Deliveries marked `repeat` are ignored, because the earlier offer determined their position. So are refused
@@ -205,9 +246,14 @@ def _check_order(history: History) -> list[str]:
     violations = []
     for message in (history.messages[key] for key in dict.fromkeys(delivered) if key in history.messages):
         is_queued = message.route == "queue" and message.send_state == "queued"
-        if not (is_queued or message.send_state in ACCEPTED) or message.retries or history.has_clone:
-            continue
-        if (message.msg_id, message.row_gid) in refused or message.route in ("any", "after", "wait"):
+        if exempt.apply(
+            "order",
+            unconfirmed_send=not (is_queued or message.send_state in ACCEPTED),
+            retried=message.retries,
+            refused=(message.msg_id, message.row_gid) in refused,
+            unordered_route=message.route in ("any", "after", "wait"),
+            clone=history.has_clone,
+        ):
             continue
         stream = (message.sender.address, message.to.address, message.kind + message.route, message.when)
         if last.get(stream, 0) > message.number:
