@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import datetime as dt
+import tempfile
 from pathlib import Path
 
+from fleettrio.deploy.broker.settings import BrokerFiles
 from fleettrio.identity.private_files import write_private
 
 __all__ = ("make_certificates",)
@@ -11,14 +14,12 @@ __all__ = ("make_certificates",)
 
 def make_certificates(folder: Path, host: str) -> None:
     """Write a CA certificate `ca.pem`, and a `server.pem` and `server.key` that are valid only for `host`."""
-    import trustme  # slow to import, and most callers of this package need no TLS
+    from fleettrio.deploy.broker.certificates import ensure_certificates  # slow to import, and few callers need TLS
 
-    authority = trustme.CA()
-    server = authority.issue_cert(host)
-    files = {
-        "ca.pem": authority.cert_pem,
-        "server.pem": server.cert_chain_pems[0],
-        "server.key": server.private_key_pem,
-    }
+    with tempfile.TemporaryDirectory() as scratch:
+        issued = BrokerFiles(Path(scratch))
+        ensure_certificates(issued, [host], dt.datetime.now(dt.UTC))
+        certificate, end, key = issued.server_file.read_bytes().partition(b"-----END CERTIFICATE-----\n")
+        files = {"ca.pem": issued.ca_file.read_bytes(), "server.pem": certificate + end, "server.key": key}
     for name, pem in files.items():
-        write_private(folder / name, pem.bytes(), replace=True)
+        write_private(folder / name, pem, replace=True)
