@@ -3,7 +3,7 @@
 `fleettrio-hook` imports this module, so it has no imports.
 """
 
-__all__ = ("MAX_BODY_BYTES", "OUTPUT_LIMIT", "fit_answer", "has_omission", "omission", "shorten")
+__all__ = ("MAX_BODY_BYTES", "OUTPUT_LIMIT", "fit_answer", "has_omission", "is_cut_from", "omission", "shorten")
 
 MAX_BODY_BYTES = 1024 * 1024
 """The highest body limit that a host can set. No answer is cut below this size before it becomes a reply."""
@@ -26,6 +26,12 @@ def fit_answer(answer: bytes, limit: int) -> bytes:
         return answer
     mark = omission(f"the rest of the answer exceeds the limit of {limit} bytes; ask for it as a file").encode()
     return answer[: limit - len(mark)].decode("utf-8", "ignore").encode() + mark
+
+
+def is_cut_from(cut: bytes, answer: bytes) -> bool:
+    """Return whether `cut` is what `fit_answer` makes of `answer` at the limit that its mark names."""
+    limit = cut.rpartition(b" exceeds the limit of ")[2].partition(b" ")[0][:20]
+    return limit.isdigit() and fit_answer(answer, int(limit)) == cut
 
 
 def shorten(text: str, limit: int) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any
 
-from fleettrio._util.answers import MAX_BODY_BYTES
+from fleettrio._util.answers import MAX_BODY_BYTES, is_cut_from
 
 __all__ = ("FinalMessage", "whole_output")
 
@@ -22,30 +22,38 @@ class FinalMessage:
     """Collects the text of the latest message and of those that it continues."""
 
     def __init__(self) -> None:
-        self._text = ""
+        self._earlier = ""
+        self._blocks: list[str] = []
         self._id: object = None
         self._is_continued = False
 
     def observe(self, record: Mapping[str, Any]) -> None:
         """Apply the next record."""
         if _starts_over(record):
-            self._text, self._is_continued = "", False
+            self._earlier, self._blocks, self._is_continued = "", [], False
         elif _is_own(record, "user"):
             self._is_continued = True
         elif _is_own(record, "assistant"):
             message = record["message"]
-            if not self._is_continued and (self._id is None or message.get("id") != self._id):
-                self._text = ""
-            self._text = (self._text + _text_of(message))[: 4 * MAX_BODY_BYTES]
+            if self._is_continued:
+                self._earlier, self._blocks = (self._earlier + "".join(self._blocks))[: 4 * MAX_BODY_BYTES], []
+            elif self._id is None or message.get("id") != self._id:
+                self._earlier, self._blocks = "", []
+            self._blocks += _blocks_of(message)
             self._id, self._is_continued = message.get("id"), message.get("stop_reason") == "max_tokens"
 
     def whole(self, output: str) -> str | None:
-        """Return the text that ends with the reported `output`, or None if the records so far do not tell."""
-        if self._text.strip() in ("", output.strip()):
+        """Return the text that ends with the reported `output`, or None if the records so far do not tell.
+
+        They may still end with an earlier answer, so `output` must be their latest message or its last block.
+        """
+        latest = "".join(self._blocks)
+        text = self._earlier + latest
+        if text.strip() in ("", output.strip()):
             return output
-        if len(self._text) > MAX_BODY_BYTES or self._text.rstrip().endswith(output.strip()):
-            return self._text
-        return self._text + output if self._is_continued else None
+        if any(_is_reported(piece, output) for piece in (latest, *self._blocks[-1:])):
+            return text
+        return text + output if self._is_continued else None
 
 
 def whole_output(transcript: bytes, until: float, output: str) -> str | None:
@@ -76,9 +84,15 @@ def _records_before(transcript: bytes, until: float) -> Iterator[Mapping[str, An
             yield record
 
 
+def _is_reported(piece: str, output: str) -> bool:
+    """Return whether `output` is `piece`, which the hook cuts if it is too large to forward."""
+    piece = piece.strip()
+    return piece == output.strip() or is_cut_from(output.encode("utf-8", "replace"), piece.encode("utf-8", "replace"))
+
+
 def _starts_over(record: Mapping[str, Any]) -> bool:
     """Return whether this is a prompt or a tool's result, after which the earlier text is not part of the answer."""
-    return _is_own(record, "user") and not _text_of(record["message"]).startswith(_GO_ON)
+    return _is_own(record, "user") and not "".join(_blocks_of(record["message"])).startswith(_GO_ON)
 
 
 def _is_own(record: Mapping[str, Any], kind: str) -> bool:
@@ -86,10 +100,10 @@ def _is_own(record: Mapping[str, Any], kind: str) -> bool:
     return record.get("type") == kind and isinstance(record.get("message"), dict) and not is_subagent
 
 
-def _text_of(message: Mapping[str, Any]) -> str:
+def _blocks_of(message: Mapping[str, Any]) -> list[str]:
     match message.get("content"):
         case str(text):
-            return text
+            return [text]
         case list(blocks):
-            return "".join(str(one.get("text")) for one in blocks if isinstance(one, dict) and "text" in one)
-    return ""
+            return [str(one["text"]) for one in blocks if isinstance(one, dict) and one.get("text")]
+    return []
