@@ -20,6 +20,7 @@ import contextlib
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import trio
@@ -121,8 +122,8 @@ class AcpTransport(StreamTransport):
         self._has_failed = False
         self._child.start(**{SESSION_VARIABLE: self.session})
 
-    def _on_line(self, line: bytes) -> None:
-        match parse_object(line):
+    def _on_line(self, line: bytes, event: Mapping[str, Any]) -> None:
+        match event:
             case {"type": "ready", "about": str(about)}:
                 self.problem = ""
                 with contextlib.suppress(OSError):  # the start of a turn saves it too
@@ -140,7 +141,7 @@ class AcpTransport(StreamTransport):
             case {"type": "result", "text": str(text), "problem": str(problem)} if problem and self._child.in_turn:
                 self._end_turn(Turn(text.encode("utf-8", "replace"), "error", one_line(problem, _MAX_PROBLEM)))
             case _:
-                super()._on_line(line)
+                super()._on_line(line, event)
 
     def _describe(self, lines: Sequence[bytes]) -> list[str]:
         parts = [""]

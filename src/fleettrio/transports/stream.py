@@ -17,6 +17,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import trio
@@ -29,7 +30,7 @@ from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Not
 from fleettrio.transports.child_process import ChildProcess, OutputOverflow
 from fleettrio.transports.process import find_program
 from fleettrio.transports.steering import SteeringError
-from fleettrio.transports.text.stream_dialects import STREAM_JSON, Dialect, TurnStarted, parse_object
+from fleettrio.transports.text.stream_dialects import STREAM_JSON, Dialect, TurnStarted, oversized_result, parse_object
 
 __all__ = ("StreamTransport",)
 
@@ -248,17 +249,17 @@ class StreamTransport:
         """Process new output. Return False if the program has exceeded the output limit."""
         try:
             for line in self._child.lines():
-                self._on_line(line)
+                self._on_line(line, parse_object(line))
         except OutputOverflow:
             return False
         except OSError as error:
             log.warning("cannot read the program's output", program=self._program, problem=str(error))
         return True
 
-    def _on_line(self, line: bytes) -> None:
+    def _on_line(self, line: bytes, event: Mapping[str, Any]) -> None:
         if self._dialect is STREAM_JSON:
-            self._final.observe(parse_object(line))
-        match self._dialect.decode(line):
+            self._final.observe(event)
+        match self._dialect.decode(event) or oversized_result(line):
             case Turn() as turn if self._child.in_turn:
                 if turn.words and (whole := self._final.whole(turn.words.decode())):
                     turn = msgspec.structs.replace(turn, words=whole.encode("utf-8", "replace"))

@@ -20,8 +20,7 @@ from fleettrio.testing.transport_case import framed
 from fleettrio.transports import child_process, stream
 from fleettrio.transports.base import AgentState, DeliveryOutcome, ManagedTransport, NotReady, Reserved, Turn
 from fleettrio.transports.stream import StreamTransport
-from fleettrio.transports.text import stream_dialects
-from fleettrio.transports.text.stream_dialects import LINES, STREAM_JSON, Dialect, TurnStarted
+from fleettrio.transports.text.stream_dialects import LINES, STREAM_JSON, Dialect, TurnStarted, parse_object
 
 FAKE_AGENT = [sys.executable, "-m", "fleettrio.testing.agents.talker"]
 
@@ -218,7 +217,7 @@ async def test_excessive_output_within_a_turn_terminates_the_program(
 
 async def test_many_short_lines_do_not_block_other_tasks(agent: StreamAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     decoded, between_switches = [], []
-    monkeypatch.setattr(stream_dialects, "parse_object", lambda line: decoded.append(line) or {})
+    monkeypatch.setattr(stream, "parse_object", lambda line: decoded.append(line) or {})
     transport = agent.open(argv=["sh", "-c", "read -r line"])
     await reserve(transport)
     lines = [b"%d" % number for number in range(100_000)]
@@ -284,8 +283,8 @@ async def test_missing_program_is_reported(agent: StreamAgent) -> None:
         ),
     ],
 )
-def test_output_line_is_parsed_or_ignored(read: Callable[[bytes], object], line: bytes, expected: object) -> None:
-    assert read(line) == expected
+def test_output_line_is_parsed_or_ignored(read: Callable[[dict], object], line: bytes, expected: object) -> None:
+    assert read(parse_object(line)) == expected
 
 
 async def turn_of(agent, dialect, *events):

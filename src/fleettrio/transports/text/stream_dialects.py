@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 import re
 import secrets
+from collections.abc import Mapping
 from typing import Any, Protocol
 
 import msgspec
@@ -31,6 +32,7 @@ __all__ = (
     "TurnStarted",
     "dialect_of",
     "encode_line",
+    "oversized_result",
     "parse_object",
     "strip_terminal_codes",
 )
@@ -57,8 +59,8 @@ class Dialect(Protocol):
     def encode(self, text: Text) -> bytes:
         """Encode a message as one input line."""
 
-    def decode(self, line: bytes) -> TurnStarted | Turn | None:
-        """Parse one output line, returning None if it is irrelevant. Never raises."""
+    def decode(self, event: Mapping[str, Any]) -> TurnStarted | Turn | None:
+        """Interpret one parsed output line, returning None if it is irrelevant. Never raises."""
 
     def encode_interrupt(self) -> bytes:
         """Return the input line that asks the program to end its turn."""
@@ -71,14 +73,13 @@ class _Lines:
     def encode(self, text: Text) -> bytes:
         return encode_line({"type": "message", "id": text.short_id, "text": text.framed})
 
-    def decode(self, line: bytes) -> TurnStarted | Turn | None:
-        event = parse_object(line)
+    def decode(self, event: Mapping[str, Any]) -> TurnStarted | Turn | None:
         match event.get("type"):
             case "began":
                 return TurnStarted(event.get("interruptible") is True)
             case "result":
                 return _turn(event.get("text"), failed=event.get("error", False))
-        return _oversized_result(line)
+        return None
 
     def encode_interrupt(self) -> bytes:
         return encode_line({"type": "interrupt"})
@@ -97,14 +98,13 @@ class _StreamJson:
         content = [{"type": "text", "text": text.framed}]
         return encode_line({"type": "user", "message": {"role": "user", "content": content}})
 
-    def decode(self, line: bytes) -> TurnStarted | Turn | None:
-        event = parse_object(line)
+    def decode(self, event: Mapping[str, Any]) -> TurnStarted | Turn | None:
         match event.get("type"):
             case "result":
                 return _turn(event.get("result"), failed=event.get("is_error", False))
             case "system" | "assistant" | "user" | "stream_event":
                 return TurnStarted()
-        return _oversized_result(line)
+        return None
 
     def encode_interrupt(self) -> bytes:
         request = {"subtype": "interrupt"}
@@ -158,7 +158,8 @@ def strip_terminal_codes(line: bytes) -> bytes:
     return _TERMINAL_CODE.sub(b"", line) if has_codes else line
 
 
-def _oversized_result(line: bytes) -> Turn | None:
+def oversized_result(line: bytes) -> Turn | None:
+    """Return a failed turn if `line` is a result whose middle was skipped."""
     if SKIPPED in line and _RESULT.search(line):
         return Turn(None, "error", "its result is too long to read; ask for it as a file")
     return None
