@@ -22,6 +22,7 @@ __all__ = (
     "make_folder",
     "publish",
     "read_regular",
+    "read_tail",
     "sync_files",
     "sync_folder",
     "write_atomic",
@@ -114,6 +115,19 @@ def read_regular(path: Path, limit: int) -> bytes:
             return file.read(found.st_size)
     finally:
         os.close(handle)
+
+
+def read_tail(path: Path | str, size: int) -> bytes:
+    """Return the last `size` bytes of a regular file, or nothing if it cannot be read."""
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        try:
+            info = os.fstat(fd)
+            return os.pread(fd, size, max(0, info.st_size - size)) if stat.S_ISREG(info.st_mode) else b""
+        finally:
+            os.close(fd)
+    except (OSError, ValueError):
+        return b""
 
 
 def list_names(folder: Path) -> list[str]:

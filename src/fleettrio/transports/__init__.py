@@ -4,7 +4,7 @@
   `plugins` loads third-party ones.
 - `terminal`, `tmux` and `herdr` type into a terminal, guided by the program descriptions in `harness`.
 - `process` runs a command per message, and `stream` writes to a long-running `child_process`.
-- `http` and `codex_queue` use the native interfaces of opencode and Codex.
-- `agent_state`, `session_files` and `nonces` track agents' activity and confirm deliveries.
+- `http`, `codex_queue` and `input_file` use the native interfaces of opencode, Codex and Qwen Code.
+- `agent_state` and `nonces` track agents' activity and confirm deliveries.
 - `text` sanitises and frames the text that agents see.
 """

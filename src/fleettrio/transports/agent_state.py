@@ -20,8 +20,8 @@ from pathlib import Path
 import trio
 
 from fleettrio.ids import Gid, WallMs
+from fleettrio.integrations.harnesses.reports import Report, SessionFile
 from fleettrio.transports.base import AgentState, NotReady
-from fleettrio.transports.session_files import InterruptWatch, Report, read_report
 
 __all__ = ("AgentStateTracker",)
 
@@ -42,6 +42,7 @@ class _Agent:
     hook: Report | None = None
     file: Report | None = None
     path: Path | None = None
+    reader: SessionFile | None = None
     session: str = ""
     idle_since: WallMs | None = None
     """When the screen began to show an idle composer without interruption."""
@@ -116,11 +117,11 @@ class AgentStateTracker:
             if agent.path is not None and agent.hook is not None and agent.hook.state in _BUSY
         ]
 
-    def set_session_file(self, gid: Gid, session: str, path: Path | None) -> None:
-        """Set the path of the agent's session file. None means that there is none, or that it is unknown."""
+    def set_session_file(self, gid: Gid, session: str, path: Path | None, reader: SessionFile | None) -> None:
+        """Set the agent's session file and its harness's reader. `path` is None if there is none, or it is unknown."""
         agent = self._agent(gid)
-        if (agent.session, agent.path) != (session, path):
-            agent.session, agent.path, agent.file = session, path, None
+        if (agent.session, agent.path, agent.reader) != (session, path, reader):
+            agent.session, agent.path, agent.reader, agent.file = session, path, reader, None
 
     def has_session_file(self, gid: Gid) -> bool:
         """Return whether the agent has a session file, which must be read before its state is known."""
@@ -135,8 +136,8 @@ class AgentStateTracker:
     def read_file(self, gid: Gid) -> None:
         """Reread the session file, blocking. A file that is missing or belongs to another session yields no report."""
         agent = self._agents.get(gid)
-        if agent is not None and agent.path is not None:
-            agent.file = read_report(agent.path, agent.session)
+        if agent is not None and agent.path and agent.reader:
+            agent.file = agent.reader.read(agent.path, agent.session)
 
     def file_report(self, gid: Gid) -> Report | None:
         """Return what the session file said when it was last read."""
@@ -203,7 +204,8 @@ class AgentStateTracker:
         Both block briefly to read the harness's files.
         """
         agent = self._agent(gid)
-        watch = InterruptWatch(agent.path, agent.session) if agent.path and agent.path.suffix == ".json" else None
+        watch = agent.reader.watch_interrupts if agent.reader else None
+        was_interrupted = watch(agent.path, agent.session) if watch and agent.path else lambda: False
         was_busy = False
 
         def has_ended() -> bool:
@@ -211,7 +213,7 @@ class AgentStateTracker:
             self.read_file(gid)
             is_busy = self.reported_state(gid) in _BUSY
             was_busy = was_busy or is_busy or (agent.hook is not None and agent.hook.state in _BUSY)
-            return (was_busy and not is_busy) or (watch is not None and watch.has_fired())
+            return (was_busy and not is_busy) or was_interrupted()
 
         return has_ended
 

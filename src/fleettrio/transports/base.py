@@ -13,6 +13,8 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
+from fleettrio.integrations.harnesses.reports import AgentState
+
 __all__ = (
     "AgentState",
     "Delivery",
@@ -24,18 +26,6 @@ __all__ = (
     "Transport",
     "Turn",
 )
-
-
-class AgentState(enum.StrEnum):
-    """The observed activity of an agent."""
-
-    IDLE = "idle"
-    WORKING = "working"
-    BLOCKED = "blocked"
-    """The agent shows a dialog or a permission prompt. A paste would be lost, and Enter would approve."""
-    GONE = "gone"
-    """The agent's pane or process has exited, or another program has replaced it."""
-    UNKNOWN = "unknown"
 
 
 class Text(msgspec.Struct, frozen=True):

@@ -26,11 +26,11 @@ from pathlib import Path
 
 import trio
 
+from fleettrio._util.files import read_tail
 from fleettrio._util.systemd import scope_prefix
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.process import TAIL_BYTES, open_output
-from fleettrio.transports.session_files import read_tail
 from fleettrio.transports.text.stream_dialects import SKIPPED
 
 __all__ = ("MAX_NOTE", "ChildProcess", "OutputOverflow")

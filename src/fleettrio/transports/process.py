@@ -27,11 +27,11 @@ import msgspec
 import trio
 
 from fleettrio._util.environment import inheritable, without_secrets
+from fleettrio._util.files import read_tail
 from fleettrio.errors import ConfigError
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.session_files import read_tail
 from fleettrio.transports.steering import SteeringError
 
 __all__ = ("ProcessTransport", "find_program", "open_output")

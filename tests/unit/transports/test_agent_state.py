@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from fleettrio.ids import Gid, WallMs
+from fleettrio.integrations.harnesses import integration_of
 from fleettrio.testing.agents.records import Transcript
 from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
@@ -36,7 +37,7 @@ class Agent:
     def __init__(self, folder: Path) -> None:
         self.tracker = AgentStateTracker()
         self._file = folder / "77.json"
-        self.tracker.set_session_file(GID, "s1", self._file)
+        self.tracker.set_session_file(GID, "s1", self._file, integration_of("claude").session_file)
 
     def file(self, status: str, ms: int, session: str = "s1") -> None:
         fields = {"pid": 77, "sessionId": session, "status": status, "statusUpdatedAt": ms, "newer": [1]}
@@ -168,7 +169,7 @@ def test_codex_rollout_ends_a_turn_that_ran_no_hook(tmp_path, payload, expected)
     line = {"timestamp": "1970-01-01T00:00:02.000Z", "type": "event_msg", "payload": payload | {"turn_id": "t1"}}
     path.write_text("{}\n" + json.dumps(line, separators=(",", ":")) + '\n{"half')
     tracker.record_hook(GID, WORKING, at(1_000))
-    tracker.set_session_file(GID, "s", path)
+    tracker.set_session_file(GID, "s", path, integration_of("codex").session_file)
     tracker.read_file(GID)
     end = tracker.ended_silently(GID, at(5_000))
     assert (end and (end.turn, end.how, end.output)) == expected

@@ -16,6 +16,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from fleettrio.integrations.harnesses.dialogs import describe
+from fleettrio.integrations.harnesses.reports import Report
 
 __all__ = ("CommandDialect", "Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
 
@@ -127,6 +128,8 @@ class Dialect(abc.ABC):
     """Whether a session starts before its first prompt, rather than with it."""
     confirms_decisions: ClassVar[bool] = False
     """Whether an event reports each answer to a permission request."""
+    input_marks: ClassVar[tuple[bytes, ...]] = ()
+    """What identifies the transcript's lines that hold input to the model, and so confirm a hook's output."""
     unreported_prompts: Callable[[bytes, float, str], list[str] | None] | None = None
     """Find the prompts that joined a turn without a hook, from a transcript's tail and the turn's end time and output.
 
@@ -149,6 +152,10 @@ class Dialect(abc.ABC):
     def find_transcript(self, session: str, env: Mapping[str, str]) -> str:
         """Return the transcript's path from the harness's environment, for an event that has a `stamp`."""
         return ""
+
+    def report_at_hook(self, transcript: str, stamp: int) -> Report | None:
+        """Return the turn's output up to the event with that `stamp`, or None until it is recorded. May block."""
+        return None
 
     @abc.abstractmethod
     def accepts_context(self, event: HookEvent) -> bool:

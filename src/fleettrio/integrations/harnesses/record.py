@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Literal
 
 import msgspec
 
@@ -13,6 +12,7 @@ from fleettrio.integrations.edits.plans import Plan
 from fleettrio.integrations.harnesses.dialect import Dialect
 from fleettrio.integrations.harnesses.launch import Launch
 from fleettrio.integrations.harnesses.programs import Style
+from fleettrio.integrations.harnesses.reports import SessionFile
 from fleettrio.integrations.harnesses.resume import Resume
 
 __all__ = ("Integration",)
@@ -44,8 +44,8 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
     # Hooks
 
     dialect: Dialect
-    transcript_has_state: bool
-    """Whether the session's state is read from its transcript, rather than from a status file."""
+    session_file: SessionFile | None
+    """How to read the session's state between hooks. None if the harness keeps no such file."""
     prefers_typing: bool
     """Whether the waiting hook delivers only while the screen is not recognised."""
     limits_wakes: bool
@@ -55,8 +55,8 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
 
     has_http_api: bool
     """Whether the server that a hook reports is tried before the terminal, with the `http` transport."""
-    fallback_transport: Literal["codex-queue", "input-file"] | None
-    """The transport that reaches the session while its screen is not recognised."""
+    fallback_transport: str | None
+    """The transport to use while the screen is not recognised. It may be a plugin, whose target is the session id."""
     transport_variables: tuple[str, ...]
     """The variables of the agent's environment that those transports need."""
 

@@ -303,7 +303,10 @@ class Agent(Composer):
     def _add_context(self, event: str, answer: Answer) -> None:
         """Pass the hooks' context to the model. It does not appear in the transcript before this point."""
         for text in answer.contexts:
-            self._transcript.context(event, text)
+            if self.is_codex:
+                self._transcript.response_item(text)
+            else:
+                self._transcript.context(event, text)
             self.note("context", name=event, text=text, turn=self.turns)
 
     def _fire(self, event: str, **fields: object) -> Answer:

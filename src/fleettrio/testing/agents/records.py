@@ -64,13 +64,17 @@ class Transcript:
         attachment = {"type": "hook_additional_context", "content": [text], "hookName": event, "hookEvent": event}
         self._add("attachment", attachment=attachment)
 
+    def response_item(self, text: str) -> None:
+        """Record hook context as Codex does."""
+        self._add("response_item", payload={"role": "developer", "content": [{"type": "input_text", "text": text}]})
+
     def queue(self, operation: str) -> None:
         self._add("queue-operation", operation=operation)
 
     def _add(self, kind: str, **fields: object) -> None:
         line = {"type": kind, "uuid": str(uuid.uuid4()), "sessionId": self._session, **fields}
         with self.path.open("a", encoding="utf-8") as file:
-            file.write(json.dumps(line) + "\n")
+            file.write(json.dumps(line, separators=(",", ":")) + "\n")
 
 
 def _now_ms() -> int:

@@ -17,6 +17,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import hashlib
 import math
 import time
@@ -28,6 +29,7 @@ import msgspec
 import trio
 
 from fleettrio import schema
+from fleettrio._util.files import read_tail
 from fleettrio._util.observe import COUNTERS, get_logger
 from fleettrio._util.processes import environment_of
 from fleettrio.core.inbound.hook_delivery import REWAKE
@@ -37,13 +39,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.spool import Spool
-from fleettrio.daemon.api.hooks.transcript import (
-    ANSWER_TAIL_BYTES,
-    TAIL_BYTES,
-    TranscriptWatcher,
-    output_before_hook,
-    when_recorded,
-)
+from fleettrio.daemon.api.hooks.transcript import ANSWER_TAIL_BYTES, TAIL_BYTES, TranscriptWatcher, when_recorded
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
@@ -59,7 +55,6 @@ from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEve
 from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in, short_ids_in
-from fleettrio.transports.session_files import find_status_file, read_tail
 
 __all__ = ("MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
 
@@ -359,7 +354,9 @@ class HookMethods:
             path = call.dialect.find_transcript(event.session, env)
         is_in_turn = event.kind is EventType.PROMPT and states.reported_state(gid) is AgentState.WORKING
         if is_in_turn or event.kind is EventType.TURN_ENDED:
-            output, problem = await output_before_hook(path, event.stamp, waits=call.connection is not _SAVED)
+            find = functools.partial(call.dialect.report_at_hook, path, event.stamp)
+            if report := await when_recorded(path, find, waits=call.connection is not _SAVED):
+                output, problem = report.output, report.problem
             await states.refresh_file(gid)
         problem = problem if event.kind is EventType.TURN_ENDED else ""
         event = msgspec.structs.replace(event, transcript=path, final_output=output, problem=problem)
@@ -466,21 +463,23 @@ class HookMethods:
 
     async def _follow(self, call: _Call, agent: _Agent) -> None:
         """Record the agent's current session and the file that holds its state."""
-        entity, event = call.entity, call.event
+        entity, event, reader = call.entity, call.event, call.integration.session_file
         if event.session not in ("", entity.session) or event.api not in ("", entity.api):
             await self._sessions.record(entity.gid, session=event.session, api=event.api)
         self._watch_sessions()
-        if call.integration.transcript_has_state:
+        if reader is None:
+            file = agent.status_file = None
+        elif reader.find is None:
             file = Path(event.transcript) if event.transcript else None
         elif (
             event.transcript != agent.transcript or agent.status_file is None or event.kind is EventType.SESSION_STARTED
         ):
             pids = (entity.process, *(process.pid for process in call.connection.ancestors))
-            file = await trio.to_thread.run_sync(find_status_file, event.transcript, call.program, pids)
+            file = await trio.to_thread.run_sync(reader.find, event.transcript, call.program, pids)
             agent.transcript, agent.status_file = event.transcript, file
         else:
             return
-        self._executor.agent_states.set_session_file(entity.gid, event.session, file)
+        self._executor.agent_states.set_session_file(entity.gid, event.session, file, reader)
 
     async def _digest(self, call: _Call, agent: _Agent) -> str:
         """Return the start-up digest at the first event of a session that can carry it."""
@@ -522,8 +521,8 @@ class HookMethods:
             connection=call.connection,
             takes_task=event.kind is not EventType.PROMPT or is_typed(event.prompt),
         )
-        if messages and event.transcript:
-            self._transcripts.watch(gid, event.transcript, [message.nonce for message in messages], step.turn)
+        if messages and event.transcript and (marks := call.dialect.input_marks):
+            self._transcripts.watch(gid, event.transcript, marks, [message.nonce for message in messages], step.turn)
         if agent.status_file is None or event.kind is not EventType.PROMPT:
             agent.turns.returned(message.msg_id for message in messages)
         texts = [

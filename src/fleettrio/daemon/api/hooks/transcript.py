@@ -12,17 +12,16 @@ from typing import TypeVar
 
 import trio
 
+from fleettrio._util.files import read_tail
 from fleettrio._util.observe import get_logger
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
-from fleettrio.transports.session_files import read_tail, report_at_hook
 
 __all__ = (
     "ANSWER_TAIL_BYTES",
     "TAIL_BYTES",
     "TranscriptWatcher",
-    "output_before_hook",
     "run_transcript_watcher",
     "when_recorded",
 )
@@ -37,7 +36,6 @@ ANSWER_TAIL_BYTES = 8 * TAIL_BYTES
 """The same for the pieces of a long answer, between which a transcript may repeat each request."""
 RECORD_S, RECORD_POLL_S = 3.0, 0.03
 """Copilot CLI writes its transcript about 0.1 s late. The hook waits 5 s for its answer."""
-_INPUTS = (b"hook_additional_context", b'"type":"response_item"', b'"type":"user.message"', b'"type":"tool.execution_')
 _T = TypeVar("_T")
 
 log = get_logger("hooks")
@@ -47,6 +45,7 @@ log = get_logger("hooks")
 class _Search:
     gid: Gid
     path: str
+    marks: tuple[bytes, ...]
     nonces: set[str]
     turn: str
     until: float
@@ -60,11 +59,13 @@ class TranscriptWatcher:
         self._searches: list[_Search] = []
         self._added = trio.Event()
 
-    def watch(self, gid: Gid, transcript: str, nonces: Iterable[str], turn: str) -> None:
+    def watch(self, gid: Gid, transcript: str, marks: tuple[bytes, ...], nonces: Iterable[str], turn: str) -> None:
+        """Search for `nonces` in the lines that have one of `marks`."""
         if len(self._searches) >= MAX_SEARCHES:
             log.warning("too many pending transcript searches", gid=gid)
             return
-        self._searches.append(_Search(gid, transcript, set(nonces), turn, trio.current_time() + SEARCH_TIMEOUT_S))
+        until = trio.current_time() + SEARCH_TIMEOUT_S
+        self._searches.append(_Search(gid, transcript, marks, set(nonces), turn, until))
         self._added.set()
 
     async def wait(self) -> None:
@@ -76,7 +77,7 @@ class TranscriptWatcher:
     async def search(self, gid: Gid | None = None) -> None:
         """Search the transcripts of all agents, or of one, and report what is found."""
         for search in [search for search in self._searches if gid in (None, search.gid)]:
-            found = await trio.to_thread.run_sync(_find, search.path, frozenset(search.nonces))
+            found = await trio.to_thread.run_sync(_find, search.path, search.marks, frozenset(search.nonces))
             search.nonces -= found
             try:
                 await self.deliverer.confirm(search.gid, nonces=found, turn=search.turn)
@@ -97,12 +98,6 @@ async def run_transcript_watcher(
         await trio.sleep(POLL_S)
 
 
-async def output_before_hook(path: str, stamp: int, *, waits: bool) -> tuple[str | None, str]:
-    """Wait until the transcript records the hook call at `stamp`. Return the last output before it, and any problem."""
-    report = await when_recorded(path, lambda: report_at_hook(path, stamp), waits=waits)
-    return (report.output, report.problem) if report else (None, "")
-
-
 async def when_recorded(path: str, find: Callable[[], _T | None], *, waits: bool) -> _T | None:
     """Run `find` in a thread until it has a result. It reads the transcript at `path`, which may be written late."""
     deadline = trio.current_time() + (RECORD_S if waits else 0.0)
@@ -114,8 +109,8 @@ async def when_recorded(path: str, find: Callable[[], _T | None], *, waits: bool
     return found
 
 
-def _find(path: str, nonces: frozenset[str]) -> set[str]:
+def _find(path: str, marks: tuple[bytes, ...], nonces: frozenset[str]) -> set[str]:
     """Return the nonces that the end of a transcript records as model input."""
     lines = read_tail(path, TAIL_BYTES).split(b"\n")
-    inputs = [line for line in lines if any(mark in line for mark in _INPUTS)]
+    inputs = [line for line in lines if any(mark in line for mark in marks)]
     return {nonce for nonce in nonces if any(nonce.encode() in line for line in inputs)}

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from fleettrio.integrations.harnesses.claude import launch, setup
+from fleettrio.integrations.harnesses.claude import launch, sessions, setup
 from fleettrio.integrations.harnesses.claude.dialect import Claude
-from fleettrio.integrations.harnesses.claude.sessions import session_of_process
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.record import Integration
+from fleettrio.integrations.harnesses.reports import SessionFile
 
 __all__ = ("INTEGRATION",)
 
@@ -19,7 +19,7 @@ INTEGRATION = Integration(
     plan=setup.plan,
     conflicts=setup.conflicts,
     dialect=Claude(),
-    transcript_has_state=False,
+    session_file=SessionFile(sessions.read_status, sessions.find_status_file, sessions.watch_interrupts),
     prefers_typing=False,
     limits_wakes=True,
     has_http_api=False,
@@ -32,6 +32,6 @@ INTEGRATION = Integration(
     hook_variables=("CLAUDE_PID", "CLAUDE_CODE_SESSION_ID"),
     pid_variable="CLAUDE_PID",
     session_variable="CLAUDE_CODE_SESSION_ID",
-    session_of_process=session_of_process,
+    session_of_process=sessions.session_of_process,
     is_shared_server=None,
 )

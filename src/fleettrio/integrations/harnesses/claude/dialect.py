@@ -36,6 +36,7 @@ class Claude(CommandDialect):
     context_events = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop")
     turn_field = "prompt_id"
     questions = ("AskUserQuestion", "ExitPlanMode")
+    input_marks = (b"hook_additional_context",)
     whole_output = staticmethod(whole_output)
 
     def shows_dialog(self, event: HookEvent) -> bool:

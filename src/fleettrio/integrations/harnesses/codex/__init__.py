@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from fleettrio.integrations.harnesses.codex import launch, setup
+from fleettrio.integrations.harnesses.codex import launch, sessions, setup
 from fleettrio.integrations.harnesses.codex.dialect import Codex
 from fleettrio.integrations.harnesses.record import Integration
+from fleettrio.integrations.harnesses.reports import SessionFile
 
 __all__ = ("INTEGRATION",)
 
@@ -23,7 +24,7 @@ INTEGRATION = Integration(
     plan=setup.plan,
     conflicts=setup.conflicts,
     dialect=Codex(),
-    transcript_has_state=True,
+    session_file=SessionFile(sessions.last_turn),
     prefers_typing=False,
     limits_wakes=False,
     has_http_api=False,

@@ -38,6 +38,7 @@ class Codex(CommandDialect):
     event_types = _EVENT_TYPES
     context_events = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop")
     turn_field = "turn_id"
+    input_marks = (b'"type":"response_item"',)
 
     def alters(self, event: HookEvent, text: str) -> bool:
         """Codex XML-escapes the reason of a Stop hook."""

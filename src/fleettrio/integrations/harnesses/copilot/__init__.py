@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from fleettrio.integrations.harnesses.copilot import launch
+from fleettrio.integrations.harnesses.copilot import launch, sessions
 from fleettrio.integrations.harnesses.copilot.dialect import Copilot
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.record import Integration
+from fleettrio.integrations.harnesses.reports import SessionFile
 
 __all__ = ("INTEGRATION",)
 
@@ -18,7 +19,7 @@ INTEGRATION = Integration(
     plan=None,
     conflicts=None,
     dialect=Copilot(),
-    transcript_has_state=True,
+    session_file=SessionFile(sessions.current_state),
     prefers_typing=False,
     limits_wakes=False,
     has_http_api=False,

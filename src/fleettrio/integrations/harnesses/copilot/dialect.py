@@ -2,7 +2,7 @@
 
 The plugin subscribes to neither `PermissionRequest` nor `ErrorOccurred`. The first runs before Copilot applies its own
 rules, so waiting there for a decision would also stop every allowed tool. The second does not say whether the turn
-ends; the transcript does (`transports.session_files`).
+ends; the transcript does.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from datetime import datetime
 
 import msgspec
 
+from fleettrio.integrations.harnesses.copilot.sessions import report_at_hook
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.launch import UUID
@@ -35,6 +36,8 @@ class Copilot(Dialect):
 
     queues = False
     begins_idle = False
+    input_marks = (b'"type":"user.message"', b'"type":"tool.execution_')
+    report_at_hook = staticmethod(report_at_hook)
 
     def event_of(self, fields: Fields) -> HookEvent:
         name, is_dialog = fields.text("hook_event_name"), fields.text("notification_type") in _DIALOGS

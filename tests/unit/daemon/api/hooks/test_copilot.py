@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 from fleettrio.daemon.api.hooks import handler, transcript
+from fleettrio.integrations.harnesses.copilot import INTEGRATION
 from fleettrio.integrations.harnesses.copilot.dialect import Copilot
+from fleettrio.integrations.harnesses.copilot.sessions import report_at_hook
 from fleettrio.integrations.harnesses.dialect import EventType
 from fleettrio.transports.base import AgentState
-from fleettrio.transports.session_files import read_report, report_at_hook
 from fleettrio.transports.text.frame import unframe
 from tests.support.recorded_hooks import recorded_session
 
@@ -121,7 +122,7 @@ def test_a_response_that_reached_the_token_limit_is_reported(tmp_path, reasons):
 )
 def test_transcript_reports_idleness_and_answered_dialogs(events, write_until, mark, number, expected):
     write_until(mark, number)
-    report = read_report(events, SESSION)
+    report = INTEGRATION.session_file.read(events, SESSION)
     assert (report and (report.state, report.how)) == expected
 
 

@@ -15,6 +15,7 @@ from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.runtime import permissions
+from fleettrio.integrations.harnesses import integration_of
 from fleettrio.schema import Hook
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import AgentState
@@ -174,7 +175,7 @@ async def test_approval_in_the_terminal_closes_the_request_while_the_tool_runs(c
     hook, file = await client.fire(request()), tmp_path / "7.json"
     shown = client.dialog.request
     file.write_text(json.dumps({"sessionId": "s", "status": "busy", "statusUpdatedAt": int(time.time() * 1000) + 50}))
-    client.executor.agent_states.set_session_file(client.gid, "s", file)
+    client.executor.agent_states.set_session_file(client.gid, "s", file, integration_of("claude").session_file)
     assert (await client.decide(shown, allow=False), await hook.behavior()) == ("no-request", None)
 
 
