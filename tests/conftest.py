@@ -18,7 +18,7 @@ import structlog
 from fleettrio.testing.broker_node import BrokerNode
 from tests.support.sampling import examples
 
-pytest_plugins = ["tests.support.plugins.tiers"]
+pytest_plugins = ["tests.support.plugins.forks", "tests.support.plugins.tiers"]
 
 # Times are printed with a date unless they fall on today. Use a zone where it is noon, so no run is near midnight.
 os.environ["TZ"] = f"TEST{time.gmtime().tm_hour - 12:+d}"

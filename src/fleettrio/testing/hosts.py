@@ -36,6 +36,7 @@ __all__ = (
     "COMMAND",
     "END_S",
     "HOOK_PATIENCE",
+    "POPEN",
     "Host",
     "Outcome",
     "clean_environment",
@@ -43,6 +44,8 @@ __all__ = (
 )
 
 COMMAND = (sys.executable, "-P", "-m", "fleettrio")
+POPEN = subprocess.Popen
+"""Starts the hosts' daemons and commands. A test suite may substitute a subclass that does so faster."""
 END_S = 60.0
 HOOK_PATIENCE = "FLEETTRIO_HOOK_ALIVE_S"
 """The environment variable that sets how long hooks wait for the daemon to respond.
@@ -136,7 +139,7 @@ class Host:
         """
         credential = self.operator_token if token is None else token
         token_env = {"FLEETTRIO_TOKEN": credential} if credential else {}
-        return subprocess.Popen(
+        return POPEN(
             [*COMMAND, *arguments],
             env={**self.env, **token_env, **(env or {})},
             cwd=cwd,
@@ -211,7 +214,7 @@ class Host:
         make_private_folder(self.paths.state_dir)
         with open(self.paths.log_file, "ab") as log:
             # Use a new session without a terminal, as a service manager would.
-            self._daemon = subprocess.Popen(
+            self._daemon = POPEN(
                 [*COMMAND, "up", "--foreground"],
                 env={**self.env, **(env or {})},
                 stdin=subprocess.DEVNULL,
