@@ -18,6 +18,7 @@ ACCEPTED = frozenset({"confirmed", "held", "injected", "unconfirmed", "drained"}
 """States returned by a send call when the broker, or a recipient on the same host, has the message."""
 DEFERRED = frozenset({"queued", "scheduled"})
 UNDECRYPTABLE = "refused: undecryptable"
+LEDGER_LOST = "ledger-lost"
 DELIVERY_S = 60.0
 """Long enough to deliver every queued message once faults have stopped."""
 MAX_SKEW_S = 25.0
@@ -107,11 +108,24 @@ def _check_one_outcome(
         violations.append(f"{name} is reported as injected but never reached the agent")
     if last == "drained" and (message.number, message.to.gid) not in history.confirmed:
         violations.append(f"{name} is reported as drained but no client confirmed it")
-    by_peer = [status.state for status in statuses if status.source == "peer" and status.state in TERMINAL]
+    by_peer = [status.state for status in statuses if _is_final(status, message)]
     changes = [state for state, before in zip(by_peer, ["", *by_peer], strict=False) if state != before]
     if len(changes) > 1 and changes[0] != "failed" and changes != ["unconfirmed", "injected"]:
         violations.append(f"{name} had more than one outcome: {' then '.join(changes)}")
+    reasons = [status.reason for status in statuses]
+    if LEDGER_LOST in reasons and not message.retries:
+        violations += [
+            f"{name} may have been delivered by a lost store, but is then reported as {status.state} ({status.reason})"
+            for status in statuses[reasons.index(LEDGER_LOST) :]
+            if status.state in NOT_DELIVERED and (status.source != "peer" or status.reason.startswith("refused"))
+        ]
     return violations
+
+
+def _is_final(status: Status, message: Message) -> bool:
+    """Return whether the recipient's host has decided the outcome. A retry is a new attempt after a refusal."""
+    is_retried = status.reason.startswith("refused") and any(status.position < later for _, later in message.retries)
+    return status.source == "peer" and status.state in TERMINAL and status.reason != LEDGER_LOST and not is_retried
 
 
 def _check_not_lost(

@@ -11,7 +11,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import RetryRequested
 from fleettrio.errors import UNKNOWN
 from fleettrio.ids import MsgId
-from tests.support.core.builders import FULL, Host, World, pair
+from tests.support.core.builders import FULL, Clock, Host, World, pair
 from tests.support.core.messages import failed, outcome
 
 REFUSAL = "refused: key-generation at beta"
@@ -138,3 +138,36 @@ def test_retry_that_cannot_be_sent_reports_that_the_outcome_is_unknown(reason: s
     _ = case.alpha.wait(61) if reason == "expired" else case.alpha.run(ev.SessionClosed(1, "reset"))
     (error,) = [action for action in case.retry() if isinstance(action, do.Fail)]
     assert (error.code, error.reason) == (UNKNOWN, reason)
+
+
+@pytest.mark.parametrize(
+    ("shift_s", "outcome"), [(0, "injected"), (-100, "failed(refused: future at beta)"), (None, "recalled")]
+)
+def test_retry_of_a_message_that_a_wrong_clock_refused_as_expired_gets_its_own_outcome(shift_s, outcome) -> None:
+    """`shift_s` is the error of the recipient's clock when the retry arrives, or None if the broker loses it."""
+    world, alpha, beta = pair()
+    msg_id = alpha.send("worker@beta", expires_in_ms=15_000)
+
+    def deliver(shift_s):
+        (publish,) = alpha.pop_publishes()
+        alpha.write_publish(publish)
+        alpha.settle_publish(publish)
+        if shift_s is not None:
+            beta.clock = Clock()
+            beta.clock.wall, beta.clock.mono = world.clock.wall + shift_s * 1000, world.clock.mono
+            beta.receive(alpha.signed(publish))
+            beta.clock = world.clock
+        world.settle()
+
+    deliver(100)
+    assert alpha.sent_state(msg_id) == "expired(refused: expired at beta)"
+    beta.run(ev.ClockAccepted())
+    alpha.run(RetryRequested(alpha.call(), alpha.sent(msg_id), b"do it"))
+    deliver(shift_s)
+    if beta.deliveries:
+        beta.inject(msg_id, "worker")
+        world.settle()
+    alpha.wait(60)
+    world.settle()
+    assert alpha.sent_state(msg_id) == outcome
+    assert [entry for entry in alpha.journal if entry.what == "contradiction"] == []
