@@ -33,6 +33,7 @@ from fleettrio.core.inbound.pull import PullDelivery
 from fleettrio.core.inbound.rate_limit import Rate
 from fleettrio.core.model.actions import Action, RecordInbox
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
+from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.receipt_queue import ReceiptQueue
@@ -214,15 +215,16 @@ class SupersedeHandler:
         """Finish a newly arrived message as its tombstone specifies, and queue a receipt.
 
         Return None if the tombstone belongs to another sender. An abandoned question needs no receipt, because its own
-        host abandoned it.
+        host abandoned it. A message that predates this store may have been delivered before it was superseded.
         """
         is_abandoned = tombstone.state is InboxState.RECALLED
         if (tombstone.from_host != row.from_host) if is_abandoned else (tombstone.sender != row.sender):
             return None
+        may_be_delivered = row.repeat and not is_abandoned
         row = msgspec.structs.replace(
             row,
-            state=tombstone.state,
-            reason=tombstone.reason,
+            state=InboxState.UNCONFIRMED if may_be_delivered else tombstone.state,
+            reason=LEDGER_LOST if may_be_delivered else tombstone.reason,
             detail=tombstone.detail,
             notified=is_abandoned or not self._receipts.is_remote(row.from_host),
         )

@@ -11,8 +11,8 @@ Invariants:
    host needs names to send to, or it would never discover that the trust is one-way.
 4. The delivery is then rejected to the dead-letter queue. A refusal leaves no ledger row, so the same bytes are
    accepted once trust is fixed.
-5. A message that predates this store, and whose key or recipient is gone, may have been delivered by the machine that
-   this one replaced. It is reported as `unconfirmed(ledger-lost)`, as in the answer to a QUERY.
+5. An authentic message that predates this store may have been delivered before the store was restored or the machine
+   replaced. Whatever the refusal, it is reported as `unconfirmed(ledger-lost)`, as in the answer to a QUERY.
 """
 
 from __future__ import annotations
@@ -49,7 +49,6 @@ MAX_BACKLOG = 32_768
 """Maximum number of waiting reports for all hosts. Beyond it, a sender's QUERY finds its message `absent`."""
 MAX_UNKNOWN_HOSTS = 64
 """Maximum number of peers known only through refusals. Anyone with a broker login can invent host names."""
-_FORMER_MACHINE_REASONS = ("undecryptable", "recipient-gone", "wrong-recipient")
 
 
 class Refusals:
@@ -152,8 +151,7 @@ class Refusals:
     def _report(self, tag: Tag, refusal: Refusal, envelope: Envelope, gid: Gid, leaf: Leaf, now: Now) -> list[Action]:
         """Report a refusal now, or add it to the backlog if its origin is unproven and had a report this second."""
         host, is_stale = envelope.host, refusal.reason == STALE_EPOCH
-        is_orphan = refusal.reason in _FORMER_MACHINE_REASONS and envelope.kind in RECEIPTED_KINDS
-        if is_orphan and self._predates_store(envelope.ts, host):
+        if refusal.signature_good and envelope.kind in RECEIPTED_KINDS and self._predates_store(envelope.ts, host):
             lost = OutcomeEntry(
                 msg_id=envelope.msg_id, gid=gid, leaf=leaf, state="unconfirmed", reason=LEDGER_LOST, at=now.wall
             )

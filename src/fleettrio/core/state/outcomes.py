@@ -9,7 +9,8 @@ Rules:
 4. Once the asker of a question has stopped waiting (`turn`), all receipts for it are ignored.
 5. `failed` means that no copy can arrive. A refusal, a dead-letter report or a failed publish concerns one copy and
    does not say which, so it only makes a message with several (`COPIES`) unknown.
-6. `unconfirmed(ledger-lost)` is provisional: the message may still be at the broker, so any other outcome replaces it.
+6. `unconfirmed(ledger-lost)` is provisional: the message may still be at the broker, so an outcome from the recipient's
+   ledger replaces it. The failure of a copy does not, because the lost ledger may have held another.
 """
 
 from __future__ import annotations
@@ -166,7 +167,7 @@ def _is_ledger_lost(row: SentRow) -> bool:
 
 def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by: str) -> dict[str, Any]:
     """Return the changes for a refusal or a dead-letter report."""
-    if (row.said_by in ("peer", said_by) and not _is_ledger_lost(row)) or is_refusal(row):
+    if row.said_by in ("peer", said_by) or _is_ledger_lost(row) or is_refusal(row):
         return {}
     is_permanent = said_by == "peer" and refusal_reason(receipt.reason) in _PERMANENT_REFUSALS
     if row.said_by != COPIES or (is_permanent and is_open(row)):

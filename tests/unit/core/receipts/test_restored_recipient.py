@@ -11,6 +11,13 @@ from tests.support.core.builders import agent, pair
 from tests.support.core.messages import failed, outcome, signed_query
 
 
+def lose_store(host) -> None:
+    host.ledger.clear()
+    host.store_created_at = WallMs(host.clock.wall)
+    host.start()
+    host.open()
+
+
 def queried_too_early():
     """Restore beta, and let a QUERY overtake the message to its pull client."""
     world, alpha, beta = pair(reporters=("beta",))
@@ -22,9 +29,7 @@ def queried_too_early():
     alpha.write_publish(publish)
     alpha.settle_publish(publish)
     world.clock.advance(1)
-    beta.store_created_at = WallMs(world.clock.wall)
-    beta.start()
-    beta.open()
+    lose_store(beta)
     row = alpha.sent(msg_id)
     beta.receive(signed_query(Kind.QUERY, alpha, beta, (*row.key, row.leaf)))
     world.settle()
@@ -55,10 +60,44 @@ def test_any_outcome_replaces_ledger_lost_and_is_not_doubted_again(state: str) -
 
 
 @pytest.mark.parametrize("reason", ["expired", "refused: expired at beta"])
-def test_message_that_expires_at_the_broker_after_a_restore_ends_as_expired(reason: str) -> None:
+def test_failure_of_a_copy_does_not_replace_ledger_lost(reason: str) -> None:
     _, alpha, beta, row, _ = queried_too_early()
     alpha.receive(failed(beta, alpha, *row.key, row.leaf, reason))
-    assert (alpha.sent(row.msg_id).state, alarms(alpha)) == ("expired", [])
+    assert (alpha.sent_state(row.msg_id), alarms(alpha)) == ("unconfirmed(ledger-lost)", [])
+
+
+@pytest.mark.parametrize("is_queried_first", [True, False])
+def test_task_that_a_lost_machine_delivered_never_ends_as_expired(is_queried_first: bool) -> None:
+    world, alpha, beta = pair()
+    task = alpha.send("worker@beta", any=True, expires_in_ms=10_000)
+    (publish,) = alpha.pop_publishes()
+    world.route(alpha, publish)
+    beta.inject(task, "worker")  # neither its receipt nor its acknowledgement reaches the broker
+    world.clock.advance(60)
+    lose_store(beta)
+    if is_queried_first:
+        row = alpha.sent(task)
+        beta.receive(signed_query(Kind.QUERY, alpha, beta, (*row.key, row.leaf)))
+    beta.receive(alpha.signed(publish))
+    world.settle()
+    assert beta.gateway.refusal_counts == {"expired": 1}
+    assert alpha.sent_state(task) == "unconfirmed(ledger-lost)"
+
+
+def test_message_that_a_lost_machine_delivered_never_ends_as_superseded() -> None:
+    world, alpha, beta = pair()
+    first = alpha.send("worker@beta")
+    (publish,) = alpha.pop_publishes()
+    world.route(alpha, publish)
+    beta.inject(first, "worker")
+    world.clock.advance(1)
+    lose_store(beta)
+    beta.pop_publishes()
+    alpha.send("worker@beta", supersedes=first)
+    world.settle()
+    beta.receive(alpha.signed(publish))
+    world.settle()
+    assert alpha.sent_state(first) == "unconfirmed(ledger-lost)"
 
 
 def test_older_message_is_not_injected_when_its_recipient_changes_to_push_delivery() -> None:
