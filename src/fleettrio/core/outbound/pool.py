@@ -16,6 +16,7 @@ Invariants:
 4. A task whose publish has no result, or that the broker lost, is resent to the same member.
 5. The wait for the reply to an `unconfirmed` task ends when its member is seen not to work on it, so that a batch
    ends.
+6. A queued task fails once a revocation has cut off every member that its pool has, or had when the task was sent.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from fleettrio.core.fleet.links import send_failure
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
 from fleettrio.core.inbound.intake import DEFAULT_PRIORITY
 from fleettrio.core.inbound.loop_guard import LOOP
@@ -42,7 +44,7 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import SLOW_LINK, Outbox
 from fleettrio.core.state.outcomes import is_open, refusal_reason
 from fleettrio.errors import FAILED, MalformedEnvelope
-from fleettrio.ids import Gid, MsgId, Now, Seconds
+from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import encode_envelope
 from fleettrio.wire.plain import dump_plain
 
@@ -66,6 +68,8 @@ class _Task(msgspec.Struct, frozen=True):
     rank: _Rank
     tried: frozenset[Gid]
     has_files: bool
+    hosts: frozenset[HostId]
+    """Where the members were when the task was sent."""
 
 
 class Pools:
@@ -129,9 +133,9 @@ class Pools:
         envelope = self._outbound.envelope(event, event.msg_ids[0], self._gateway, step, now)
         row = sent_row(envelope, encode_envelope(envelope), event.body, self._me.gid, self._me.host)
         row = self._unassigned(msgspec.structs.replace(row, pool=pool))
-        members = self.members.of(event.to, event.sender) if event.worktree else ()
-        announced = {member.gid: self._roster.repo_and_head(member.gid) for member in members}
-        request = dump_plain(store_send(event, step, announced))
+        members = self.members.of(event.to, event.sender)
+        announced = {member.gid: self._roster.repo_and_head(member.gid) for member in members if event.worktree}
+        request = dump_plain({**store_send(event, step, announced), "hosts": sorted({one.host for one in members})})
         job = ScheduledJob(
             id=row.msg_id, what=TASK, at=row.expires_at, sender=row.sender, made_at=row.ts, request=request
         )
@@ -156,7 +160,10 @@ class Pools:
                 f"{', '.join(event.to)} matches only you or agents on bridged hosts, which cannot take a pool's tasks"
             )
             return Fail(event.call, FAILED, "no-such-recipient", text, "send it to one agent, as NAME@HOST")
-        for host in sorted({member.host for member in members}) if event.budget or event.files else ():
+        hosts = sorted({member.host for member in members})
+        if problem := self.members.revocation_error(hosts):
+            return send_failure(event.call, problem, "")
+        for host in hosts if event.budget or event.files else ():
             if event.budget and (text := self._roster.unsupported_budget_error(host)):
                 return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
             if event.files and (error := self._outbound.recipients.check_files(event.call, host)):
@@ -246,11 +253,21 @@ class Pools:
             if pool[1] not in self._roster.entities:
                 rows = [row for _, msg_id in queue if (row := self._row(msg_id))]
                 actions += [action for row in rows for action in self._outbox.end_queued(row, SentState.RECALLED, now)]
+            if self._roster.revoked_hosts or self._roster.is_revoked:
+                actions += self._fail_cut_off(pool, now)
             for member in self.members.free(*pool, now) if queue else ():
                 tasks = (self._tasks[msg_id] for _, msg_id in queue)
                 if task := next((task for task in tasks if self._may_take(member, task)), None):
                     actions += self._send(task, member, now)
         self._seen = changes
+        return actions
+
+    def _fail_cut_off(self, pool: _Pool, now: Now) -> list[Action]:
+        hosts = {member.host for member in self.members.of(*pool)}
+        actions: list[Action] = []
+        for _, msg_id in list(self.queues.get(pool, ())) if all(map(self._roster.is_cut_off, hosts)) else ():
+            if problem := self.members.revocation_error(hosts | self._tasks[msg_id].hosts):
+                actions += self._outbox.end_queued(self._outbox.tasks[msg_id], SentState.FAILED, now, problem[0])
         return actions
 
     def _may_take(self, member: Target, task: _Task) -> bool:
@@ -325,7 +342,7 @@ class Pools:
         self._forget(job.id)
         rank = -request.get("priority", DEFAULT_PRIORITY), job.id
         pool, tried = (tuple(request["to"]), job.sender), frozenset(request.get("tried", ()))
-        self._tasks[job.id] = _Task(job, pool, rank, tried, "files" in request)
+        self._tasks[job.id] = _Task(job, pool, rank, tried, "files" in request, frozenset(request.get("hosts", ())))
         self._bytes += len(job.request)
 
     def _forget(self, msg_id: MsgId) -> _Task | None:

@@ -10,7 +10,7 @@ free more often than the others, and fail most of a batch.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 import msgspec
 
@@ -20,7 +20,7 @@ from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.rows import DELIVERED_STATES, Entity, PeerEntity, SentRow, SentState
 from fleettrio.core.model.timers import EARLIEST, NEVER
 from fleettrio.core.state.outcomes import is_open
-from fleettrio.ids import Gid, MsgId, Now, Seconds
+from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("HOLD_S", "Members")
@@ -73,6 +73,11 @@ class Members:
         if self._roster.is_local(host):
             return True
         return not self._roster.is_offline(host, now.wall) and not self._links.link_for(host, Kind.SEND).send_error()
+
+    def revocation_error(self, hosts: Collection[HostId]) -> tuple[str, str] | None:
+        """Return the reason code and error text if there are `hosts`, and a revocation has cut off all of them."""
+        is_cut_off = hosts and all(map(self._roster.is_cut_off, hosts))
+        return self._links.barrier(min(hosts), Kind.SEND) if is_cut_off else None
 
     def may_be_working(self, row: SentRow, now: Now) -> bool:
         """Return whether the member that may have received a task may still be working on it."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from fleettrio.core.agents.listeners import LAPSE_S
@@ -11,7 +12,7 @@ from fleettrio.core.model.calls import WaitResult
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.pool_members import HOLD_S
 from fleettrio.wire.envelope import Kind
-from tests.support.core.builders import TRACE, Host, World, agent
+from tests.support.core.builders import TRACE, Host, World, agent, fleet_of
 
 LOST = ev.SessionClosed(1, "link lost")
 
@@ -325,3 +326,60 @@ def test_wait_for_an_unconfirmed_task_ends_once_its_member_is_not_working() -> N
     fleet.alpha.run(ev.AgentSeen(fleet.alpha.gid("near"), "idle"))
     fleet.wait(int(HOLD_S))
     assert [(row.state, row.answer) for row in fleet.alpha.results[call].rows] == [("unconfirmed", "ended")]
+
+
+def revoking(host: str, *, is_removed: bool = False):
+    fleet = fleet_of(("alpha", "beta", "gamma"), revoked=(host,), rev=2)
+    hosts = {name: entry for name, entry in fleet.hosts.items() if not (is_removed and name == host)}
+    return msgspec.structs.replace(fleet, hosts=hosts)
+
+
+@pytest.mark.parametrize("to", ["role:worker", "far@beta"])
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["running", "stopped"])
+@pytest.mark.parametrize(
+    ("revision", "reason"),
+    [
+        (revoking("beta"), "host-revoked"),
+        (revoking("beta", is_removed=True), "host-revoked"),
+        (revoking("alpha"), "revoked"),
+    ],
+    ids=["revoked", "removed", "sender-revoked"],
+)
+def test_queued_task_fails_when_a_revocation_cuts_off_all_members(to, is_stopped, revision, reason) -> None:
+    fleet = Pool("far@beta")
+    _, task = fleet.send(2, to)
+    assert fleet.holder(task) == "queued"
+    if is_stopped:
+        fleet.alpha.fleet = revision
+        fleet.alpha.start()
+    else:
+        fleet.alpha.trust(revision)
+    fleet.alpha.wait(1)
+    assert fleet.alpha.sent_state(task) == f"failed({reason})"
+    assert task not in fleet.alpha.jobs
+
+
+def test_task_for_members_on_a_revoked_host_is_refused() -> None:
+    fleet = Pool("far@beta")
+    fleet.alpha.trust(revoking("beta"))
+    fleet.send(to="far@beta")
+    assert (fleet.result.reason, fleet.alpha.outbox) == ("host-revoked", {})
+
+
+def test_task_survives_a_revocation_if_a_member_joined_elsewhere() -> None:
+    fleet = Pool("far@beta")
+    _, second, third = fleet.send(3)
+    fleet.join("near@alpha")
+    fleet.alpha.trust(revoking("beta"))
+    fleet.alpha.wait(2)
+    fleet.finish(second)
+    assert fleet.holder(third) == "near"
+
+
+def test_task_survives_a_revocation_while_a_member_elsewhere_restarts() -> None:
+    fleet = Pool("near@alpha", "far@beta")
+    *_, task = fleet.send(3)
+    fleet.alpha.run(ask.DetachRequested(fleet.alpha.call(), fleet.alpha.gid("near"), forget=True))
+    fleet.alpha.trust(revoking("beta"))
+    fleet.alpha.wait(2)
+    assert fleet.holder(task) == "queued"
