@@ -35,6 +35,7 @@ __all__ = (
     "human_of",
     "message",
     "presence",
+    "renewed",
     "report",
     "sent_row",
 )
@@ -94,6 +95,11 @@ def message(
         blind=me.new_blind() if kind in SEALED_KINDS else None,
         **fields,  # type: ignore[arg-type]
     )
+
+
+def renewed(me: GatewayIdentity, envelope: Envelope) -> Envelope:
+    """Bring a stored message's envelope up to date. Its key may be retired, or its release an old one."""
+    return msgspec.structs.replace(envelope, key_gen=me.key_gen, opens=OPENS, blind=envelope.blind or me.new_blind())
 
 
 def sent_row(envelope: Envelope, header: bytes, body: bytes, gid: Gid, host: HostId) -> SentRow:

@@ -26,14 +26,13 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM
-from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.envelopes import GatewayIdentity, renewed
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import RESEND, Key, SentRow, SentState
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
-from fleettrio.wire.sealing import OPENS
 
 __all__ = ("MAX_BYTES", "MAX_MESSAGES", "Backlog")
 
@@ -148,10 +147,8 @@ class Backlog:
         return [self._publish(row, body)]
 
     def _with_current_header(self, row: SentRow, body: bytes) -> SentRow:
-        """Renew the header of a message of which no copy exists. Its key may be retired, or its release an old one."""
-        envelope = decode_envelope(row.header)
-        blind = envelope.blind or self._me.new_blind()
-        header = encode_envelope(msgspec.structs.replace(envelope, key_gen=self._me.key_gen, opens=OPENS, blind=blind))
+        """Renew the header of a message of which no copy exists."""
+        header = encode_envelope(renewed(self._me, decode_envelope(row.header)))
         return msgspec.structs.replace(row, header=header, leaf=Leaf(leaf_of(header, body)))
 
     def _publish(self, row: SentRow, body: bytes) -> Action:

@@ -33,7 +33,7 @@ from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.state.outbox import Outbox, may_have_copy
 from fleettrio.core.state.outcomes import REFUSED, Receipt
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE
-from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, WallMs
+from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId
 from fleettrio.wire.envelope import (
     Envelope,
     Kind,
@@ -43,7 +43,6 @@ from fleettrio.wire.envelope import (
     longest_lifetime_ms,
 )
 from fleettrio.wire.kinds import format_duration_ms
-from fleettrio.wire.sealing import OPENS
 
 __all__ = ("Recipients", "Sender", "not_resent")
 
@@ -223,17 +222,18 @@ class Sender:
         """Build the envelope of the request's message to `target`."""
         sender = self._roster.entities[event.sender]
         lifetime_ms = event.expires_in_ms or default_lifetime_ms(event.kind, event.when, target.takes)
-        envelope = Envelope(
-            kind=event.kind,
-            msg_id=msg_id,
-            trace_id=step.trace_id or event.trace_id,
-            sender=sender.gid,
-            sender_salt=sender.salt,
-            to=target.gid,
-            host=self._me.host,
-            key_gen=self._me.key_gen,
-            ts=now.wall,
-            expires_at=WallMs(now.wall + lifetime_ms),
+        trace_id = step.trace_id or event.trace_id
+        envelope = msgspec.structs.replace(  # faster than passing these through the `fields` of `message`
+            message(
+                self._me,
+                event.kind,
+                sender,
+                target.gid,
+                msg_id=msg_id,
+                trace_id=trace_id,
+                expires_in_ms=lifetime_ms,
+                now=now,
+            ),
             depth=step.depth,
             when=event.when,
             intent=event.intent,
@@ -244,8 +244,6 @@ class Sender:
             call=event.is_call or None,
             budget=event.budget,
             files=event.files,
-            opens=OPENS,
-            blind=self._me.new_blind(),
         )
         return self._with_snapshot(envelope, event.worktree, event) if event.worktree else envelope
 
