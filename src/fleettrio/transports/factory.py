@@ -9,6 +9,7 @@ from pathlib import Path
 
 from fleettrio._util.environment import agent_path, inheritable, without_secrets
 from fleettrio._util.observe import get_logger
+from fleettrio._util.processes import arguments_of
 from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
@@ -17,11 +18,13 @@ from fleettrio.integrations.harnesses import find_integration
 from fleettrio.transports.acp import AcpTransport
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.child_process import ChildProcess
+from fleettrio.transports.client_program import client_environment, client_pid
 from fleettrio.transports.codex_queue import CodexQueue
 from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.http import HttpTransport
+from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.plugins import open_plugin
 from fleettrio.transports.process import ProcessTransport
@@ -36,6 +39,7 @@ __all__ = (
     "HeldTransport",
     "NullTransport",
     "is_stream_running",
+    "open_fallback",
     "open_transport",
     "open_transport_or_null",
     "pull_transport",
@@ -124,6 +128,21 @@ def open_transport(
     """
     transports = [*_api_transports(entity, env, echoes), _configured_transport(entity, env, token, echoes)]
     return transports[0] if len(transports) == 1 else FallbackTransport(transports)
+
+
+def open_fallback(name: str, entity: Entity, env: Mapping[str, str], echoes: PromptConfirmations) -> Transport:
+    """Build the transport that a harness's record names, for the session of the client in the agent's terminal.
+
+    Raises `ConfigError` if it is not installed or cannot reach that session.
+    """
+    match name:
+        case InputFile.name:
+            return InputFile(arguments_of(client_pid(entity)), resolve_paths(env).run_dir, echoes)
+        case CodexQueue.name:
+            return CodexQueue(entity.session, env=client_environment(entity, env), echoes=echoes)
+    if not entity.session:
+        raise ConfigError([f"no hook has named the session of {entity.name}"])
+    return open_plugin(name, entity.session, load_harness(entity.harness), without_secrets(env))
 
 
 def transport_names(entity: Entity) -> tuple[str, ...]:

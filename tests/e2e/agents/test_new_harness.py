@@ -1,14 +1,17 @@
-"""A fourth harness needs only its package, its screen description and its line in the registry."""
+"""A new harness needs only its package, its screen description and its line in the registry."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
 
 from fleettrio.bench.patches import patched
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e import calls
 from tests.support.e2e.user_terminal import Workstation
 
 REGISTER = f"""\
@@ -17,13 +20,33 @@ harnesses.__path__.append({str(Path(__file__).parents[2] / "support" / "harnesse
 harnesses.HARNESSES["murmur"] = "Murmur"
 """
 SCREEN = """\
-about = "murmur, whose composer is never on the screen, so that only its hook can deliver"
+about = "murmur, whose composer is never on the screen, so that nothing is typed into it"
 programs = ["murmur"]
 composer = '^murmur> (?P<draft>.*)$'
 """
 PROGRAM = """#!/bin/sh
 echo "started with $3"
-while read -r line; do echo '{"chat": "chat-1", "said": "'"$line"'"}' | sh -c "$2"; done
+while read -r line; do
+  echo '{"chat": "chat-1", "said": "'"$line"'", "log": "'"$HOME"'/events.jsonl"}' | sh -c "$2"
+done
+"""
+PLUGIN = """\
+from pathlib import Path
+from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Reserved
+
+class Whisper:
+    def __init__(self, target, harness, env):
+        self.file = Path(env["HOME"], target)
+
+    async def reserve(self, when):
+        return Reserved("", AgentState.IDLE)
+
+    async def deliver(self, reserved, text):
+        self.file.write_text(text.framed)
+        return Delivery(DeliveryOutcome.SUBMITTED, "whispered")
+
+    async def close(self):
+        self.file.with_suffix(".closed").touch()
 """
 
 
@@ -68,3 +91,25 @@ def test_registered_harness_can_be_launched_hooked_set_up_and_diagnosed(station)
     listed = host.ok("--help").out
     assert b"\n  murmur " in listed
     assert listed == subprocess.run(through_click, env=host.env, capture_output=True, check=True).stdout
+
+
+@pytest.mark.slow
+def test_record_supplies_the_parser_of_its_transcript_and_a_fallback_transport(station, tmp_path):
+    host, pane, (site,) = station.host, station.terminal(), tmp_path.glob("patch-*")
+    (site / "whisper.py").write_text(PLUGIN)
+    (info := site / "whisper-1.0.dist-info").mkdir()
+    (info / "METADATA").write_text("Name: whisper\nVersion: 1.0\n")
+    (info / "entry_points.txt").write_text("[fleettrio.transports]\nwhisper = whisper:Whisper\n")
+    host.stop()
+    host.up()
+    station.start(pane, "murmur --name m -- --quiet")
+    station.wait_screen(pane, "started with --quiet")
+    station.type(pane, "hello")
+    wait_until("the turn has begun", lambda: station.agents()["m"].status == "working")
+    sent = calls.send(host, "m", "a message for you")
+
+    (station.home / "events.jsonl").write_text(f"quiet since {time.time_ns() // 1_000_000}")  # Copilot's file name
+    calls.wait_injected(host, sent.msg_id)
+    assert "a message for you" in (station.home / "chat-1").read_text()
+    host.stop()
+    assert (station.home / "chat-1.closed").exists()

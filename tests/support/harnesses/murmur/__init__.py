@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from fleettrio.ids import WallMs
 from fleettrio.integrations.edits.conflicts import Conflict
 from fleettrio.integrations.edits.entries import FileEdit
 from fleettrio.integrations.edits.plans import Plan, home_of
@@ -9,6 +10,7 @@ from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEve
 from fleettrio.integrations.harnesses.launch import Launch
 from fleettrio.integrations.harnesses.programs import hook_command
 from fleettrio.integrations.harnesses.record import Integration
+from fleettrio.integrations.harnesses.reports import AgentState, Report, SessionFile
 from fleettrio.integrations.harnesses.resume import Resume
 
 
@@ -17,13 +19,19 @@ class Murmur(Dialect):
     begins_idle = False
 
     def event_of(self, fields):
-        return HookEvent(kind=EventType.PROMPT, name="said", session=fields.text("chat"), prompt=fields.text("said"))
+        session, prompt, log = fields.text("chat"), fields.text("said"), fields.text("log")
+        return HookEvent(kind=EventType.PROMPT, name="said", session=session, prompt=prompt, transcript=log)
 
     def accepts_context(self, event):
         return True
 
     def context(self, event, text):
         return f"<heard>\n{text}\n</heard>\n".encode()
+
+
+def read_log(path, _session):
+    """Parse the log, whose only line gives the time at which the last turn ended."""
+    return Report(AgentState.IDLE, WallMs(int(path.read_text().removeprefix("quiet since "))))
 
 
 def plan(env, style):
@@ -42,11 +50,11 @@ INTEGRATION = Integration(
     plan=plan,
     conflicts=lambda folder: [Conflict(file, "disables the hook") for file in folder.glob("no-hooks")],
     dialect=Murmur(),
-    session_file=None,
+    session_file=SessionFile(read_log),
     prefers_typing=False,
     limits_wakes=False,
     has_http_api=False,
-    fallback_transport=None,
+    fallback_transport="whisper",
     transport_variables=(),
     tool_prefix="",
     result_budget=10_000,

@@ -17,8 +17,6 @@ from collections.abc import Callable, Mapping
 import msgspec
 import trio
 
-from fleettrio._util.processes import arguments_of
-from fleettrio.config.paths import resolve_paths
 from fleettrio.core.agents.replies import GRACE_S
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.rows import Entity
@@ -27,9 +25,8 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
-from fleettrio.transports.client_program import client_environment, client_pid, client_version
-from fleettrio.transports.codex_queue import CodexQueue
-from fleettrio.transports.factory import WITHOUT_TERMINAL
+from fleettrio.transports.client_program import client_version
+from fleettrio.transports.factory import WITHOUT_TERMINAL, open_fallback
 from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError
 
@@ -77,7 +74,8 @@ class ClientTransport:
         return await self._terminal.state() if found.state is AgentState.UNKNOWN else found.state
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        gid, self._chosen = self._entity.gid, self._terminal
+        gid = self._entity.gid
+        await self._close_fallback()
         found = await self._check_screen(when)
         if problem := self._states.screen_problems.get(gid):
             # A client that is still starting has no composer either, and would skip what its input file holds by then.
@@ -121,6 +119,7 @@ class ClientTransport:
 
     async def close(self) -> None:
         self._states.set_screen_problem(self._entity.gid, "")
+        await self._close_fallback()
         await self._terminal.close()
 
     async def _state_after_redraw(self) -> AgentState:
@@ -150,19 +149,16 @@ class ClientTransport:
         if entity is None or self._fallback is None or entity.harness != self._entity.harness:
             return None
         try:
-            fallback = self._open_fallback(entity)
+            self._chosen = open_fallback(self._fallback, entity, self._env, self._executor.echoes)
         except ConfigError:  # no hook has named its session yet, or it has no input file
             return None
-        if self._states.not_ready(entity.gid, "idle") or isinstance(found := await fallback.reserve("idle"), NotReady):
-            return None
-        self._chosen = fallback
-        return found
+        found = self._states.not_ready(entity.gid, "idle") or await self._chosen.reserve("idle")
+        return found if isinstance(found, Reserved) else None
 
-    def _open_fallback(self, entity: Entity) -> Transport:
-        echoes = self._executor.echoes
-        if self._fallback == InputFile.name:
-            return InputFile(arguments_of(client_pid(entity)), resolve_paths(self._env).run_dir, echoes)
-        return CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=echoes)
+    async def _close_fallback(self) -> None:
+        chosen, self._chosen = self._chosen, self._terminal
+        if chosen is not self._terminal:
+            await chosen.close()
 
     def _awaits_prompt_hook(self) -> bool:
         gid, executor = self._entity.gid, self._executor
