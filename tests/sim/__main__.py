@@ -1,62 +1,94 @@
-"""Run many seeds in parallel (`make sim SEEDS=…`), starting with `seeds.txt`, and add new failures to that file."""
+"""Run many seeds of each preset and of mixed features in parallel (`make sim SEEDS=…`), or repeat one of them."""
 
-from __future__ import annotations
-
+import argparse
 import multiprocessing
 import sys
 import time
-from collections.abc import Callable
+import traceback
 
 from tests.sim.files.run import run_files
 from tests.sim.membership.run import run_membership
 from tests.sim.missing_key import run_missing_key
+from tests.sim.mix import simulate
 from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
 from tests.sim.regions.run import run_regions
+from tests.sim.report import describe_exemptions, describe_meetings
 from tests.sim.run import Run, run_seed
 from tests.sim.seeds import Tally, add_regression_seeds, regression_seeds
 from tests.sim.steering.run import run_steering
 
 PROGRESS_EVERY = 100
-SEEDS_PER_SCENARIO_SEED = 20
 SCENARIOS = {
-    "five regions": run_regions,
-    "membership": run_membership,
-    "pools and queued sends": run_pool_seed,
-    "attachments": run_files,
-    "missing key": run_missing_key,
-    "steering": run_steering,
-    "heartbeats that were not stored": run_peer_records,
+    "main": (run_seed, 1),
+    "mixed": (simulate, 15),
+    "regions": (run_regions, 20),
+    "membership": (run_membership, 20),
+    "pools": (run_pool_seed, 20),
+    "files": (run_files, 20),
+    "steering": (run_steering, 20),
+    "missing-key": (run_missing_key, 20),
+    "peer-records": (run_peer_records, 20),
 }
+"""Each scenario, and the number of main seeds for each of its own."""
 
 
-def main(seeds: int) -> int:
-    started = time.monotonic()
-    tally, chosen = Tally(), [*regression_seeds(), *range(seeds)]
-    with multiprocessing.Pool() as pool:
-        for run in pool.imap_unordered(run_seed, chosen, chunksize=8):
-            tally.add(run)
+def main(arguments):
+    parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
+    parser.add_argument("seeds", type=int, nargs="?", default=1, help="how many seeds of the main or only scenario")
+    parser.add_argument("--only", choices=SCENARIOS, help="run just this scenario")
+    parser.add_argument("--seed", type=int, default=0, help="the first seed")
+    parser.add_argument("--processes", type=int, help="the default is one per core")
+    options = parser.parse_args(arguments)
+    started, jobs = time.monotonic(), _jobs(options)
+    runs = {name: [] for name in SCENARIOS}
+    with multiprocessing.Pool(options.processes) as pool:
+        for done, (name, run) in enumerate(pool.imap_unordered(_run, jobs), 1):
+            runs[name].append(run)
             if run.violations:
-                print(f"\nseed {run.seed}: {run.violations[0]}")
-            if tally.runs % PROGRESS_EVERY == 0 or tally.runs == len(chosen):
-                elapsed = time.monotonic() - started
-                print(f"\r{tally.runs} of {len(chosen)} seeds, {len(tally.failed)} failed, {elapsed:.0f} s", end="")
-    print()
-    print("\n".join(tally.report()))
-    add_regression_seeds(tally.failed)
-    failed = [_run_scenario(name, run, seeds // SEEDS_PER_SCENARIO_SEED) for name, run in SCENARIOS.items()]
-    return 1 if tally.failed or tally.rare or any(failed) else 0
+                print(f"{name} seed {run.seed} failed:", *run.violations, sep="\n  ")
+                print(f"  repeat it with: {sys.executable} -m tests.sim --only {name} --seed {run.seed}", flush=True)
+            if done % PROGRESS_EVERY == 0:
+                print(f"{done} of {len(jobs)} runs, {time.monotonic() - started:.0f} s", flush=True)
+    return _report(runs, is_whole=not options.only)
 
 
-def _run_scenario(name: str, simulate: Callable[[int], Run], seeds: int) -> bool:
-    """Run a simulation of its own, and return whether any seed failed."""
-    with multiprocessing.Pool() as pool:
-        failed = [run for run in pool.imap(simulate, range(seeds)) if run.violations]
-    print(f"{name}: {seeds} seeds, {len(failed)} failed")
-    for run in failed:
-        print(f"seed {run.seed}: {run.violations[0]}")
-    return bool(failed)
+def _jobs(options):
+    """Interleave the scenarios, so that each starts at once."""
+    if options.only:
+        return [(options.only, options.seed + number) for number in range(options.seeds)]
+    jobs = [
+        (name, options.seed + number // every)
+        for number in range(options.seeds)
+        for name, (_, every) in SCENARIOS.items()
+        if number % every == 0
+    ]
+    return [*(("main", seed) for seed in regression_seeds()), *jobs]
+
+
+def _run(job):
+    name, seed = job
+    try:
+        return name, SCENARIOS[name][0](seed)
+    except Exception:  # noqa: BLE001 - a failure of this seed, which must not end the others
+        return name, Run(seed, [traceback.format_exc()], {}, 0, "")
+
+
+def _report(runs, *, is_whole):
+    tally = Tally()
+    for run in runs["main"] if is_whole else ():
+        tally.add(run)
+    if is_whole:
+        print(*tally.report(), *(f"too rare: {kind}" for kind in tally.rare), sep="\n")
+        add_regression_seeds(tally.failed)
+    print(*describe_exemptions([run for each in runs.values() for run in each]), sep="\n")
+    if runs["mixed"]:
+        print(*describe_meetings(runs["mixed"]), sep="\n")
+    failed = {name: sorted(run.seed for run in each if run.violations) for name, each in runs.items() if each}
+    for name, seeds in failed.items():
+        print(f"{name}: {len(runs[name])} seeds, {len(seeds)} failed", *seeds)
+    return 1 if tally.rare or any(failed.values()) else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1])))
+    sys.exit(main(sys.argv[1:]))

@@ -24,6 +24,7 @@ CLAIMS_SHARE = 0.3
 @dataclasses.dataclass(slots=True)
 class _Attempt:
     key: str
+    host: Host
     arbiter: Host
     is_granted: bool | None = None
     """What the claimant concluded; None if its daemon crashed during the call, so that it cannot know."""
@@ -47,7 +48,7 @@ class Claimant:
         process, party = host.process, self._rng.choice(host.parties)
         if process is None:
             return
-        attempt, call = _Attempt(f"key-{len(self._attempts)}", arbiter), process.calls.new()
+        attempt, call = _Attempt(f"key-{len(self._attempts)}", host, arbiter), process.calls.new()
         self._attempts.append(attempt)
 
         async def on_result(result: object) -> None:
@@ -81,6 +82,7 @@ class Claimant:
             f"claim: {attempt.key} is {'free' if attempt.is_granted else 'held'}, and its claimant does not know"
             for attempt in self._attempts
             if attempt.is_granted is not None and attempt.is_granted != _is_held(attempt)
+            if self._world.history.cut_off.isdisjoint((attempt.host.name, attempt.arbiter.name))
         ]
 
 

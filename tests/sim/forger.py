@@ -57,6 +57,8 @@ class Forger:
         )
         self._signer = Signer(fleet, ROGUE_HOST, 1, seed_of(ROGUE_HOST))
         self._counter = 0
+        self.targets: set[MsgId] = set()
+        """The messages from which a forgery was derived."""
         self._tamperer = Tamperer(world, broker, self._me, {inbox.host for inbox in inboxes})
 
     def observe(self, message: Message) -> None:
@@ -67,8 +69,10 @@ class Forger:
             self._world.history.has_forgery = True
             forge = rng.choice((self._bad_signature, self._altered, self._misrouted, self._with_cc, self._wrong_key))
             self._put(forge(message))
+            self.targets.add(self._read(message)[0].msg_id)
         if faults.fires("rogue-host"):
             bogus = rng.choice((self._false_receipt, self._false_receipt, self._false_recall))(message)
+            self.targets.add(self._read(message)[0].msg_id)
             self._world.after(rng.choice((0.0, 0.05, 3.0)), lambda: self._put_step(bogus))
 
     async def _put_step(self, message: Message) -> None:

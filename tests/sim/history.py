@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import math
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model.rows import SentRow
@@ -65,6 +66,8 @@ class Message:
     when: str
     sent_at: float
     expires_at: float
+    store: int = 1
+    """The `Host.store_number` of its sender."""
     send_state: str = ""
     """The state that the send call returned, or empty if it never returned. A scheduled send gets it when it is due."""
     mailbox: Gid | None = None
@@ -75,8 +78,13 @@ class Message:
     was_superseded: bool = False
     route: str = ""
     """`queue`, `any` or `after` if the send had that option, or `wait` for a reply that a waiting call received."""
+    is_scheduled: bool = False
     files: dict[Content, bytes] = dataclasses.field(default_factory=dict)
     """The attached files."""
+
+    @property
+    def key(self) -> tuple[int, Gid]:
+        return self.number, self.to.gid
 
     @property
     def row_gid(self) -> Gid:
@@ -160,6 +168,10 @@ class History:
     def __init__(self, world: World) -> None:
         self._world = world
         self.messages: dict[tuple[int, Gid], Message] = {}
+        self.tasks: dict[MsgId, Message] = {}
+        """The pool tasks. Each is in `messages` under the recipient that its latest status names."""
+        self.exempt: dict[tuple[int, Gid], str] = {}
+        """The messages for which no guarantee holds, and why."""
         self.statuses: list[Status] = []
         self.questions: dict[int, Question] = {}
         self.injections: list[Injection] = []
@@ -184,8 +196,8 @@ class History:
         """The files that their senders lost or damaged: the host, the file, and the failure that this may cause."""
         self.lacked_space: set[str] = set()
         """The hosts that had a full disk or a small quota."""
-        self.cut_off: set[str] = set()
-        """The hosts that were ever revoked."""
+        self.revoked_at: dict[str, float] = {}
+        """When each host was first revoked."""
         self.file_violations: list[str] = []
         self.healed_at = 0.0
         self.settled_at = 0.0
@@ -195,6 +207,23 @@ class History:
     @property
     def has_files(self) -> bool:
         return self._world.has_files
+
+    @property
+    def cut_off(self) -> set[str]:
+        """The hosts that were ever revoked."""
+        return set(self.revoked_at)
+
+    def record_revocations(self, hosts: set[str]) -> None:
+        self.revoked_at = dict.fromkeys(hosts, self._world.now) | self.revoked_at
+
+    def exempt_revoked(self) -> None:
+        """Exempt the messages whose sender or recipient was revoked before they were reported as delivered."""
+        last = {(status.msg_id, status.gid): status for status in self.statuses}
+        for key, message in self.messages.items():
+            at = min(self.revoked_at.get(party.host, math.inf) for party in (message.sender, message.to))
+            status = last.get((message.msg_id, message.row_gid))
+            if at < math.inf and not (status and status.at < at and status.state in ("injected", "drained")):
+                self.exempt[key] = "revoked host"
 
     def note(self, *fields: object) -> None:
         """Add an entry to the digest. Identical runs have identical digests."""
@@ -213,8 +242,34 @@ class History:
             self.has_lost_control = True
 
     def record_send(self, message: Message) -> None:
-        self.messages[message.number, message.to.gid] = message
+        self.messages[message.key] = message
         self.note("asked", message.name, message.when)
+
+    def find(self, number: int, party: Party) -> Message | None:
+        """Return the message that `party` has received, even if it is a task that has since gone to another member."""
+        tasks = (task for task in self.tasks.values() if task.number == number)
+        return self.messages.get((number, party.gid)) or next(tasks, None)
+
+    def delivery_times(self, message: Message) -> list[float]:
+        injected = [one.at for one in self.injections if (one.number, one.agent.gid) == message.key]
+        return injected + [one.at for one in self.pulls if (one.number, one.client.gid) == message.key]
+
+    def was_delivered(self, message: Message) -> bool:
+        return bool(self.delivery_times(message))
+
+    def ended_at(self, message: Message) -> float:
+        """Return the time of the first delivery, or else of the last status."""
+        times = (
+            one.at for one in reversed(self.statuses) if (one.msg_id, one.gid) == (message.msg_id, message.row_gid)
+        )
+        return min(self.delivery_times(message), default=next(times, message.sent_at))
+
+    def remove_exempt(self) -> list[str]:
+        """Forget the exempt messages, and return the reason for each. A delivery to anyone else remains a violation."""
+        self.messages = {key: one for key, one in self.messages.items() if key not in self.exempt}
+        self.injections = [one for one in self.injections if (one.number, one.agent.gid) not in self.exempt]
+        self.pulls = [one for one in self.pulls if (one.number, one.client.gid) not in self.exempt]
+        return list(self.exempt.values())
 
     def record_retry(self, message: Message) -> None:
         """Record a retry, which for a broadcast concerns every member."""
@@ -227,10 +282,19 @@ class History:
         fields = str(row.state), row.reason, row.said_by, is_answered, changed_at, len(self.statuses)
         status = Status(self._world.now, row.msg_id, row.gid, *fields)
         self.statuses.append(status)
+        if (task := self.tasks.get(row.msg_id)) and task.to.gid != row.gid:
+            self._move(task, row.gid)
         for message in self.messages.values() if status.state not in ("accepted", "written") else ():
             if message.send_state == "scheduled" and message.msg_id == row.msg_id:
                 message.send_state = status.state
         self.note("told", status.state, status.reason, status.source)
+
+    def _move(self, task: Message, gid: Gid) -> None:
+        """Address a task to a member or, while it is queued, to its sender's gateway."""
+        members = (party for host in self._world.hosts for party in host.parties if party.gid == gid)
+        del self.messages[task.key]
+        task.to = next(members, Party(gid, "pool", task.sender.host, is_push=True))
+        self.messages[task.key] = task
 
     def record_injection(self, text: str, agent: Party, store: int, is_polled: bool = False) -> None:
         if is_warning(text):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import functools
 from typing import TYPE_CHECKING
 
 from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import RestoredState, Settings
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
+from fleettrio.core.model.events import TrustChanged
 from fleettrio.core.model.rows import Entity, SentRow
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
     from fleettrio.ids import Gid
     from tests.sim.world import World
 
-__all__ = ("Host",)
+__all__ = ("Host", "combine")
 
 WORKERS = ("w1", "w2")
 LEADS = ("lead",)
@@ -36,8 +38,19 @@ CLONE_STORE = 100
 """The `store_number` of a cloned host."""
 
 
+@functools.cache
+def combine(*bases: type) -> type:
+    """Return a class that derives from all of these."""
+    return type("".join(base.__name__ for base in bases), bases, {})
+
+
 class Host:
-    """The state that survives daemon restarts: the disk, the clock, the agents and the clients."""
+    """The state that survives daemon restarts: the disk, the clock, the agents and the clients.
+
+    Features add to it through subclasses, which must work in any combination, as must their `process_type`.
+    """
+
+    process_type = Process
 
     def __init__(self, world: World, name: str, fleet: Fleet, coordinator: CoordinatorSettings | None = None) -> None:
         self.world, self.name, self.fleet = world, HostId(name), fleet
@@ -117,7 +130,25 @@ class Host:
         return Agent(self.world, party)
 
     def new_process(self, number: int) -> Process:
-        return Process(self, number)
+        bases = (vars(base)["process_type"] for base in type(self).__mro__ if "process_type" in vars(base))
+        return combine(*bases)(self, number)
+
+    async def apply(self, fleet: Fleet) -> None:
+        """Put a revision of the fleet file into force, unless a later one has arrived first."""
+
+        async def step() -> None:
+            if fleet.rev > self.fleet.rev:
+                self.fleet = fleet
+                process.verifier.set_fleet(fleet)
+                await process.executor.handle(TrustChanged(fleet))
+
+        if process := self.process:
+            await process.enter(step)
+        elif fleet.rev > self.fleet.rev:
+            self.fleet = fleet
+
+    def on_installed(self) -> None:
+        """React to a new fleet file."""
 
     def on_process_exit(self) -> None:
         self.process = None

@@ -1,76 +1,103 @@
-"""A run whose workload is pool tasks and queued sends, under the faults of `tests.sim.run`.
+"""Messages that wait at their sender: pool tasks, queued sends and scheduled sends.
 
-After the run, each task counts as a message to the member that its last status names. The checker then reports a
-delivery to any other member, as it does a wrong outcome.
+A task counts as a message to the member that its last status names (`tests.sim.history`). The checker therefore reports
+a delivery to any other member, as it does a wrong outcome.
 """
 
-from __future__ import annotations
-
-import dataclasses
-import functools
-
-from tests.sim.fault_plan import schedule_host_faults
-from tests.sim.files.checker import settle
-from tests.sim.host import Host
-from tests.sim.run import BUSY_S, DISCOVERY_S, HEALING_S, NAMES, Run, heal, run_world, skip_past_expiry, start_workload
-from tests.sim.sender import LIFETIMES_S, POOL
+from tests.sim.feature import Feature
+from tests.sim.run import HEALING_S, run_features
+from tests.sim.sender import LIFETIMES_S
 from tests.sim.world import World
-from tests.support.core.builders import fleet_of
-
-__all__ = ("run_pool_seed",)
 
 
-def run_pool_seed(seed: int) -> Run:
-    """Simulate `seed` to the end and check the guarantees."""
-    world = World(seed)
-    world.faults.enabled.discard("cloned-state")  # both copies of a store would hand out its tasks
-    return run_world(world, _simulate)
+def run_pool_seed(seed):
+    return run_features(World(seed), (Pools, QueuedSends), starts_under_faults=True)
 
 
-async def _simulate(world: World) -> list[str]:
-    rng, fleet = world.rng, fleet_of(NAMES)
-    hosts = [Host(world, name, fleet) for name in NAMES]
-    for host in hosts:
-        await host.start()
-    sender = start_workload(world, hosts)
-    world.faults.is_healed = True
-    await world.run_until(DISCOVERY_S)
-    world.faults.is_healed = False
-    agents = [party for host in hosts for party in host.parties if party.name != "human"]
-    for host in hosts[:2]:
-        operator, members = host.parties[0], rng.sample(agents, rng.randint(2, 5))
-        remote = rng.choice([party for party in agents if party.host != host.name])
+class _Waiting(Feature):
+    is_route = True
+    excluded_faults = frozenset({"cloned-state"})  # both copies of a store would send what waits in it
+    leftovers = ()
+    """Descriptions of the rows that no store may have in the end, each with a query."""
+
+    def _senders(self):
+        """Choose the operator or an agent on each of two hosts."""
+        rng = self.world.rng
+        return [rng.choice((host.parties[0], rng.choice(host.parties[1:]))) for host in rng.sample(self.world.hosts, 2)]
+
+    def _remote_agent(self, sender):
+        return self.world.rng.choice([party for party in self.stage.agents if party.host != sender.host])
+
+    def _repeat(self, send, sender, to):
+        rng = self.world.rng
         for _ in range(rng.randint(4, 8)):
-            task = functools.partial(sender.send_task, operator, members, rng.choice(LIFETIMES_S))
-            world.after(rng.uniform(0.0, BUSY_S), task)
-            queued = functools.partial(sender.send_queued, operator, remote, rng.choice(LIFETIMES_S))
-            world.after(rng.uniform(0.0, BUSY_S), queued)
-    schedule_host_faults(world, hosts, 0.0, BUSY_S)
-    await world.run_until(DISCOVERY_S + BUSY_S)
-    await heal(world, hosts)
-    await world.pass_time(2 * HEALING_S)
-    await settle(world)
-    await skip_past_expiry(world, hosts)
-    _assign_tasks(world, hosts)
-    return [problem for host in hosts for problem in _left_behind(host)]
+            self.stage.at_random(send, sender, to, rng.choice(LIFETIMES_S))
+
+    async def recover(self):
+        await self.world.run_until(self.world.history.healed_at + 2 * HEALING_S)
+
+    def check_expired(self):
+        return [
+            f"{host.name} keeps {what}"
+            for host in self.world.hosts
+            for what, query in self.leftovers
+            if host.disk.execute(query).fetchone()
+        ]
 
 
-def _assign_tasks(world: World, hosts: list[Host]) -> None:
-    history, counts = world.history, world.faults.fault_counts
-    parties = {party.gid: party for host in hosts for party in host.parties}
-    for key, task in [(key, message) for key, message in history.messages.items() if message.route == "any"]:
-        gids = [status.gid for status in history.statuses if status.msg_id == task.msg_id]
-        counts["task-moved"] += len(parties.keys() & gids) > 1
-        if gids:
-            task.to = parties.get(gids[-1]) or dataclasses.replace(POOL, gid=gids[-1])
-            history.messages[task.number, task.to.gid] = history.messages.pop(key)
-    counts["sent-offline"] += sum(m.route == "queue" and m.send_state == "queued" for m in history.messages.values())
+class Pools(_Waiting):
+    name = "pools"
+    leftovers = (
+        ("several rows for one task", "SELECT msg_id FROM outbox WHERE pool <> '' GROUP BY msg_id HAVING count(*) > 1"),
+        ("the job of a finished task", "SELECT id FROM due WHERE what = 'task'"),
+    )
+
+    def schedule(self):
+        rng = self.world.rng
+        for sender in self._senders():
+            self._repeat(self._send, sender, rng.sample(self.stage.agents, rng.randint(2, 5)))
+
+    async def _send(self, sender, members, lifetime_s):
+        is_scheduled = ScheduledSends.name in self.stage.features and self.world.rng.random() < 0.25
+        await self.stage.sender.send_task(sender, members, lifetime_s, is_scheduled=is_scheduled)
+
+    def check_expired(self):
+        history, counts = self.world.history, self.world.faults.fault_counts
+        members = {party.gid for party in self.stage.agents}
+        for task in history.tasks.values():
+            statuses = [status for status in history.statuses if status.msg_id == task.msg_id]
+            counts["task-moved"] += len(members & {status.gid for status in statuses}) > 1
+            counts["task-answered"] += any(status.is_answered for status in statuses)
+            counts["task-of-an-agent"] += task.sender.name != "human" and self.touches(task)
+        return super().check_expired()
+
+    def touches(self, message):
+        return message.route == "any" and self.world.history.was_delivered(message)
 
 
-def _left_behind(host: Host) -> list[str]:
-    queries = {
-        "several rows for one task": "SELECT msg_id FROM outbox WHERE pool <> '' GROUP BY msg_id HAVING count(*) > 1",
-        "the job of a finished task": "SELECT id FROM due WHERE what = 'task'",
-        "a finished message to resend": "SELECT msg_id FROM outbox WHERE owes = 'words'",
-    }
-    return [f"{host.name} keeps {what}" for what, query in queries.items() if host.disk.execute(query).fetchone()]
+class QueuedSends(_Waiting):
+    name = "queued sends"
+    leftovers = (("a finished message to resend", "SELECT msg_id FROM outbox WHERE owes = 'words'"),)
+
+    def schedule(self):
+        for sender in self._senders():
+            self._repeat(self.stage.sender.send_queued, sender, self._remote_agent(sender))
+
+    def check_expired(self):
+        self.world.faults.fault_counts["sent-offline"] += sum(map(self.touches, self.world.history.messages.values()))
+        return super().check_expired()
+
+    def touches(self, message):
+        return message.route == "queue" and message.send_state == "queued"
+
+
+class ScheduledSends(_Waiting):
+    name = "scheduled sends"
+    leftovers = (("a scheduled send", "SELECT id FROM due WHERE what = 'send'"),)
+
+    def schedule(self):
+        for sender in self._senders():
+            self._repeat(self.stage.sender.send_scheduled, sender, self._remote_agent(sender))
+
+    def touches(self, message):
+        return message.is_scheduled and self.world.history.was_delivered(message)

@@ -1,9 +1,10 @@
-"""Run one seed: start the hosts, apply a workload with faults, heal, let everything expire, and check the history."""
+"""Run one seed: start the hosts, apply the features' workloads with faults, heal, let everything expire, and check."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import logging
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -14,28 +15,27 @@ import structlog
 import trio
 
 from fleettrio.core.inbound.pull import LEASE_S
-from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.requests import CloneCleared
-from fleettrio.core.model.settings import CoordinatorSettings
-from fleettrio.core.model.topology import lead_key
-from fleettrio.ids import HostId
+from fleettrio.wire.fleet import Fleet
 from tests.sim.asker import Asker
-from tests.sim.checker import find_violations
-from tests.sim.claimant import Claimant
+from tests.sim.checker import Exemptions, find_violations
 from tests.sim.fault_plan import schedule_host_faults
+from tests.sim.feature import BUSY_S, DISCOVERY_S, Feature, Stage
 from tests.sim.files.checker import find_file_violations, settle
 from tests.sim.files.folder import scaled_down
-from tests.sim.forger import ROGUE_HOST, Forger, Inbox
-from tests.sim.host import Host
+from tests.sim.host import Host, combine
+from tests.sim.meetings import find_meetings
+from tests.sim.messages import Forgery, Leads, Messages
 from tests.sim.sender import REPLY_LIFETIME_S, Sender
 from tests.sim.world import VirtualClock, World
-from tests.support.core.builders import FLEET, fleet_of, seed_of
-from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
 
 __all__ = (
+    "BUSY_S",
+    "DISCOVERY_S",
     "HEALING_S",
     "Run",
     "heal",
+    "run_features",
     "run_seed",
     "run_world",
     "skip_past_expiry",
@@ -44,10 +44,7 @@ __all__ = (
 )
 
 NAMES = ("alpha", "beta", "gamma")
-DISCOVERY_S = 8.0
-BUSY_S = 40.0
-REQUIRED_SHARE = 0.25
-"""The fraction of hosts that require encryption."""
+ALL_NAMES = (*NAMES, "delta")
 HEALING_S = LEASE_S + 5.0
 """Long enough for every client to confirm its messages or for its lease to expire."""
 CLONE_DETECTION_S = 40.0
@@ -63,13 +60,31 @@ class Run:
     fault_counts: dict[str, int]
     events: int
     digest: str
+    messages: int = 0
+    exemptions: dict[str, int] = dataclasses.field(default_factory=dict)
+    """How many messages each exemption removed from a check."""
+    meetings: frozenset[frozenset[str]] = frozenset()
+    """The sets of features that met (`tests.sim.meetings`)."""
 
 
 def run_seed(seed: int, faults: Sequence[str] = ()) -> Run:
-    """Simulate `seed` to the end and check the guarantees. `faults` replaces the kinds that the seed would choose."""
+    """Run the main preset. `faults` replaces the kinds that the seed would choose."""
     world = World(seed)
     world.faults.enabled = set(faults) or world.faults.enabled
-    return run_world(world, _simulate)
+    features = (Messages, Leads, Forgery) if world.has_leads else (Messages, Forgery)
+    return run_features(world, features, hosts=world.rng.choice((2, 2, 3)), starts_under_faults=True)
+
+
+def run_features(
+    world: World, features: Sequence[type[Feature]], *, hosts: int = 3, starts_under_faults: bool = False
+) -> Run:
+    """Simulate the features together on at least this many hosts, and check the guarantees."""
+    stage = Stage(world, ALL_NAMES[: max(hosts, *(feature.hosts_needed for feature in features))])
+    world.faults.enabled -= {kind for feature in features for kind in feature.excluded_faults}
+    world.faults.is_healed = not starts_under_faults
+    with stage.cleanup:
+        run = run_world(world, functools.partial(_simulate, stage, features))
+    return dataclasses.replace(run, meetings=find_meetings(world.history, stage.features.values()))
 
 
 def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | None]]) -> Run:
@@ -83,43 +98,52 @@ def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | No
         world.folder = Path(folder)
         own = trio.run(simulate, world, clock=VirtualClock(world))
         of_files = find_file_violations(world)
-    violations = [*world.wiretap.violations, *of_files, *find_violations(world.history), *(own or ())]
-    return Run(world.seed, violations, dict(world.faults.fault_counts), world.events, world.history.digest)
+    history, exemptions = world.history, Exemptions()
+    messages = len(history.messages)
+    exemptions.update(f"every check: {reason}" for reason in history.remove_exempt())
+    violations = [*world.wiretap.violations, *of_files, *find_violations(history, exemptions), *(own or ())]
+    counts = dict(world.faults.fault_counts)
+    return Run(world.seed, violations, counts, world.events, history.digest, messages, dict(exemptions))
 
 
-async def _simulate(world: World) -> list[str]:
-    rng = world.rng
-    names = NAMES[: rng.choice((2, 2, 3))]
-    fleet = fleet_of((*names, ROGUE_HOST))
-    leads = _leads(world, names)
-    hosts = [Host(world, name, fleet, lead) for name, lead in zip(names, leads, strict=True)]
-    world.wiretap.learn(seed_of(ROGUE_HOST))
+async def _simulate(stage: Stage, types: Sequence[type[Feature]], world: World) -> list[str]:
+    features = [feature(stage) for feature in types]
+    stage.features = {feature.name: feature for feature in features}
+    stage.busy_s = max(feature.busy_s for feature in features)
+    fleet = stage.owner.create_fleet()
+    stage.hosts = {name: _new_host(world, name, fleet, features) for name in stage.names}
+    hosts = list(stage.hosts.values())
+    stage.sender = start_workload(world, hosts)
+    for feature in features:
+        feature.prepare()
     for host in hosts:
-        host.requires_encryption = world.tampering_rng.random() < REQUIRED_SHARE
         await host.start()
-    sender = start_workload(world, hosts)
-    inboxes = [Inbox(party.gid, party.gid, party.host, party.is_push) for host in hosts for party in host.parties]
-    world.broker.forger = Forger(world, world.broker, FLEET, inboxes)
-    mailboxes = [Inbox(lead_key(lead.coord_id), lead.me.gid, lead.me.host) for lead in leads if lead]
-    world.leads.forger = Forger(world, world.leads, LEADS, mailboxes)
+        for feature in features:
+            await feature.on_started(host)
     world.faults.is_healed = True
-    await world.run_until(DISCOVERY_S)
+    await world.run_until(max(feature.discovery_s for feature in features))
+
     world.faults.is_healed = False
-    for _ in range(rng.randint(12, 30)):
-        world.after(rng.uniform(0.0, BUSY_S), sender.send_random)
-    for _ in range(rng.randint(1, 6)):
-        world.after(rng.uniform(0.0, BUSY_S), world.ask_question)
-    for _ in range(world.leads_rng.randint(2, 8) if world.has_leads else 0):
-        world.after(world.leads_rng.uniform(0.0, BUSY_S), sender.coordinate)
-    claimant = Claimant(world, hosts)
-    claimant.schedule(BUSY_S)
-    schedule_host_faults(world, hosts, 0.0, BUSY_S)
-    await world.run_until(DISCOVERY_S + BUSY_S)
+    for feature in features:
+        feature.schedule()
+    schedule_host_faults(world, hosts, 0.0, stage.busy_s)
+    await world.pass_time(stage.busy_s + max(feature.grace_s for feature in features))
+
+    for feature in features:
+        await feature.heal()
     await heal(world, hosts)
+    for feature in features:
+        await feature.recover()
     await wait_for_recovery(world, hosts)
-    violations = claimant.violations()
+    violations = [violation for feature in features for violation in await feature.check_settled()]
     await skip_past_expiry(world, hosts)
-    return violations
+    return violations + [violation for feature in features for violation in feature.check_expired()]
+
+
+def _new_host(world: World, name: str, fleet: Fleet, features: Sequence[Feature]) -> Host:
+    parts = [part for feature in reversed(features) if (part := feature.host_part(name))]
+    arguments = {key: value for _, each in parts for key, value in each.items()}
+    return combine(*(base for base, _ in parts if base is not Host), Host)(world, name, fleet, **arguments)
 
 
 def start_workload(world: World, hosts: list[Host]) -> Sender:
@@ -133,22 +157,6 @@ def start_workload(world: World, hosts: list[Host]) -> Sender:
             client.answer = asker.answer
     world.ask_question = asker.ask
     return sender
-
-
-def _leads(world: World, names: Sequence[str]) -> list[CoordinatorSettings | None]:
-    """Return each host's coordinator settings, choosing either a pull agent or a push agent as its lead."""
-    if not world.has_leads:
-        return [None] * len(names)
-    fleet = leads_fleet({ROGUE_HOST: "", **{name: f"lead-{name}" for name in names}}, reporters=())
-    return [
-        CoordinatorSettings(
-            me=GatewayIdentity(HostId(name), LEADS, mailbox_gid(name), human_of(LEADS, HostId(name)), key_gen=1),
-            coord_id=f"lead-{name}",
-            lead=world.leads_rng.choice(("lead", "w1")),
-            fleet=fleet,
-        )
-        for name in names
-    ]
 
 
 async def heal(world: World, hosts: list[Host]) -> None:
@@ -176,7 +184,7 @@ async def heal(world: World, hosts: list[Host]) -> None:
 
 async def wait_for_recovery(world: World, hosts: list[Host]) -> None:
     """Let the hosts finish their work after `heal`."""
-    await world.pass_time(HEALING_S)
+    await world.run_until(world.history.healed_at + HEALING_S)
     if stopped := [host for host in hosts if host.has_clone_error]:
         # A delayed heartbeat from when the clock was ahead looked like a clone. Clear the error and wait again.
         for host in stopped:

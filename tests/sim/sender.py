@@ -13,7 +13,7 @@ from fleettrio.core.model.topology import inbox_name
 from fleettrio.ids import Gid, MsgId, TraceId
 from fleettrio.wire.gids import new_msg_id
 from tests.sim.files.workload import Attachments
-from tests.sim.history import Message, Party, message_number
+from tests.sim.history import Message, Party, is_warning, message_number
 from tests.support.core.builders import TRACE
 
 if TYPE_CHECKING:
@@ -25,7 +25,6 @@ __all__ = ("Sender",)
 
 LIFETIMES_S = (6, 15, 120, 300, 1_800)
 REPLY_LIFETIME_S = 14 * 86_400
-POOL = Party(Gid(""), "pool", "", is_push=True)
 WHENS = ("idle", "idle", "turn")
 
 
@@ -77,13 +76,18 @@ class Sender:
 
     async def send_scheduled(self, sender: Party, to: Party, lifetime_s: int) -> None:
         """Send a message after a delay."""
-        await self._send_with(sender, to, lifetime_s, "after", to=(to.gid,))
+        await self._send_with(sender, to, lifetime_s, "after", is_scheduled=True, to=(to.gid,))
 
-    async def send_task(self, sender: Party, members: list[Party], lifetime_s: int) -> None:
-        """Send a task to a pool. `tests.sim.pools` fills in its recipient afterwards."""
-        await self._send_with(sender, POOL, lifetime_s, "any", to=tuple(party.gid for party in members), any=True)
+    async def send_task(
+        self, sender: Party, members: list[Party], lifetime_s: int, *, is_scheduled: bool = False
+    ) -> None:
+        """Send a task to a pool. The history follows it from member to member."""
+        pool, to = Party(Gid(""), "pool", sender.host, is_push=True), tuple(party.gid for party in members)
+        await self._send_with(sender, pool, lifetime_s, "any", is_scheduled=is_scheduled, to=to, any=True)
 
-    async def _send_with(self, sender: Party, recipient: Party, lifetime_s: int, route: str, **fields) -> None:
+    async def _send_with(
+        self, sender: Party, recipient: Party, lifetime_s: int, route: str, *, is_scheduled: bool = False, **fields
+    ) -> None:
         process = self._hosts[sender.host].process
         if process is None:
             return
@@ -96,7 +100,9 @@ class Sender:
                 self._later(message, self._cancel)
 
         message, call = self._record(sender, recipient, "SEND", "idle", lifetime_s), process.calls.new()
-        message.route, process.calls.callbacks[call] = route, callback
+        message.route, message.is_scheduled, process.calls.callbacks[call] = route, is_scheduled, callback
+        if route == "any":
+            self._world.history.tasks[message.msg_id] = message
 
         async def step() -> None:
             request = ask.SendRequested(
@@ -109,7 +115,7 @@ class Sender:
                 expires_in_ms=lifetime_s * 1000,
                 **fields,
             )
-            after_ms = self._world.rng.randint(500, 15_000) if route == "after" else 0
+            after_ms = self._world.rng.randint(500, 15_000) if is_scheduled else 0
             await process.executor.handle(ask.ScheduleRequested(call, request, after_ms) if after_ms else request)
 
         await process.enter(step)
@@ -186,7 +192,7 @@ class Sender:
     async def reply(self, agent: Party, number: int) -> None:
         """Reply to an injected message at the end of the agent's turn."""
         process = self._hosts[agent.host].process
-        original = self._world.history.messages.get((number, agent.gid))
+        original = self._world.history.find(number, agent)
         if process is None or original is None or original.kind == "COORD":
             return
 
@@ -219,7 +225,8 @@ class Sender:
             process.step()
             for inbox_row, reply in zip(rows, stored, strict=True):
                 text, store = reply.body.decode(), process.host.store_number
-                history.messages[message_number(text), party.gid].route = "wait"
+                if not is_warning(text):
+                    history.messages[message_number(text), party.gid].route = "wait"
                 history.record_pull(text, party, store, inbox_row.repeat, session, result.cursor)
                 self._world.faults.fault_counts["awaited-reply"] += 1
             history.record_confirm(session, result.cursor)
@@ -309,6 +316,7 @@ class Sender:
             when=when,
             sent_at=self._world.now,
             expires_at=self._world.now + lifetime_s,
+            store=self._hosts[sender.host].store_number,
         )
         self._world.history.record_send(message)
         return message

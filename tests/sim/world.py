@@ -54,7 +54,7 @@ class World:
         """Whether the agents run hooks."""
         self.leads_rng = random.Random(f"leads {seed}")
         self.has_leads = self.leads_rng.random() < LEADS_SHARE
-        """Whether each host has a lead that reaches the others through the coordinator's broker."""
+        """Whether the main preset includes leads."""
         self.tampering_rng = random.Random(f"tampering {seed}")
         self.has_tampering = self.tampering_rng.random() < TAMPERING_SHARE
         """Whether the forger attacks the encryption."""

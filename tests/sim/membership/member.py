@@ -13,7 +13,6 @@ from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_identity
 from fleettrio.identity.keys import Rotation, write_host_key, write_rotation
 from fleettrio.wire.rotation import ROTATE_KEY
-from fleettrio.wire.signing import Verifier
 from tests.sim.disk import SyncStore, new_disk
 from tests.sim.host import Host
 from tests.sim.process import Process
@@ -27,49 +26,18 @@ def config_of(folder, name):
     return load_config({"FLEETTRIO_HOME": str(folder / name), "FLEETTRIO_HOST_ID": name})
 
 
-class Member(Host):
-    """`on_fleet` is called with the host whenever its daemon has applied a fleet file."""
-
-    def __init__(self, world, config, on_fleet):
-        self.config, self.paths, self.on_fleet = config, config.paths, on_fleet
-        self.identity = load_identity(self.paths, config)
-        super().__init__(world, self.identity.host, self.identity.fleet)
-
-    def new_process(self, number):
-        self.identity = load_identity(self.paths, self.config)
-        self.fleet = self.identity.fleet
-        self.on_fleet(self)
-        return MemberProcess(self, number)
-
-    async def reinstall(self, key, fleet_file):
-        """Replace the stopped machine by one with this key and fleet file, whose empty store is a day old."""
-        write_host_key(self.paths, key)
-        write_rotation(self.paths, Rotation())
-        self.paths.fleet_file.write_bytes(fleet_file)
-        now = self.clock.now().wall
-        self.disk, self.store_number = new_disk(now - 86_400_000), self.store_number + 1
-        store = SyncStore(self.disk, lambda: None, self.record_status)
-        await adopt_series(store, load_identity(self.paths, self.config), self.paths, now)
-
-    def settings(self):
-        settings, restored = super().settings()
-        settings.me.switch_key(self.identity.key_gen)
-        return settings, restored
-
-
 class _Reloader(TrustReloader):
-    host: Member
-
     async def _apply(self):
         self.host.fleet = await super()._apply()
         self.host.on_fleet(self.host)
+        self.host.on_installed()
         return self.host.fleet
 
 
 class MemberProcess(Process):
     def __init__(self, host, number):
         super().__init__(host, number)
-        verifier = Verifier(host.fleet, self.opener)
+        verifier = self.verifier
         self.trust = _Reloader(host.config, host.identity, verifier, self.executor)
         self.trust.host, self.distributor = host, self.trust.distributor
         self.rotator = KeyRotator(host.paths, host.identity, self.executor, self.opener, self.trust.reload)
@@ -127,13 +95,45 @@ class _MemberSessions(Sessions):
             await consumer.handle_batch(batch)
 
 
-def forward_rotation_requests(world, owner):
-    """Pass the requests that the broker routes to the owner's daemon, if it is connected."""
-    route = world.broker.route
+class Member(Host):
+    """`on_fleet` is called with the host whenever its daemon has applied a fleet file."""
+
+    process_type = MemberProcess
+
+    def __init__(self, world, name, fleet, *, config, on_fleet, **others):
+        self.config, self.paths, self.on_fleet = config, config.paths, on_fleet
+        self.identity = load_identity(self.paths, config)
+        super().__init__(world, name, fleet, **others)
+
+    def new_process(self, number):
+        self.identity = load_identity(self.paths, self.config)
+        self.fleet = self.identity.fleet
+        self.on_fleet(self)
+        return super().new_process(number)
+
+    async def reinstall(self, key, fleet_file):
+        """Replace the stopped machine by one with this key and fleet file, whose empty store is a day old."""
+        write_host_key(self.paths, key)
+        write_rotation(self.paths, Rotation())
+        self.paths.fleet_file.write_bytes(fleet_file)
+        now = self.clock.now().wall
+        self.disk, self.store_number = new_disk(now - 86_400_000), self.store_number + 1
+        store = SyncStore(self.disk, lambda: None, self.record_status)
+        await adopt_series(store, load_identity(self.paths, self.config), self.paths, now)
+
+    def settings(self):
+        settings, restored = super().settings()
+        settings.me.switch_key(self.identity.key_gen)
+        return settings, restored
+
+
+def forward_rotation_requests(world, broker, owner):
+    """Pass a broker's requests to the owner's daemon, if it is connected. Between regions, an operator does that."""
+    route = broker.route
 
     def route_or_forward(message):
         if message.routing_key == ROTATE_KEY and (process := owner.process) and process.links[0].current:
             process.schedule(world.short_delay(), lambda: process.rotator._serve(message.body))
         return route(message)
 
-    world.broker.route = route_or_forward
+    broker.route = route_or_forward

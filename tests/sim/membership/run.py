@@ -1,4 +1,4 @@
-"""Run one seed in which the owner revokes and replaces hosts and is restored from backups, while hosts rotate keys.
+"""The owner revokes and replaces hosts and is restored from backups, while hosts rotate keys.
 
 Invariants:
 R1. A host that has applied a revocation never trusts that key again. Only a restore makes the owner forget.
@@ -29,16 +29,13 @@ from fleettrio.identity.rotation import next_key
 from fleettrio.schema.rotation import Rotate
 from fleettrio.wire.fleet import DEFAULT_GRANTS, series_of
 from tests.sim.checker import ACCEPTED, UNDECRYPTABLE
-from tests.sim.fault_plan import schedule_host_faults
-from tests.sim.faults import FILE_FAULTS
-from tests.sim.files.checker import settle
+from tests.sim.faults import SELECTABLE
+from tests.sim.feature import Feature
 from tests.sim.membership.member import OWNER, Member, config_of, forward_rotation_requests
-from tests.sim.run import DISCOVERY_S, HEALING_S, heal, run_world, skip_past_expiry, start_workload
+from tests.sim.run import run_features
 from tests.sim.world import START, World
 from tests.support.core.builders import FLEET
 
-NAMES = (OWNER, "beta", "gamma", "delta")
-BUSY_S = 60.0
 FAULTS = {"crash", "crash-at-a-commit", "link-loss", "delay", "reorder", "duplicate", "restart", "partition", "freeze"}
 CHANGES = ("grant", "grant", "revocation", "rotation", "replacement", "backup", "restore", "switch-off")
 CASES = (*CHANGES, "conflict")
@@ -48,60 +45,32 @@ KEY_REFUSALS = ("refused: revoked", "refused: key-generation")
 
 
 def run_membership(seed):
-    world, rng = World(seed), random.Random(f"keys {seed}")
-
-    def token_bytes(size):
-        token = rng.randbytes(size)
-        if size == 32:
-            world.wiretap.learn(token)
-        return token
-
-    with mock.patch("secrets.token_bytes", token_bytes):
-        return run_world(world, _simulate)
+    return run_features(World(seed), (_Sends, KeyChanges))
 
 
-async def _simulate(world):
-    rng, fleet = world.rng, _Fleet(world.folder, world)
-    hosts = list(fleet.hosts.values())
-    sender = start_workload(world, hosts)
-    world.faults.enabled &= FAULTS | FILE_FAULTS
-    world.faults.is_healed = True
-    for host in hosts:
-        await host.start()
-    await world.run_until(DISCOVERY_S)
-    world.faults.is_healed = False
-    for _ in range(30):
-        world.after(rng.uniform(0, BUSY_S), sender.send_random)
-    for _ in range(rng.randint(5, 12)):
-        world.after(rng.uniform(0, BUSY_S), functools.partial(fleet.change, rng.choice(CHANGES)))
-    schedule_host_faults(world, hosts, 0, BUSY_S)
-    await world.pass_time(BUSY_S + 10)
-    await heal(world, hosts)
-    await world.pass_time(HEALING_S)
-    await settle(world)
-    fleet.check_agreement()
-    await skip_past_expiry(world, hosts)
-    fleet.check_deliveries()
-    return fleet.violations
+class _Sends(Feature):
+    def schedule(self):
+        for _ in range(30):
+            self.stage.at_random(self.stage.sender.send_random)
 
 
-class _Fleet:
-    """The operators' actions, and what each host knew at which time."""
+class KeyChanges(Feature):
+    """The operators' actions on real key and fleet files, and what each host knew at which time."""
 
-    def __init__(self, folder, world):
-        self.world, self.violations = world, []
-        configs = [config_of(folder, name) for name in NAMES]
-        self.paths = configs[0].paths
-        for config in configs:
-            load_identity(config.paths, config)
-        owner.create_fleet(self.paths, FLEET, START)
-        for config in configs[1:]:
-            owner.add_host(self.paths, public_key(read_host_key(config.paths)), DEFAULT_GRANTS, START)
-        self.backup = self.paths.fleet_file.read_bytes()
-        for config in configs[1:]:
-            import_fleet(config.paths, self.backup, lambda _: True)
-        self.hosts = {name: Member(world, config, self._applied) for name, config in zip(NAMES, configs, strict=True)}
-        self.known = {name: {} for name in NAMES}
+    name = "key changes"
+    excluded_faults = frozenset(SELECTABLE) - FAULTS
+    hosts_needed, busy_s, grace_s = 4, 60.0, 10.0
+
+    def __init__(self, stage):
+        super().__init__(stage)
+        stage.owner, self.violations, self._key_rng = self, [], random.Random(f"keys {self.world.seed}")
+        stage.cleanup.enter_context(mock.patch("secrets.token_bytes", self._token_bytes))
+        self.world.faults.enabled |= set(CHANGES)
+        self.configs = {name: config_of(self.world.folder, name) for name in stage.names}
+        self.paths = self.configs[OWNER].paths
+        self.new_key_seen = {}
+        """For each pair of hosts, when the first learnt of a new key of the second."""
+        self.known = {name: {} for name in stage.names}
         """For each host, when it applied the revocation of each host and key."""
         self.revoked, self.erased = set(), set()
         """The hosts whose revocation succeeded after the last restore, and before it."""
@@ -111,8 +80,58 @@ class _Fleet:
         """The numbers of the questions whose askers' machines were replaced."""
         self.keys = {}
         """Every public key that any revision has listed, by host and generation."""
-        world.wiretap.revoked_keys = self._revoked_keys
-        forward_rotation_requests(world, self.hosts[OWNER])
+        self.world.wiretap.revoked_keys = self._revoked_keys
+
+    def _token_bytes(self, size):
+        token = self._key_rng.randbytes(size)
+        if size == 32:
+            self.world.wiretap.learn(token)
+        return token
+
+    def create_fleet(self):
+        grants, others = self.stage.grants, [name for name in self.configs if name != OWNER]
+        for config in self.configs.values():
+            load_identity(config.paths, config)
+        owner.create_fleet(self.paths, FLEET, START)
+        owner.change_grants(self.paths, OWNER, grants[OWNER], START)
+        for name in others:
+            key = public_key(read_host_key(self.configs[name].paths))
+            owner.add_host(self.paths, key, DEFAULT_GRANTS | grants[name], START)
+        self.backup = self.paths.fleet_file.read_bytes()
+        for name in others:
+            import_fleet(self.configs[name].paths, self.backup, lambda _: True)
+        return load_fleet(self.paths)
+
+    async def revise(self, withdrawn, granted, revoked):
+        for name, grants in granted.items():
+            await self._command(functools.partial(owner.change_grants, remove=True), name, withdrawn - grants)
+            await self._command(owner.change_grants, name, grants)
+        for name in revoked:
+            await self._command(owner.revoke_host, name, revokes=name)
+
+    def host_part(self, name):
+        return Member, {"config": self.configs[name], "on_fleet": self._applied}
+
+    def schedule(self):
+        rng, self.hosts = self.world.rng, self.stage.hosts
+        for broker in dict.fromkeys(host.broker for host in self.world.hosts):
+            forward_rotation_requests(self.world, broker, self.hosts[OWNER])
+        for _ in range(rng.randint(5, 12)):
+            self.world.after(rng.uniform(0, self.stage.busy_s), functools.partial(self.change, rng.choice(CHANGES)))
+
+    async def check_settled(self):
+        self.check_agreement()
+        return []
+
+    def check_expired(self):
+        self.check_deliveries()
+        return self.violations
+
+    def touches(self, message):
+        """Return whether it crossed between hosts after its sender had learnt of a new key for either."""
+        source, target = message.sender.host, message.to.host
+        seen_at = min(self.new_key_seen.get((source, name), math.inf) for name in (source, target))
+        return source != target and any(at > seen_at for at in self.world.history.delivery_times(message))
 
     def _revoked_keys(self, name, ts):
         known = self.known[name]
@@ -121,6 +140,8 @@ class _Fleet:
     def _applied(self, host):
         fleet, known = host.fleet, self.known[host.name]
         self.keys |= {(key.host, key.gen): key.key for entry in fleet.hosts.values() for key in entry.keys}
+        for name in (name for name, entry in fleet.hosts.items() if any(key.gen > 1 for key in entry.keys)):
+            self.new_key_seen.setdefault((host.name, name), self.world.now)
         revoked = {*fleet.revoked, *fleet.revoked_hosts()}
         if undone := sorted(map(str, known.keys() - revoked)):
             self.violations.append(f"R1 {host.name} trusts {undone[0]} again in revision {fleet.rev}")
@@ -130,20 +151,20 @@ class _Fleet:
 
     async def change(self, kind):
         self.world.faults.fault_counts[kind] += 1
-        rng, desk = self.world.rng, self.hosts[OWNER]
-        host = self.hosts[rng.choice(NAMES)]
+        rng, names, desk = self.world.rng, self.stage.names, self.hosts[OWNER]
+        host = self.hosts[rng.choice(names)]
         match kind:
             case "grant":
                 await self._command(owner.change_grants, host.name, {f"spawn:p{rng.randrange(1000)}"})
             case "revocation":
-                name = rng.choice(NAMES[2:])
+                name = rng.choice(names[2:])
                 await self._command(rng.choice((owner.revoke_host, owner.remove_host)), name, revokes=name)
             case "rotation" if process := host.process:
                 params = Rotate(start=True, force=rng.random() < 0.5, retire=rng.random() < 0.5)
                 self.world.history.has_missing_key |= params.retire
                 await process.enter(lambda: process.rotate(params))
             case "replacement":
-                await self._replace(self.hosts[rng.choice(NAMES[1:])])
+                await self._replace(self.hosts[rng.choice(names[1:])])
             case "backup":
                 self.backup = self.paths.fleet_file.read_bytes()
             case "restore":
@@ -181,7 +202,7 @@ class _Fleet:
         with contextlib.suppress(ConfigError):
             function(self.paths, *arguments, desk.clock.now().wall)
             self.revoked |= {revokes} - {None}
-            self.world.history.cut_off |= self.revoked
+            self.world.history.record_revocations(self.revoked)
             if desk.process:
                 await desk.process.enter(desk.process.trust.reload)
 
@@ -205,7 +226,7 @@ class _Fleet:
         refused = {(status.msg_id, status.gid) for status in history.statuses if status.reason.startswith(KEY_REFUSALS)}
         delivered = {(one.number, one.agent.gid) for one in history.injections}
         delivered |= {(one.number, one.client.gid) for one in history.pulls}
-        for key, message in list(history.messages.items()):
+        for key, message in history.messages.items():
             parties = {message.sender.host, message.to.host}
             # The broker copies a broadcast to every bound queue, so only the recipient's host can withhold it.
             deciders = {message.to.host} if message.kind == "BROADCAST" else parties
@@ -229,12 +250,9 @@ class _Fleet:
             reasons = [one.reason for one in history.statuses if (one.msg_id, one.gid) == (message.msg_id, key[1])]
             if LEDGER_LOST in reasons and reasons[-1].startswith(UNDECRYPTABLE) and not message.retries:
                 self.violations.append(f"R4 {message.name} was refused after it was reported as possibly delivered")
-            if (
-                is_forgotten
-                or parties & (self.revoked | self.erased)
-                or (is_refused and has_rotated and key not in delivered)
-            ):
-                del history.messages[key]
+            if is_forgotten:
+                history.exempt[key] = "sender replaced"
+            elif is_refused and has_rotated and key not in delivered:
+                history.exempt[key] = "key refused"
+        history.exempt_revoked()
         history.questions = {key: one for key, one in history.questions.items() if key not in self.lost_questions}
-        history.injections = [one for one in history.injections if (one.number, one.agent.gid) in history.messages]
-        history.pulls = [one for one in history.pulls if (one.number, one.client.gid) in history.messages]

@@ -19,9 +19,9 @@ def signed(fleet):
 class Member(Host):
     """Installs a file as soon as its broker has it. A real gateway fetches it before it would refuse a message."""
 
-    def __init__(self, network, name):
-        super().__init__(network.world, name, network.fleet)
-        self.network, self.file = network, signed(network.fleet)
+    def __init__(self, world, name, fleet, *, network, **others):
+        super().__init__(world, name, fleet, **others)
+        self.network, self.file = network, signed(fleet)
         self.signer = Signer(FLEET, name, 1, seed_of(name))
         self.seeds = [seed_of(name)]
         network.members.append(self)

@@ -12,9 +12,12 @@ from fleettrio.daemon.routing.topology import RELAY
 from fleettrio.wire.fleetfile import read_fleet
 from fleettrio.wire.relay import Hop
 from tests.sim.broker import Broker
+from tests.sim.host import Host
 from tests.sim.regions.member import Member, signed
 from tests.sim.regions.relay import RelayProcess, Wire
-from tests.support.core.builders import fleet_of
+from tests.support.core.builders import FLEET, fleet_of
+
+DISCOVERY_S = 13.0
 
 
 class RegionBroker(Broker):
@@ -37,24 +40,27 @@ class RegionBroker(Broker):
         return super().route(message)
 
 
-class Region(Member):
-    """A broker, and a host with the region's name. The host's gateway and relay crash independently."""
+class RelayHost(Host):
+    """A host that runs the relay of the region with its name. Subclasses supply its `signer` and its fleet `file`."""
 
-    def __init__(self, network, name, settings):
-        super().__init__(network, name)
-        self.section = settings
-        self.broker = RegionBroker(network, name)
+    relay_process = None
+    crash_chance = 0.0
+    """The probability that the relay crashes before any one action."""
+    install_s, can_install = 0.3, True
+    """How long the relay takes to notice a new fleet file by itself, and whether it can apply one at all."""
+
+    def join(self, network):
+        self.network, self.section, self.broker = network, network.sections[self.name], network.brokers[self.name]
         self.stored = {}
-        self.relay_process = None
-        self.crash_chance = 0.0
-        """The probability that the relay crashes before any one action."""
-        self.install_s, self.can_install = 0.3, True
-        """How long the relay takes to notice a new fleet file by itself, and whether it can apply one at all."""
+        network[self.name] = self
 
-    def install(self, file):
-        super().install(file)
+    def on_installed(self):
         if relay := self.relay_process:
             self.world.after(self.install_s, relay.notice_fleet_file)
+
+    def fetch_fleet_file(self, then):
+        """Install the files that wait on the broker, and then call `then`."""
+        then()
 
     @property
     def relay(self):
@@ -84,14 +90,61 @@ class Region(Member):
         self.configure(link=tuple(msgspec.structs.replace(link, **changes) for link in self.section.link))
 
 
-class Network(dict):
-    """The regions by name. `rtts_ms` has a key (dialler, neighbour) for each link."""
+class Region(RelayHost, Member):
+    """A relay whose fleet file needs no daemon, so that its gateway and relay crash independently."""
 
-    def __init__(self, world, parents, rtts_ms, others=(), **settings):
+    def install(self, file):
+        super().install(file)
+        self.on_installed()
+
+
+class DaemonRelay(RelayHost):
+    """A relay for a `tests.sim.membership.member.Member`. It shares the daemon's keys and files, and ends with it."""
+
+    @property
+    def signer(self):
+        return self.process.rotator.signer(FLEET)
+
+    @property
+    def file(self):
+        return self.paths.fleet_file.read_bytes()
+
+    async def start_relay(self):
+        if self.process and self.process.links[0].current:
+            await super().start_relay()
+        else:
+            self.world.after(0.5, self.start_relay)
+
+    def on_process_exit(self):
+        self.crash_relay(0.5)
+        super().on_process_exit()
+
+    def fetch_fleet_file(self, then):
+        process = self.process
+
+        async def fetch():
+            try:
+                if session := process.links[0].current:
+                    await process.distributor.fetch(session.path.control)
+            finally:
+                if not process.is_dead:
+                    then()
+
+        process.schedule(0, fetch)
+
+    async def reinstall(self, key, fleet_file):
+        self.stored = {}
+        await super().reinstall(key, fleet_file)
+
+
+class Network(dict):
+    """The relays by name, once they have joined. `rtts_ms` has a key (dialler, neighbour) for each link."""
+
+    def __init__(self, world, parents, rtts_ms, **settings):
         self.world = world
         self.wires = {pair: Wire(rtt_ms / 1000) for pair, rtt_ms in rtts_ms.items()}
-        self.fleet = read_fleet(signed(fleet_of((*parents, *others), reporters=parents)), pinned_owner=None)
-        """The owner's latest revision."""
+        self.brokers = {name: RegionBroker(self, name) for name in parents}
+        self.sections = {}
         self.members = []
         self.loops = []
         self.published = Counter()
@@ -100,8 +153,12 @@ class Network(dict):
         for name, parent in parents.items():
             links = [LinkSection(region=b, relay=b, uris=("memory:",)) for a, b in rtts_ms if a == name]
             links += [LinkSection(region=a, relay=a) for a, b in rtts_ms if b == name]
-            section = RegionsSection(name=name, parent=parent, link=tuple(links), **settings)
-            self[name] = Region(self, name, section)
+            self.sections[name] = RegionsSection(name=name, parent=parent, link=tuple(links), **settings)
+
+    def create_fleet(self, grants):
+        """Sign a file for the hosts in `grants`. `fleet` is the owner's latest revision from then on."""
+        self.fleet = read_fleet(signed(fleet_of(grants, reporters=self.sections, grants=grants)), pinned_owner=None)
+        return self.fleet
 
     def wire(self, one, other):
         return self.wires.get((one, other)) or self.wires[other, one]
@@ -123,10 +180,3 @@ class Network(dict):
         ):
             self.loops.append(f"{kind} returned to {region.name} by {' > '.join(path)}")
         self._sent.add((region.name, message.headers.get("sig")))
-
-    async def start(self):
-        """Start every host and relay, and wait until the hosts know each other's agents."""
-        for region in self.values():
-            await region.start()
-            await region.start_relay()
-        await self.world.pass_time(13)

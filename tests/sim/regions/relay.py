@@ -223,6 +223,6 @@ class RelayProcess:
             case model.Release(region, lane):
                 self.home[lane].consumers.pop(topology.outbound_queue(region, lane).name).close()
             case model.FetchFleetFile():
-                self._read_fleet_file(is_fetched=True)
+                self.region.fetch_fleet_file(functools.partial(self._read_fleet_file, is_fetched=True))
             case do.RecordSetting(key, value):
                 self.region.stored[key] = value

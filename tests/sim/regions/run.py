@@ -1,18 +1,17 @@
-"""Run one seed with five regions, whose links change their costs and fail while the hosts exchange messages."""
+"""The hosts are in several regions, whose links change their costs and fail while the hosts exchange messages."""
 
 import functools
 import itertools
 
-from tests.sim.fault_plan import schedule_host_faults
-from tests.sim.faults import FILE_FAULTS
-from tests.sim.files.checker import settle
-from tests.sim.regions.network import Network
-from tests.sim.run import HEALING_S, heal, run_world, skip_past_expiry, start_workload
+from tests.sim.faults import SELECTABLE
+from tests.sim.feature import DirectOwner, Feature, revision
+from tests.sim.regions.member import Member
+from tests.sim.regions.network import DISCOVERY_S, DaemonRelay, Network, Region
+from tests.sim.run import run_features
 from tests.sim.world import World
 
 NAMES = ("africa", "asia", "eu", "pacific", "us")
 RTTS_MS = (4, 10, 12, 30, 35, 80, 200, 600)
-BUSY_S = 45.0
 HOST_FAULTS = {"crash", "crash-at-a-commit", "link-loss", "delay", "reorder", "restart", "partition", "freeze"}
 """The faults of the single-broker simulation that weaken none of its checks."""
 LINK_FAULTS = (
@@ -29,56 +28,115 @@ LINK_FAULTS = (
 
 
 def run_regions(seed):
-    return run_world(World(seed), _simulate)
+    return run_features(World(seed), (_FiveRegions,))
 
 
-async def _simulate(world):
-    rng, network = world.rng, _random_network(world)
-    hosts = list(network.values())
-    sender = start_workload(world, hosts)
-    world.faults.enabled &= HOST_FAULTS | FILE_FAULTS
-    world.faults.is_healed = True
-    await network.start()
-    world.faults.is_healed = False
-    for _ in range(20):
-        world.after(rng.uniform(0, BUSY_S), sender.send_random)
-    for _ in range(3):
-        world.after(rng.uniform(0, BUSY_S), world.ask_question)
-        source, target = rng.sample(hosts, 2)
-        for _ in range(5):  # bursts between one pair reveal reordering
-            at = rng.uniform(0, BUSY_S - 1)
-            for _ in range(3):
-                step = functools.partial(sender.send, source.parties[0], target.parties[1], 1_800)
-                world.after(at + rng.random(), step)
-    for _ in range(14):
-        world.after(rng.uniform(0, BUSY_S), functools.partial(_inject, network, rng.choice(LINK_FAULTS)))
-    schedule_host_faults(world, hosts, 0, BUSY_S)
-    await world.pass_time(BUSY_S)
-    for wire in network.wires.values():
-        wire.state, wire.loss, wire.data_delay_s = "up", 0, 0
-    for host in hosts:
-        host.crash_chance = 0
-        await host.start_relay()
-    await heal(world, hosts)
-    await world.pass_time(HEALING_S)
-    await settle(world)
-    violations = [*_check_routes(network), *_check_drained(network)]
-    await skip_past_expiry(world, hosts)
-    failures = [f"a message failed with {s.reason}" for s in world.history.statuses if s.reason in ("loop", "ttl")]
-    return [*(f"loop: {loop}" for loop in (*network.loops, *failures)), *violations]
+class Relays(Feature):
+    """The first two hosts are relays, and each other host is in the region of either."""
+
+    name = "relays"
+    excluded_faults = frozenset(SELECTABLE) - HOST_FAULTS
+    discovery_s, busy_s = DISCOVERY_S, 45.0
+    link_faults = 6
+
+    def __init__(self, stage):
+        super().__init__(stage)
+        self.network = self._new_network()
+        self._has_key_files = not isinstance(stage.owner, DirectOwner)
+        self._faults = [kind for kind in LINK_FAULTS if kind != "rotation" or not self._has_key_files]
+        self.world.faults.enabled |= set(self._faults)
+        for name in self.network.sections:
+            stage.grants[name].add("report")
+        if not self._has_key_files:
+            stage.owner = self
+
+    def _new_network(self):
+        return _random_network(self.world, self.stage.names[:2])
+
+    def create_fleet(self):
+        return self.network.create_fleet(self.stage.grants)
+
+    async def revise(self, withdrawn, granted, revoked):
+        self.world.hosts[0].revise(**revision(self.network.fleet, withdrawn, granted, revoked))
+
+    def host_part(self, name):
+        is_relay = name in self.network.sections
+        if self._has_key_files:
+            return (DaemonRelay, {}) if is_relay else None
+        return Region if is_relay else Member, {"network": self.network}
+
+    def prepare(self):
+        rng, network = self.world.rng, self.network
+        for host in self.world.hosts:
+            if host.name in network.sections:
+                host.join(network)
+                host.configure_links(connections=rng.randint(1, 3))
+            else:
+                host.broker = rng.choice(list(network.brokers.values()))
+
+    async def on_started(self, host):
+        if host.name in self.network:
+            await host.start_relay()
+
+    def schedule(self):
+        rng = self.world.rng
+        for _ in range(self.link_faults):
+            at = rng.uniform(0, self.stage.busy_s)
+            self.world.after(at, functools.partial(_inject, self.network, rng.choice(self._faults)))
+
+    async def heal(self):
+        for wire in self.network.wires.values():
+            wire.state, wire.loss, wire.data_delay_s = "up", 0, 0
+        for region in self.network.values():
+            region.crash_chance = 0
+            await region.start_relay()
+
+    async def check_settled(self):
+        return [*_check_routes(self.network), *_check_drained(self.network)]
+
+    def check_expired(self):
+        reasons = [status.reason for status in self.world.history.statuses if status.reason in ("loop", "ttl")]
+        failures = [f"a message failed with {reason}" for reason in reasons]
+        return [f"loop: {loop}" for loop in (*self.network.loops, *failures)]
+
+    def touches(self, message):
+        source, target = (self.stage.hosts[party.host].broker for party in (message.sender, message.to))
+        return source is not target and message.kind != "COORD" and self.world.history.was_delivered(message)
 
 
-def _random_network(world):
+class _FiveRegions(Relays):
+    """Five relays, which are also the only hosts."""
+
+    link_faults = 14
+
+    def _new_network(self):
+        network = _random_network(self.world, NAMES)
+        self.stage.names, self.stage.grants = tuple(network.sections), {name: set() for name in network.sections}
+        return network
+
+    def schedule(self):
+        world, rng, sender = self.world, self.world.rng, self.stage.sender
+        for _ in range(20):
+            self.stage.at_random(sender.send_random)
+        for _ in range(3):
+            self.stage.at_random(world.ask_question)
+            source, target = rng.sample(world.hosts, 2)
+            for _ in range(5):  # bursts between one pair reveal reordering
+                at = rng.uniform(0, self.busy_s - 1)
+                for _ in range(3):
+                    step = functools.partial(sender.send, source.parties[0], target.parties[1], 1_800)
+                    world.after(at + rng.random(), step)
+        super().schedule()
+
+
+def _random_network(world, regions):
     """Build one or two trees, and add links at random."""
     rng = world.rng
-    names, tops = rng.sample(NAMES, len(NAMES)), rng.randint(1, 2)
+    names, tops = rng.sample(regions, len(regions)), rng.randint(1, 2)
     parents = {name: "" if index < tops else rng.choice(names[:index]) for index, name in enumerate(names)}
     pairs = [(a, b) for a, b in itertools.combinations(names, 2) if parents[b] in (a, "") or rng.random() < 0.4]
     rtts_ms = {tuple(rng.sample(pair, 2)): rng.choice(RTTS_MS) for pair in pairs}
-    network = Network(world, parents, rtts_ms, cost_aware=rng.random() < 0.8)
-    for region in network.values():
-        region.configure_links(connections=rng.randint(1, 3))
-    return network
+    return Network(world, parents, rtts_ms, cost_aware=rng.random() < 0.8)
 
 
 async def _inject(network, fault):

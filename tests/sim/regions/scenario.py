@@ -8,7 +8,7 @@ import trio
 from fleettrio.daemon.routing.model import Connection
 from fleettrio.daemon.routing.status import describe_route
 from tests.sim.regions.member import Member
-from tests.sim.regions.network import Network
+from tests.sim.regions.network import DISCOVERY_S, Network, Region
 from tests.sim.run import run_world, start_workload
 from tests.sim.world import World
 
@@ -21,13 +21,23 @@ class Scenario(Network):
     """Regions without random faults, and a further host, `laptop`, which starts switched off."""
 
     def __init__(self, world, *topology, **settings):
-        super().__init__(world, *topology, others=["laptop"], **settings)
-        self.laptop = Member(self, "laptop")
+        super().__init__(world, *topology, **settings)
+        fleet = self.create_fleet(dict.fromkeys((*self.sections, "laptop"), ()))
+        for name in self.sections:
+            Region(world, name, fleet, network=self).join(self)
+        self.laptop = Member(world, "laptop", fleet, network=self)
         self.laptop.broker = None
         self.sender = start_workload(world, [*self.values(), self.laptop])
         self.sender.cancel_chance = 0
         self.wait = world.pass_time
         world.ask_question = trio.lowlevel.checkpoint  # a full inbox would trigger a question
+
+    async def start(self):
+        """Start every host and relay, and wait until the hosts know each other's agents."""
+        for region in self.values():
+            await region.start()
+            await region.start_relay()
+        await self.wait(DISCOVERY_S)
 
     async def send(self, source, target, lifetime_s=3_600):
         """Send from one host's operator to another's pull client."""

@@ -50,6 +50,8 @@ class SteeredAgent(Agent):
         self.host, self.style, self.turns, self.running = host, style, [], None
         self.polls = style != HOOKS  # a simulated poll does not block its turn, whose end would confirm a lost result
         self._rng = world.rng
+        self.on_message = lambda *_: None
+        """Called with each message that it receives, and with the agent."""
         self._requests = (f"{party.name}-{party.host}-r{number}" for number in itertools.count(1))
 
     def transport(self, process):
@@ -59,8 +61,9 @@ class SteeredAgent(Agent):
         """Add a message to the running turn, or start one. `prompt_id` is the id of a message that was typed."""
         turn = self.running or self._begin()
         if not is_warning(text):
-            turn.messages.append(self._world.history.messages[message_number(text), self.party.gid])
+            turn.messages.append(self._world.history.find(message_number(text), self.party))
             turn.writers.append(self.host.process)
+            self.on_message(turn.messages[-1], self)
         if prompt_id:
             turn.prompts.append(prompt_id)
             self._hook(turn, EventType.PROMPT, (prompt_id,), FRAME)

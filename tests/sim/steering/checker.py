@@ -51,19 +51,22 @@ class Call:
         return f"the {self.body.op} of {self.agent.party.address} by {self.by.address}"
 
 
-def _grants(fleet, name):
-    return fleet.hosts[name].grants if (name, 1) not in fleet.revoked else ()
+def _grants(process, name):
+    fleet = process.executor.fleet
+    return fleet.grants(name) if fleet.trusts(name) else ()
 
 
-def _has_grant(host, there, grant):
-    grants = _grants(host.fleet, there)
-    return there == host.name or grant in grants or ("own" in grants and "own" in host.fleet.hosts[host.name].grants)
+def _has_grant(process, there, grant):
+    here, grants = process.host.name, _grants(process, there)
+    return there == here or grant in grants or ("own" in grants and "own" in process.executor.fleet.grants(here))
 
 
 class Checker:
     def __init__(self, world):
         self._world, self._counts = world, world.faults.fault_counts
         self.calls, self.violations = {}, []
+        self.steered = set()
+        """The keys of the messages in whose turn an interrupt or a decision took effect."""
         self._named = {}
         """For each agent and turn id, the latest turn when the id was first seen, and the message being written."""
         self._ended = []
@@ -103,13 +106,13 @@ class Checker:
                     self._report(f"S7 {message.name} was denied the final message of its own turn")
             elif has_output and not is_first and first.kind != "REPLY":
                 self._counts["reply-shared"] += 1
-                if not _has_grant(process.host, there, "peek") and turn.writers[0] is process:
+                if not _has_grant(process, there, "peek") and turn.writers[0] is process:
                     self._report(f"S7 {message.name} got the final message of the turn of {first.name}")
 
     def _on_request(self, process, call, steers):
         there, here = call.by.host, process.host.name
-        grants = _grants(process.host.fleet, there)
-        is_granted = call.by.name == "human" and _has_grant(process.host, there, STEER_GRANTS[call.body.op])
+        grants = _grants(process, there)
+        is_granted = call.by.name == "human" and _has_grant(process, there, STEER_GRANTS[call.body.op])
         if call.body.op == "turn":
             self._note_turn_id(process, call.agent)
         for action in steers:
@@ -159,6 +162,7 @@ class Checker:
     def on_interrupted(self, job, agent):
         call, process, victim = job.call, job.process, agent.running
         call.interrupted = victim
+        self.steered.update(message.key for message in victim.messages)
         self._counts["interrupted-by-task" if call.body.task else "interrupted-by-turn"] += 1
         self._counts["interrupted-without-grant"] += not call.is_granted
         self._world.history.note("interrupted", str(call), victim.name)
@@ -184,6 +188,7 @@ class Checker:
     def on_decided(self, job, request, allow):
         call = job.call
         self._counts["decided"] += 1
+        self.steered.update(message.key for message in call.agent.running.messages)
         if call.is_decided or (request, allow) != (call.body.request, call.body.op == "approve"):
             self._report(f"S1 {call} made a decision that was not requested")
         call.is_decided = True
@@ -232,6 +237,8 @@ class Checker:
                 continue
             parties = {message.sender.host, message.to.host}
             may_be_lost = history.has_lost_control or history.has_large_skew or parties & history.cut_off
+            if hosts[message.sender.host].store_number != message.store:  # nobody waits on a replaced machine
+                continue
             row = await hosts[message.sender.host].process.store.sent(message.msg_id, message.to.gid)
             if row.wants_reply and row.state != "unconfirmed" and not (len(parties) == 2 and may_be_lost):
                 self._counts["sender-told"] += 1

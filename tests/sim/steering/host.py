@@ -7,7 +7,6 @@ import msgspec
 
 from fleettrio.config.settings import load_config
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.events import TrustChanged
 from fleettrio.core.model.rows import InboxState
 from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
 from fleettrio.daemon.runtime.tasks import steering
@@ -27,39 +26,6 @@ class Job:
     process: Process
     call: object = None
     """The `Call` that caused it."""
-
-
-class SteeredHost(Host):
-    def __init__(self, world, name, fleet, checker):
-        self.checker = checker
-        self.paths = load_config({"FLEETTRIO_HOME": str(world.folder / name), "FLEETTRIO_HOST_ID": name}).paths
-        super().__init__(world, name, fleet)
-        commands = [gid for gid, agent in self.agents.items() if agent.style == COMMAND]
-        self.entities = [
-            msgspec.structs.replace(entity, transport="process") if entity.gid in commands else entity
-            for entity in self.entities
-        ]
-
-    def new_agent(self, party):
-        styles = (HOOKS, HOOKS, SCREEN) if self.world.has_hooks else (HOOKS, HOOKS, SCREEN, COMMAND)
-        return SteeredAgent(self.world, party, self, self.world.rng.choice(styles))
-
-    def new_process(self, number):
-        return SteeringProcess(self, number)
-
-    async def apply(self, fleet):
-        """Put a revision of the fleet file into force, unless a later one has arrived first."""
-
-        async def step():
-            if fleet.rev > self.fleet.rev:
-                self.fleet = fleet
-                process.verifier.set_fleet(fleet)
-                await process.executor.handle(TrustChanged(fleet))
-
-        if process := self.process:
-            await process.enter(step)
-        elif fleet.rev > self.fleet.rev:
-            self.fleet = fleet
 
 
 class SteeringProcess(Process):
@@ -120,3 +86,21 @@ class SteeringProcess(Process):
             raise SteeringError("request-changed" if dialog else "no-request", "that request is closed")
         self.host.checker.on_decided(self.job, request, allow)
         self.host.agents[gid].close_dialog()
+
+
+class SteeredHost(Host):
+    process_type = SteeringProcess
+
+    def __init__(self, world, name, fleet, *, checker, **others):
+        self.checker = checker
+        self.paths = load_config({"FLEETTRIO_HOME": str(world.folder / name), "FLEETTRIO_HOST_ID": name}).paths
+        super().__init__(world, name, fleet, **others)
+        commands = [gid for gid, agent in self.agents.items() if agent.style == COMMAND]
+        self.entities = [
+            msgspec.structs.replace(entity, transport="process") if entity.gid in commands else entity
+            for entity in self.entities
+        ]
+
+    def new_agent(self, party):
+        styles = (HOOKS, HOOKS, SCREEN) if self.world.has_hooks else (HOOKS, HOOKS, SCREEN, COMMAND)
+        return SteeredAgent(self.world, party, self, self.world.rng.choice(styles))

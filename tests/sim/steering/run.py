@@ -1,4 +1,4 @@
-"""A run in which operators and agents peek, interrupt and decide, while grants change and a host may be revoked.
+"""Operators and agents peek, interrupt and decide, while grants change and a host may be revoked.
 
 `tests.sim.steering.checker` lists the invariants. The guarantees for messages are checked as in every run.
 """
@@ -7,16 +7,15 @@ import functools
 
 from fleettrio.core.model.requests import SteerRequested
 from fleettrio.wire.bodies import SteerBody, SteeredBody
-from tests.sim.fault_plan import schedule_host_faults
 from tests.sim.faults import STEERING_CHANCES
+from tests.sim.feature import Feature
 from tests.sim.files.workload import fail_store
-from tests.sim.run import DISCOVERY_S, NAMES, heal, run_world, skip_past_expiry, start_workload, wait_for_recovery
+from tests.sim.run import run_features
 from tests.sim.steering.checker import Call, Checker
 from tests.sim.steering.host import SteeredHost
 from tests.sim.world import World
-from tests.support.core.builders import TRACE, fleet_of
+from tests.support.core.builders import TRACE
 
-BUSY_S = 40.0
 STEER_GRANTS = ("peek", "interrupt", "approve", "own")
 CASES = (
     *STEERING_CHANCES,
@@ -29,63 +28,63 @@ CASES = (
 
 
 def run_steering(seed):
-    world = World(seed, has_files=False)
-    world.faults.enabled.discard("cloned-state")  # a clone has agents of its own under the same gids
-    world.faults.enabled |= {
-        kind for kind in (*STEERING_CHANCES, "store-failure", "revocation") if world.rng.random() < 0.5
-    }
-    return run_world(world, _simulate)
+    return run_features(World(seed, has_files=False), (Steering,))
 
 
-async def _simulate(world):
-    rng, checker, fleet = world.rng, Checker(world), _random_fleet(world, 1)
-    hosts = {name: SteeredHost(world, name, fleet, checker) for name in NAMES}
-    workload = _Workload(world, hosts, checker)
-    world.faults.is_healed = True
-    for host in hosts.values():
-        await host.start()
-    await world.run_until(DISCOVERY_S)
-    world.faults.is_healed = False
-    for step, count in ((workload.send, 30), (workload.peek, 25), (workload.interrupt, 15), (workload.change_fleet, 2)):
-        for _ in range(count):
-            world.after(rng.uniform(0.0, BUSY_S), step)
-    schedule_host_faults(world, world.hosts, 0.0, BUSY_S)
-    await world.pass_time(BUSY_S + 10.0)
-    await heal(world, world.hosts)
-    await wait_for_recovery(world, world.hosts)
-    checker.check_calls()
-    await checker.check_senders(hosts)
-    for host in hosts.values():
-        checker.check_host(host)
-    await skip_past_expiry(world, world.hosts)
-    _exempt_revoked(world.history)
-    return checker.violations
+class Steering(Feature):
+    name = "steering"
+    excluded_faults = frozenset({"cloned-state"})  # a clone has agents of its own under the same gids
+    grace_s = 10.0
+
+    def __init__(self, stage):
+        super().__init__(stage)
+        kinds = (*STEERING_CHANCES, "store-failure", "revocation")
+        self.world.faults.enabled |= {kind for kind in kinds if self.world.rng.random() < 0.5}
+        self._checker = Checker(self.world)
+        for name, grants in _random_grants(stage).items():
+            stage.grants[name] |= grants
+
+    def host_part(self, name):
+        return SteeredHost, {"checker": self._checker}
+
+    def schedule(self):
+        load = _Workload(self.stage, self._checker)
+        for step, count in ((load.send, 30), (load.peek, 25), (load.interrupt, 15), (load.change_fleet, 2)):
+            for _ in range(count):
+                self.stage.at_random(step)
+
+    async def check_settled(self):
+        self._checker.check_calls()
+        await self._checker.check_senders(self.stage.hosts)
+        for host in self.world.hosts:
+            self._checker.check_host(host)
+        return []
+
+    def check_expired(self):
+        self.world.history.exempt_revoked()
+        return self._checker.violations
+
+    def touches(self, message):
+        return message.key in self._checker.steered
 
 
-def _random_fleet(world, rev):
-    grants = {name: [grant for grant in STEER_GRANTS if world.rng.random() < 0.4] for name in NAMES}
-    return fleet_of(NAMES, rev=rev, grants=grants, revoked=world.history.cut_off)
-
-
-def _exempt_revoked(history):
-    """Leave the messages of revoked hosts to `tests.sim.membership`."""
-    kept = {key: one for key, one in history.messages.items() if not {one.sender.host, one.to.host} & history.cut_off}
-    history.messages = kept
-    history.injections = [one for one in history.injections if (one.number, one.agent.gid) in kept]
-    history.pulls = [one for one in history.pulls if (one.number, one.client.gid) in kept]
+def _random_grants(stage):
+    return {name: {grant for grant in STEER_GRANTS if stage.world.rng.random() < 0.4} for name in stage.names}
 
 
 class _Workload:
     """Requests as `fleettrio.daemon.api.agents.steering` makes them, but without its own check for an operator."""
 
-    def __init__(self, world, hosts, checker):
-        self._world, self._rng, self._hosts, self._checker = world, world.rng, hosts, checker
-        self._sender = start_workload(world, list(hosts.values()))
-        self._agents = {gid: agent for host in hosts.values() for gid, agent in host.agents.items()}
-        self._rev = 1
+    def __init__(self, stage, checker):
+        self._stage, self._world, self._rng, self._checker = stage, stage.world, stage.world.rng, checker
+        self._hosts, self._sender = stage.hosts, stage.sender
+        self._agents = {gid: agent for host in stage.hosts.values() for gid, agent in host.agents.items()}
+        self._own = set()
+        for agent in self._agents.values():
+            agent.on_message = self._on_message
 
     def _party(self):
-        parties = self._hosts[self._rng.choice(NAMES)].parties
+        parties = self._hosts[self._rng.choice(self._stage.names)].parties
         return parties[0] if self._rng.random() < 0.6 else self._rng.choice(parties[1:])
 
     def _agent(self):
@@ -109,8 +108,18 @@ class _Workload:
         if not busy and self._rng.random() < 0.4:
             self._later(self.send, agent)
         message = await self._sender.send(sender, agent.party, 1_800, when)
-        for _ in range(self._rng.choice((0, 1, 1, 2)) if message else 0):
-            by = sender if self._rng.random() < 0.7 else self._party()
+        if message:
+            self._own.add(message.number)
+            self._interrupt_task(message, agent)
+
+    def _on_message(self, message, agent):
+        """Treat what other features send like its own tasks."""
+        if message.kind != "REPLY" and message.number not in self._own:
+            self._interrupt_task(message, agent)
+
+    def _interrupt_task(self, message, agent):
+        for _ in range(self._rng.choice((0, 1, 1, 2))):
+            by = message.sender if self._rng.random() < 0.7 else self._party()
             self._later(self._request, by, agent, "interrupt", task=message.msg_id)
 
     async def peek(self):
@@ -148,10 +157,9 @@ class _Workload:
             self._later(self._request, by, call.agent, "interrupt", turn=turn)
 
     async def change_fleet(self):
-        """Draw new grants, and possibly revoke a host. Each host applies the revision in its own time."""
+        """Draw new grants, and possibly revoke a host."""
+        stage, revoked = self._stage, set()
         if self._rng.random() < 0.3 and self._world.faults.fires_scheduled("revocation"):
-            self._world.history.cut_off.add(NAMES[-1])
-        self._rev += 1
-        fleet = _random_fleet(self._world, self._rev)
-        for host in self._hosts.values():
-            self._world.after(self._rng.uniform(0.0, 5.0), functools.partial(host.apply, fleet))
+            revoked = {stage.names[-1]}
+        self._world.history.record_revocations(revoked)
+        await stage.owner.revise(set(STEER_GRANTS), _random_grants(stage), revoked)
