@@ -34,7 +34,7 @@ from fleettrio.core.inbound.hook_delivery import HookDelivery
 from fleettrio.core.inbound.pull import PullDelivery
 from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.rows import InboxState, SentRow, SentState
+from fleettrio.core.model.rows import InboxState, SentRow, SentState, Source
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.backlog import Backlog
@@ -168,7 +168,7 @@ def _expire_by_own_clock(deadline_passed: Any) -> Any:
         row, actions = deadline_passed(self, key, now)
         if row is None or row.state is not SentState.UNKNOWN:
             return row, actions
-        return None, self._change(row, now, state=SentState.EXPIRED, said_by="own")
+        return None, self._change(row, now, state=SentState.EXPIRED, said_by=Source.OWN)
 
     return broken
 
@@ -224,7 +224,7 @@ def _accept_any_recipient(_: Any) -> Any:
 
 def _accept_any_source(_: Any) -> Any:
     def broken(receipt: Any, row: Any, *_: Any) -> str:
-        return "peer" if row.has_leaf(receipt.leaf) else ""
+        return Source.PEER if row.has_leaf(receipt.leaf) else Source.NONE
 
     return broken
 

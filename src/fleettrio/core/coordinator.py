@@ -393,7 +393,7 @@ class Coordination:
             for receipt, loaded in zip(receipts, rows, strict=True):
                 row = self._outbox.get(receipt.key) or loaded
                 is_ours = row is not None and row.kind == Kind.COORD and row.has_leaf(receipt.leaf)
-                source = receipt_source(receipt, row, verified.envelope, grants) if row and is_ours else ""
+                source = receipt_source(receipt, row, verified.envelope, grants) if row and is_ours else None
                 if row is None or not source:
                     trace_id, state = verified.envelope.trace_id, receipt.state[:64]
                     actions.append(

@@ -27,6 +27,8 @@ class Progress(msgspec.Struct, kw_only=True):
     """Delivered, and no reply is awaited."""
     failed: int = 0
     """Refused, failed or expired, or the turn ended without a reply."""
+    unknown: int = 0
+    """May have been delivered, so sending it again may repeat it."""
     cancelled: int = 0
     running_on: dict[str, int] = {}
     """The number of running messages, by the address of their recipient."""

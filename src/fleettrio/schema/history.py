@@ -14,7 +14,7 @@ __all__ = ("MAX_LIMIT", "History", "HistoryMessage", "HistoryResult", "OutcomeFi
 
 MAX_LIMIT = 1000
 _Number = Annotated[int, Meta(ge=0, le=2**62)]
-OutcomeFilter = Literal["", "pending", "unanswered", "answered", "failed", "cancelled"]
+OutcomeFilter = Literal["", "pending", "unanswered", "answered", "failed", "unknown", "cancelled"]
 
 
 class History(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):

@@ -40,7 +40,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnEnded, TurnSeen
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ReplyReminderRequested
-from fleettrio.core.model.rows import ANSWERED, AUTO, ENDED, Entity, InboxRow, InboxState, Key, SentState
+from fleettrio.core.model.rows import AUTO, Answer, Entity, InboxRow, InboxState, Key, SentState
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.state.ledger import Ledger
@@ -120,7 +120,7 @@ class ReplyTracker:
         self._timers = timers
         self._turns = turns
         self._agents = defaultdict[Gid, _Agent](_Agent)
-        self._settled_early = Recent[tuple[str, str]](MAX_OPEN_TASKS)
+        self._settled_early = Recent[tuple[Answer, str]](MAX_OPEN_TASKS)
         """Answer and reason of tasks that were settled before their transport reported the delivery."""
         self._rolled_back: dict[Key, InboxRow] = {}
         """The rows that may have an outcome in `_settled_early` when the store recovers."""
@@ -297,7 +297,7 @@ class ReplyTracker:
             tasks = [task for task in tasks if task not in private]
             for msg_id, task in zip(event.ids, tasks, strict=False):
                 reply = self._auto_reply(self._row(task), text, msg_id, now)
-                actions += [*self._settle(self._row(task), AUTO, "", now), *reply]
+                actions += [*self._settle(self._row(task), Answer.AUTO, "", now), *reply]
             tasks = tasks[len(event.ids) :]
         return [*actions, *self._end(tasks, how, now)]
 
@@ -346,7 +346,7 @@ class ReplyTracker:
     def replied(self, row: InboxRow, now: Now) -> list[Action]:
         """Record that the agent sent a reply itself."""
         row = self._ledger.get(row.key) or row
-        return [] if row.answer == ANSWERED else self._settle(row, ANSWERED, "", now)
+        return [] if row.answer is Answer.REPLIED else self._settle(row, Answer.REPLIED, "", now)
 
     def undo(self, row: InboxRow, before: InboxRow | None) -> None:
         """Keep the end of a task after a failed store write, because its turn will not end again."""
@@ -354,9 +354,11 @@ class ReplyTracker:
             return
         if row.state is InboxState.INJECTING:
             self._turns.on_delivered(before, "")
-        has_ended = row.answer in (ENDED, AUTO) and not before.answer
+        has_ended = row.answer in (Answer.ENDED, Answer.AUTO) and not before.answer
         if has_ended:
-            self._settled_early.put(row.key, (ENDED, row.detail if row.answer == ENDED else END_DETAILS[_DONE]))
+            self._settled_early.put(
+                row.key, (Answer.ENDED, row.detail if row.answer is Answer.ENDED else END_DETAILS[_DONE])
+            )
         if has_ended or before.state is InboxState.INJECTING:
             self._rolled_back[row.key] = before
 
@@ -373,20 +375,22 @@ class ReplyTracker:
 
     def _end(self, tasks: list[_Task], how: str, now: Now) -> list[Action]:
         return [
-            action for task in tasks for action in self._settle(self._row(task), ENDED, END_DETAILS.get(how, how), now)
+            action
+            for task in tasks
+            for action in self._settle(self._row(task), Answer.ENDED, END_DETAILS.get(how, how), now)
         ]
 
     def _forget(self, row: InboxRow) -> None:
         if self._agents[row.gid].tasks.pop(row.msg_id, None):
             self._timers.cancel(("turn-over", row.gid, row.msg_id))
 
-    def _settle(self, row: InboxRow, answer: str, detail: str, now: Now) -> list[Action]:
+    def _settle(self, row: InboxRow, answer: Answer, detail: str, now: Now) -> list[Action]:
         self._forget(row)
         if row.state is InboxState.INJECTING:
             self._settled_early.put(row.key, (answer, detail))
         if row.state not in (InboxState.INJECTED, InboxState.UNCONFIRMED):
             return []
-        needs_receipt = answer == ENDED
+        needs_receipt = answer is Answer.ENDED
         marked = msgspec.structs.replace(
             row,
             answer=answer,

@@ -38,7 +38,17 @@ from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.requests import AnswerRequested, AskRequested, CallAgain, CallEnded, CancelRequested
-from fleettrio.core.model.rows import ANSWERED, CALL, Entity, InboxRow, InboxState, Key, SentRow, SentState
+from fleettrio.core.model.rows import (
+    CALL,
+    Entity,
+    InboxRow,
+    InboxState,
+    Key,
+    Owed,
+    SentRow,
+    SentState,
+    Source,
+)
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.state.ledger import Ledger
@@ -172,7 +182,7 @@ class PendingAsks:
         row = self._inbox.intake.control_row(message, gid, now)
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if ask is None or ask.answer or not is_open(question):
-            detail = ANSWERED if question.answered_by or (ask and ask.answer) else ""
+            detail = "answered" if question.answered_by or (ask and ask.answer) else ""
             return [commit, *self._ledger.finish(row, now, InboxState.FAILED, reason=TOO_LATE, detail=detail)]
         row = msgspec.structs.replace(row, when=CALL if ask.has_call else "now")
         ask.answer = (row.msg_id, gid)
@@ -227,7 +237,7 @@ class PendingAsks:
         """Abandon the asks of the previous process and resend its unconfirmed ABANDONED messages."""
         actions: list[Action] = []
         for row in rows:
-            if row.owes == ABANDONED:
+            if row.owes is Owed.ABANDONED:
                 actions += self._abandon_notifier.notify(row, now)
             elif row.kind == Kind.ANSWER and is_open(row):
                 self._maybe_lost.add(row.key)
@@ -297,7 +307,7 @@ class PendingAsks:
     def _close(self, question: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
         if not reason:
             return self._outbox.finish_ask(question, SentState.EXPIRED, "", "", now)
-        closed = self._outbox.finish_ask(question, SentState.FAILED, reason, detail, now, owes=ABANDONED)
+        closed = self._outbox.finish_ask(question, SentState.FAILED, reason, detail, now, owes=Owed.ABANDONED)
         return [*closed, *self._abandon_notifier.notify(self._outbox.latest(question), now)]
 
 
@@ -364,7 +374,7 @@ class Asker:
         if self._is_full(target.gid):
             row = sent_row(envelope, encode_envelope(envelope), event.body, target.gid, target.host)
             failed = msgspec.structs.replace(
-                row, state=SentState.FAILED, reason=NO_WAITER, detail=BACKLOG, said_by="own"
+                row, state=SentState.FAILED, reason=NO_WAITER, detail=BACKLOG, said_by=Source.OWN
             )
             keyed = register_key({failed.key: failed})
             record = RecordSent(failed, body=event.body)

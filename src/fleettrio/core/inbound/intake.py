@@ -21,7 +21,7 @@ from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.inbound.tombstones import SupersedeHandler
 from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox, StoreMessage
 from fleettrio.core.model.calls import CallRegistry
-from fleettrio.core.model.rows import AUTO, InboxRow, InboxState, Key, SentRow
+from fleettrio.core.model.rows import Answer, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.clock_guard import LEDGER_LOST, ClockGuard
 from fleettrio.core.state.ledger import Ledger
@@ -167,7 +167,7 @@ class Intake:
         """Mark the sent message that `reply` refers to as answered. An explicit reply overrides an automatic one."""
 
         def mark(row: SentRow, now: Now) -> list[Action]:
-            if row.answered_by and (row.answer != AUTO or reply.auto):
+            if row.answered_by and (row.answer is not Answer.AUTO or reply.auto):
                 return []
             return self._outbox.answered(row, reply.msg_id, now, auto=reply.auto)
 

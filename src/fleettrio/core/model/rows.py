@@ -13,16 +13,14 @@ import msgspec
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 
 __all__ = (
-    "ANSWERED",
     "AUTO",
     "CALL",
     "COMMAND_TRANSPORTS",
-    "COPIES",
     "DEFERRED",
     "DELIVERED_STATES",
     "ENDED",
-    "RESEND",
     "SIZE_SEPARATOR",
+    "Answer",
     "BridgeStage",
     "Claim",
     "Entity",
@@ -30,12 +28,14 @@ __all__ = (
     "InboxState",
     "JournalRow",
     "Key",
+    "Owed",
     "Peer",
     "PeerEntity",
     "Report",
     "ScheduledJob",
     "SentRow",
     "SentState",
+    "Source",
     "SpawnRow",
     "SpawnState",
     "Spawnable",
@@ -46,17 +46,29 @@ Key = tuple[MsgId, Gid]
 
 DEFERRED = "starting"
 """The reason on an accepted message that is deferred until its recipient is ready (`core.agents.spawn_client`)."""
-RESEND = "words"
-"""The `SentRow.owes` of a message that this host sends until the broker confirms it (`core.outbound.backlog`)."""
-COPIES = "copies"
-"""The `SentRow.said_by` of a message that was resent while an earlier copy may have existed."""
 SIZE_SEPARATOR = "\x1f"
 """Precedes the size in `SentRow.about`, since the outbox has no column for it."""
 CALL = "call"
 """The `InboxRow.when` of questions and answers, which are delivered only to a waiting call."""
 
-ANSWERED, AUTO, ENDED = "answered", "auto", "ended"
-"""Values of `answer`: the agent replied, its final output was sent as the reply, or its turn ended without a reply."""
+AUTO = "auto"
+"""The `Entity.reply` mode in which an agent's final output is sent as its reply."""
+ENDED = "ended"
+"""The state in a receipt for a message whose turn ended without a reply."""
+
+
+class Answer(enum.StrEnum):
+    """What became of the reply to a message."""
+
+    __hash__ = str.__hash__
+
+    NONE = ""
+    REPLIED = "answered"
+    """The agent replied. Only its own host records this: the sender has `answered_by`."""
+    AUTO = "auto"
+    """The agent's final output was sent as the reply."""
+    ENDED = "ended"
+    """No reply is expected any more, usually because the turn ended without one."""
 
 
 class InboxState(enum.StrEnum):
@@ -155,8 +167,7 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     claim: str = ""
     about: str = ""
     """For a control request, a summary of it (`core.inbound.control_summary`)."""
-    answer: str = ""
-    """The status of the expected reply: empty, `ANSWERED`, `AUTO` or `ENDED`."""
+    answer: Answer = Answer.NONE
     files: bytes = b""
     """The header's list of attachments (`wire.files`)."""
 
@@ -194,7 +205,34 @@ class SentState(enum.StrEnum):
     DONE = "done"
 
 
-_UNDELIVERED = frozenset({SentState.FAILED, SentState.EXPIRED, SentState.RECALLED})
+class Source(enum.StrEnum):
+    """Who decided the state of a sent message. `core.state.outcomes` has their precedence."""
+
+    __hash__ = str.__hash__
+
+    NONE = ""
+    OWN = "own"
+    """This gateway."""
+    PEER = "peer"
+    """The recipient's host."""
+    REPORT = "report"
+    """The dead-letter reporter."""
+    TURN = "turn"
+    """The asker of a question, by ceasing to wait. Later receipts are ignored."""
+    LEFT = "left"
+    """The pool, by taking a task back from this member. Later receipts are ignored. Such a row is only in memory."""
+
+
+class Owed(enum.StrEnum):
+    """What this host sends to the recipient's host until the broker confirms it."""
+
+    __hash__ = str.__hash__
+
+    NOTHING = ""
+    MESSAGE = "words"
+    """The message itself (`core.outbound.backlog`)."""
+    ABANDONED = "abandoned"
+    """The notice that a question was abandoned (`core.receipts.abandoned`)."""
 
 
 class BridgeStage(enum.StrEnum):
@@ -224,10 +262,7 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     reason: str = ""
     detail: str = ""
     via: str = ""
-    said_by: str = ""
-    """The source of the state: `own` (this gateway), `peer` (the recipient's host), `report` (the dead-letter reporter)
-    or `turn` (the asker stopped waiting). Until there is a source, `COPIES` marks a message with several copies.
-    """
+    said_by: Source = Source.NONE
     at: WallMs = WallMs(0)
     re: MsgId | None = None
     answered_by: MsgId | None = None
@@ -241,10 +276,8 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The address, if it is not the gid: a broadcast key or a host."""
     turn_id: str = ""
     wants_reply: bool = False
-    answer: str = ""
-    """The reply status reported by the recipient's host: empty, `AUTO` or `ENDED`."""
-    owes: str = ""
-    """What still has to be sent to the recipient's host: the message (`RESEND`), or that a question was abandoned."""
+    answer: Answer = Answer.NONE
+    owes: Owed = Owed.NOTHING
     stale: str = ""
     """The worktree changes that the recipient's host found at delivery."""
     about: str = ""
@@ -262,6 +295,10 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The header's list of attachments (`wire.files`)."""
     files_sent: bool = False
     """The broker, the bridge's spool or the recipient's host has all of the attachments."""
+    has_other_copy: bool = False
+    """A copy other than the latest attempt may exist, so the failure of one copy proves nothing."""
+    is_unassigned: bool = False
+    """The recipient has not been chosen, so `gid` is this gateway's. The row moves to the recipient's gid."""
 
     @property
     def key(self) -> Key:
@@ -295,20 +332,10 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return self.state is SentState.RECALLED and not self.reason and self.at >= self.expires_at
 
     @property
-    def has_failed(self) -> bool:
-        """Whether the message ended undelivered, other than at its sender's request."""
-        return self.state in _UNDELIVERED and (self.state is not SentState.RECALLED or self.expired_in_transit)
-
-    @property
     def is_queued(self) -> bool:
         """Whether this host has stored the message and will send it, for the first time or again."""
-        is_resent = self.state is SentState.OUTCOME_UNKNOWN and self.owes == RESEND and not self.recalling
+        is_resent = self.state is SentState.OUTCOME_UNKNOWN and self.owes is Owed.MESSAGE and not self.recalling
         return is_resent or self.state is SentState.QUEUED
-
-    @property
-    def is_unassigned(self) -> bool:
-        """Whether this is a pool task that no member has. Its gid and its `to` are then the gateway's gid."""
-        return bool(self.pool) and self.to == self.gid
 
     @property
     def is_deferred(self) -> bool:

@@ -16,8 +16,9 @@ from collections.abc import Iterable, Sequence
 from fleettrio.core.model.actions import Action, RecordSent, RecordSetting, StoreAction
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.outcome import has_failed
 from fleettrio.core.model.rows import Key, SentRow
-from fleettrio.core.notify.operator import has_failed, reported_keys
+from fleettrio.core.notify.operator import is_new_failure, reported_keys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now, WallMs
 
@@ -50,11 +51,11 @@ class Failures:
         """Return a sender's unreported failures, oldest first."""
         tracked = self._rows.get(sender, {})
         rows = [self._outbox.get(key) or row for key, row in tracked.items()]
-        return [row for row in rows if row.has_failed and not row.answered_by]
+        return [row for row in rows if has_failed(row)]
 
     def observe(self, records: Sequence[StoreAction], effects: Sequence[Action]) -> list[Action]:
         """Track the failures in a batch of actions, and mark those that the batch returns to a call as reported."""
-        failed = [action.row for action in records if type(action) is RecordSent and has_failed(action)]
+        failed = [action.row for action in records if type(action) is RecordSent and is_new_failure(action)]
         if not failed and not self._rows:
             return []
         reported = reported_keys(effects)

@@ -13,7 +13,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, RecordSent, StoreAction
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.handlers import TimerHandlers
-from fleettrio.core.model.rows import ENDED, SentRow
+from fleettrio.core.model.rows import Answer, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.operator import reported_keys
 from fleettrio.ids import Gid, Now, TraceId, short_id
@@ -43,7 +43,7 @@ class InterruptWarnings:
     def observe(self, records: Sequence[StoreAction], effects: Sequence[Action], now: Now) -> None:
         """Schedule the warnings that a batch of actions calls for. They are sent in a batch of their own."""
         for action in records:
-            if type(action) is RecordSent and action.row.answer == ENDED and _is_new_interrupt(action):
+            if type(action) is RecordSent and action.row.answer is Answer.ENDED and _is_new_interrupt(action):
                 row = action.row
                 if row.key not in reported_keys(effects) and not self._is_own_interrupt(row, now):
                     recipient = self._roster.address(row.gid, row.to_host)
@@ -57,4 +57,8 @@ class InterruptWarnings:
 
 def _is_new_interrupt(action: RecordSent) -> bool:
     row, before = action.row, action.before
-    return row.detail == END_DETAILS["interrupt"] and not row.answered_by and (before is None or before.answer != ENDED)
+    return (
+        row.detail == END_DETAILS["interrupt"]
+        and not row.answered_by
+        and (before is None or before.answer is not Answer.ENDED)
+    )

@@ -26,12 +26,13 @@ from fleettrio.core.model.calls import NO_CALL, Accepted, Offered, WaitResult
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.outcome import has_failed
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "has_failed", "reported_keys")
+__all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "is_new_failure", "reported_keys")
 
 HOST = "host"
 """Notification kind and journal step (`AppendJournal.what`) for a peer that leaves, stops responding or returns."""
@@ -49,9 +50,9 @@ SETTING = "person-seen"
 RECORD_EVERY_MS = 60_000
 
 
-def has_failed(action: RecordSent) -> bool:
+def is_new_failure(action: RecordSent) -> bool:
     """Return whether this action newly marks a sent message as failed or expired."""
-    return action.row.has_failed and (action.before is None or not action.before.has_failed)
+    return has_failed(action.row) and (action.before is None or not has_failed(action.before))
 
 
 def reported_keys(actions: Iterable[Action]) -> set[Key]:
@@ -128,7 +129,7 @@ class OperatorAlerts:
 
     def _is_relevant(self, action: StoreAction) -> bool:
         if type(action) is RecordSent:
-            return has_failed(action)
+            return is_new_failure(action)
         if type(action) is StoreMessage:
             return action.row.gid == self._me.human
         if type(action) is RecordInbox:

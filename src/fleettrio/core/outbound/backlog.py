@@ -28,7 +28,7 @@ from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM
 from fleettrio.core.model.envelopes import GatewayIdentity, renewed
 from fleettrio.core.model.handlers import TimerHandlers
-from fleettrio.core.model.rows import RESEND, Key, SentRow, SentState
+from fleettrio.core.model.rows import Key, Owed, SentRow, SentState, Source
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds
@@ -69,7 +69,7 @@ class Backlog:
     def start(self, rows: Iterable[SentRow], bodies: Mapping[Key, bytes]) -> None:
         """Restore the messages that the previous process left unconfirmed."""
         for row in rows:
-            if row.owes == RESEND and row.key in bodies:
+            if row.owes is Owed.MESSAGE and row.key in bodies:
                 self._keep(row, bodies[row.key])
 
     def has_room(self, count: int, size: int) -> bool:
@@ -92,7 +92,7 @@ class Backlog:
     def add(self, row: SentRow, body: bytes, now: Now) -> tuple[SentRow, list[Action]]:
         """Store a new message, and publish it unless it must wait."""
         waits = self.must_wait(row)
-        row = msgspec.structs.replace(row, owes=RESEND, state=SentState.QUEUED if waits else row.state)
+        row = msgspec.structs.replace(row, owes=Owed.MESSAGE, state=SentState.QUEUED if waits else row.state)
         self._outbox.accept(row, now)
         self._keep(row, body)
         if waits:
@@ -134,7 +134,7 @@ class Backlog:
         barrier = self._links.barrier(row.to_host, row.kind)
         if row.state is SentState.QUEUED and barrier:
             return self._outbox.end_queued(row, SentState.FAILED, now, *barrier)
-        is_unsent = row.state in _UNSENT or (row.state is SentState.FAILED and row.said_by == "own")
+        is_unsent = row.state in _UNSENT or (row.state is SentState.FAILED and row.said_by is Source.OWN)
         is_wanted = now.wall < row.expires_at and not row.recalling
         if not (is_unsent and is_wanted) or barrier:
             return self._release(row, now)
@@ -178,8 +178,8 @@ class Backlog:
         if row is None or row.state not in _UNSENT or result == "confirmed":
             return []
         if body is not None and result not in _NOT_FOR_WAITING:
-            self._keep(msgspec.structs.replace(row, owes=RESEND), body)
-            actions = [KeepBody(*key, body), *self._outbox.set_owed(row, RESEND, now)]
+            self._keep(msgspec.structs.replace(row, owes=Owed.MESSAGE), body)
+            actions = [KeepBody(*key, body), *self._outbox.set_owed(row, Owed.MESSAGE, now)]
         if key not in self._stored or result == "outcome-unknown":  # a late confirm may still arrive
             return actions
         if result == "unroutable" and self._roster.is_removed(row.gid):
@@ -205,7 +205,7 @@ class Backlog:
         return body
 
     def _release(self, row: SentRow, now: Now) -> list[Action]:
-        return [DropBody(*row.key, self._forget(row.key)), *self._outbox.set_owed(row, "", now)]
+        return [DropBody(*row.key, self._forget(row.key)), *self._outbox.set_owed(row, Owed.NOTHING, now)]
 
     # --- store failures
 

@@ -31,7 +31,7 @@ from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry, SendCall
 from fleettrio.core.model.envelopes import GatewayIdentity, body_preview, message
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.requests import BroadcastRequested, BroadcastRetryRequested
-from fleettrio.core.model.rows import Entity, Key, SentRow, SentState
+from fleettrio.core.model.rows import Entity, Key, SentRow, SentState, Source
 from fleettrio.core.model.topology import ALL_GROUP, broadcast_key
 from fleettrio.core.outbound.send import Sender, not_resent
 from fleettrio.core.state.outbox import PARTLY, Outbox, failed_attempt_changes, may_have_copy
@@ -221,7 +221,7 @@ class Broadcasts:
     def _to_broker(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         broker = self._links.broker
         if (broker.is_standalone or self._roster.is_revoked) and len(rows) == 1:  # no member needs the broker
-            done = msgspec.structs.replace(rows[0], state=SentState.DONE, said_by="own", at=now.wall)
+            done = msgspec.structs.replace(rows[0], state=SentState.DONE, said_by=Source.OWN, at=now.wall)
             return [self._record(done, now)]
         if unavailable := broker.send_error():
             return [action for row in rows for action in self._fail(row, unavailable[0], now, unavailable[1])]
@@ -241,6 +241,6 @@ def _needs_retry(row: SentRow) -> bool:
     return (
         row.state in _RETRYABLE_STATES
         or row.reason == PARTLY
-        or (row.state is SentState.FAILED and row.said_by != "peer")
+        or (row.state is SentState.FAILED and row.said_by is not Source.PEER)
         or is_refusal(row)
     )

@@ -35,7 +35,7 @@ from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, CallRegistry, 
 from fleettrio.core.model.envelopes import GatewayIdentity, sent_row
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.requests import CancelRequested, RetryRequested, SendRequested
-from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState
+from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState, Source
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.pool_members import HOLD_S, Members
 from fleettrio.core.outbound.send import Sender
@@ -200,7 +200,7 @@ class Pools:
             return None
         self.members.on_task_changed(row, now)
         actions: list[Action] = []
-        if row.said_by == "peer":
+        if row.said_by is Source.PEER:
             request = dump_plain({**load_request(task.job.request), "tried": sorted({*task.tried, row.gid})})
             self._remember(job := msgspec.structs.replace(task.job, request=request))
             actions.append(RecordJob(job))
@@ -328,8 +328,8 @@ class Pools:
         return Target(self._me.gid, self._me.host, "a pool", "push")
 
     def _unassigned(self, row: SentRow) -> SentRow:
-        gid, host = self._me.gid, self._me.host
-        return msgspec.structs.replace(row, gid=gid, to=gid, to_host=host, state=SentState.QUEUED, said_by="")
+        place = {"gid": self._me.gid, "to_host": self._me.host, "is_unassigned": True}
+        return msgspec.structs.replace(row, **place, state=SentState.QUEUED, said_by=Source.NONE, has_other_copy=False)
 
     def _row(self, msg_id: MsgId) -> SentRow | None:
         return self._outbox.tasks.get(msg_id)
@@ -372,6 +372,6 @@ class Pools:
 def _never_arrived(row: SentRow) -> bool:
     """Return whether the outcome rules out a delivery, for a reason that need not apply to another member."""
     if row.state is SentState.RECALLED:
-        return row.said_by == "peer"
-    is_gone = row.said_by == "peer" and refusal_reason(row.reason) in _MEMBER_GONE
-    return row.state is SentState.FAILED and (row.said_by == "own" or is_gone)
+        return row.said_by is Source.PEER
+    is_gone = row.said_by is Source.PEER and refusal_reason(row.reason) in _MEMBER_GONE
+    return row.state is SentState.FAILED and (row.said_by is Source.OWN or is_gone)

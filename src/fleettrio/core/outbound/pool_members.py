@@ -17,7 +17,8 @@ import msgspec
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.presence import DEBOUNCE_S
 from fleettrio.core.fleet.roster import Roster, Target
-from fleettrio.core.model.rows import DELIVERED_STATES, Entity, PeerEntity, SentRow, SentState
+from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.model.rows import Entity, PeerEntity, SentRow
 from fleettrio.core.model.timers import EARLIEST, NEVER
 from fleettrio.core.state.outcomes import is_open
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
@@ -97,11 +98,12 @@ class Members:
             record.finished_at = now.mono
         if record.task != row.msg_id:
             return
-        if row.answered_by or (row.state in DELIVERED_STATES and not row.wants_reply):
+        outcome = outcome_of(row)
+        if outcome is Outcome.ANSWERED or (outcome is Outcome.DELIVERED and not row.wants_reply):
             wait_s = record.rest_s = 0.0
-        elif row.state in DELIVERED_STATES and not is_finished:
+        elif outcome is Outcome.DELIVERED:
             wait_s = HOLD_S
-        elif row.state in (SentState.RECALLED, SentState.EXPIRED) or row.reason == "stale-dropped":
+        elif outcome in (Outcome.CANCELLED, Outcome.EXPIRED) or row.reason == "stale-dropped":
             wait_s = 0.0
         else:
             wait_s = record.rest_s = min(2 * record.rest_s or 1.0, MAX_REST_S)

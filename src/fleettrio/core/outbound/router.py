@@ -19,7 +19,7 @@ from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.model.actions import Action, Publish, RecordKey, RecordSent
 from fleettrio.core.model.calls import CallRegistry, SendCall
 from fleettrio.core.model.envelopes import GatewayIdentity, sent_row
-from fleettrio.core.model.rows import Key, SentRow, SentState
+from fleettrio.core.model.rows import Key, SentRow, SentState, Source
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.state.outbox import Outbox
@@ -137,6 +137,6 @@ class Router:
 
 def _failed(row: SentRow, body: bytes, reason: str, now: Now, detail: str = "") -> tuple[SentRow, list[Action]]:
     """Record a message as failed without sending it."""
-    changes = {"reason": reason, "detail": detail, "said_by": "own", "at": now.wall}
+    changes = {"reason": reason, "detail": detail, "said_by": Source.OWN, "at": now.wall}
     failed = msgspec.structs.replace(row, state=SentState.FAILED, **changes)
     return failed, [RecordSent(failed, body=body)]

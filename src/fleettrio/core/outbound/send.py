@@ -25,7 +25,7 @@ from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.requests import CancelRequested, ReplyRequested, RetryRequested, SendRequested
-from fleettrio.core.model.rows import DEFERRED, Entity, InboxRow, Key, SentRow, SentState
+from fleettrio.core.model.rows import DEFERRED, Entity, InboxRow, Key, SentRow, SentState, Source
 from fleettrio.core.outbound.backlog import MAX_BYTES, MAX_MESSAGES, Backlog
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.outbound.router import Router
@@ -309,7 +309,7 @@ class Sender:
         envelope = decode_envelope(event.row.header)
         key = event.row.key
         row = self._outbox.get(key) or event.row
-        if row.expires_at <= now.wall and may_have_copy(row) and row.said_by != "peer":
+        if row.expires_at <= now.wall and may_have_copy(row) and row.said_by is not Source.PEER:
             return [not_resent(event.call, "expired", "the message has expired")]
         if row.expires_at <= now.wall and not may_have_copy(row):
             return [Fail(event.call, EXPIRED, "expired", "the message has expired", "send a new message")]
@@ -318,7 +318,7 @@ class Sender:
             hint = "run `fleettrio ask` or `fleettrio answer` again"
             tool_hint = "call fleet_ask or fleet_answer again"
             return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
-        is_settled = row.said_by == "peer" and not row.reason.startswith(REFUSED)
+        is_settled = row.said_by is Source.PEER and not row.reason.startswith(REFUSED)
         if is_settled or (row.state in _IN_PROGRESS and not self._outbox.is_absent(row)):
             text = f"the message is {row.state}; it can be retried only if it failed, is absent or has no known outcome"
             hint = "run `fleettrio show` to see its status"
@@ -361,7 +361,7 @@ class Sender:
             recalled, actions = self._inbox.recall(received, now)
             if not recalled.state.is_open:
                 receipt = Receipt(*key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
-                actions += self._outbox.apply_receipt(row, receipt, "peer", now)
+                actions += self._outbox.apply_receipt(row, receipt, Source.PEER, now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.latest(row),)))]
         actions = self._outbox.recall(row, now)
         latest = self._outbox.latest(row)

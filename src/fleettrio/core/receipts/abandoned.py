@@ -16,7 +16,7 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import CoreCallbacks
-from fleettrio.core.model.rows import Key, SentRow
+from fleettrio.core.model.rows import Key, Owed, SentRow
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import HostId, Now, TurnId
 from fleettrio.wire.bodies import TurnNotice
@@ -38,7 +38,7 @@ class AbandonNotifier:
     def notify(self, row: SentRow, now: Now) -> list[Action]:
         """Send the notice for `row`, which has already been recorded with `owes` set."""
         if row.to_host == self._me.host:
-            return [*self._callbacks.local_abandon(row, now), *self._outbox.set_owed(row, "", now)]
+            return [*self._callbacks.local_abandon(row, now), *self._outbox.set_owed(row, Owed.NOTHING, now)]
         self._pending[row.key] = row
         return self._send(row, now)
 
@@ -54,13 +54,13 @@ class AbandonNotifier:
     def on_publish_result(self, purpose: ForAbandon, result: str, now: Now) -> list[Action]:
         """Clear a pending notice if the broker confirmed it. Otherwise it is resent in the next session."""
         row = self._pending.pop(purpose.key, None) if result == "confirmed" else None
-        return self._outbox.set_owed(row, "", now) if row else []
+        return self._outbox.set_owed(row, Owed.NOTHING, now) if row else []
 
     def _send(self, row: SentRow, now: Now) -> list[Action]:
         key = row.key
         if row.expires_at <= now.wall:
             del self._pending[key]
-            return self._outbox.set_owed(row, "", now)
+            return self._outbox.set_owed(row, Owed.NOTHING, now)
         if not self._links.link_for(row.to_host, Kind.ABANDONED).is_open:
             return []
         envelope = control(self._me, Kind.ABANDONED, row.to_host, trace_id=row.trace_id, now=now, re=row.msg_id)

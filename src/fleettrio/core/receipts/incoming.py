@@ -27,7 +27,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.kinds import LIVE_KINDS
-from fleettrio.core.model.rows import ENDED, InboxRow, Key, SentRow, SentState
+from fleettrio.core.model.rows import ENDED, InboxRow, Key, SentRow, SentState, Source
 from fleettrio.core.receipts.dead_letters import DEAD_LETTER_REASONS
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
@@ -41,7 +41,7 @@ from fleettrio.wire.signing import VerifiedEnvelope
 __all__ = ("REPORT", "TRUST_REASONS", "LocalReceipts", "ReceiptHandler", "decode_receipts", "receipt_source")
 
 REPORT = "report"
-"""The dead-letter reporter's grant, and the `said_by` value of its receipts."""
+"""The dead-letter reporter's grant."""
 TRUST_REASONS = ("unknown-host", "revoked", "key-generation", "wrong-fleet", "signature")
 _REASON_BY_KIND: dict[str, str] = {Kind.NO_WAITER: NO_WAITER, Kind.TOO_LATE: TOO_LATE}
 _KIND_BY_REASON = {NO_WAITER: Kind.ASK, TOO_LATE: Kind.ANSWER}
@@ -105,7 +105,7 @@ class ReceiptHandler:
                 row = self._outbox.get(receipt.key) or loaded or self._add_late_member(receipt, parents, host, now)
                 # Receipts for COORD messages count only on the coordinator's vhost (`core.coordinator`).
                 is_match = row is not None and row.kind != Kind.COORD and _matches(receipt, row)
-                source = receipt_source(receipt, row, message.envelope, grants) if row and is_match else ""
+                source = receipt_source(receipt, row, message.envelope, grants) if row and is_match else None
                 if row is None or not source:
                     subject = (receipt.msg_id, receipt.gid, trace_id, host)
                     actions.append(AppendJournal("not-party", *subject, receipt.state[:64], receipt.reason))
@@ -133,16 +133,16 @@ class ReceiptHandler:
             state=SentState.CONFIRMED,
             reason="",
             detail="",
-            said_by="",
+            said_by=Source.NONE,
             late=True,
         )
         self._outbox.accept(row, now)
         return row
 
-    def _apply(self, receipt: Receipt, row: SentRow, source: str, now: Now) -> list[Action]:
+    def _apply(self, receipt: Receipt, row: SentRow, source: Source, now: Now) -> list[Action]:
         actions: list[Action] = []
         host = row.to_host
-        if source == REPORT:
+        if source is Source.REPORT:
             pass  # a report says nothing about the recipient's host
         elif receipt.reason.startswith(REFUSED):
             reason = refusal_reason(receipt.reason)
@@ -163,12 +163,12 @@ class ReceiptHandler:
         return self._me.key_gen > 1 and bool(row.header) and decode_envelope(row.header).key_gen < self._me.key_gen
 
 
-def receipt_source(receipt: Receipt, row: SentRow, envelope: Envelope, grants: frozenset[str]) -> str:
-    """Return the role in which the signer of `envelope` may report on `row`: "peer", "report", or "" if none."""
+def receipt_source(receipt: Receipt, row: SentRow, envelope: Envelope, grants: frozenset[str]) -> Source:
+    """Return the role in which the signer of `envelope` may report on `row`, if any."""
     may_report = envelope.kind == Kind.FAILED and REPORT in grants
     if row.to_host == envelope.host and not (may_report and receipt.reason in DEAD_LETTER_REASONS):
-        return "peer"
-    return REPORT if may_report else ""
+        return Source.PEER
+    return Source.REPORT if may_report else Source.NONE
 
 
 def _matches(receipt: Receipt, row: SentRow) -> bool:
@@ -242,6 +242,6 @@ class LocalReceipts:
             if known is None:
                 return []
             receipt = Receipt(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
-            return self._outbox.apply_receipt(known, receipt, "peer", now)
+            return self._outbox.apply_receipt(known, receipt, Source.PEER, now)
 
         return self._loader.look_up((), (row.key,), then, now)

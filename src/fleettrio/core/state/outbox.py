@@ -36,12 +36,11 @@ from fleettrio.core.model.kinds import (
     RECEIPTED_KINDS,
     RETRYABLE_KINDS,
 )
-from fleettrio.core.model.rows import AUTO, COPIES, ENDED, BridgeStage, Key, SentRow, SentState
+from fleettrio.core.model.rows import Answer, BridgeStage, Key, Owed, SentRow, SentState, Source
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
     PROGRESS_STATES,
     REPLY_COMPATIBLE_STATES,
-    TURN,
     WAITING_STATES,
     Receipt,
     concerns_one_copy,
@@ -50,6 +49,7 @@ from fleettrio.core.state.outcomes import (
     is_refusal,
     other_copy_changes,
     receipt_changes,
+    source_lost_changes,
 )
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, WallMs
@@ -91,6 +91,8 @@ _ANY = Gid("")
 """The gid under which a finished pool task is cached, besides its own."""
 _UNKNOWN_CODES = (SLOW_LINK, "queue-unavailable")
 """The details of an `outcome-unknown` publish result that are reason codes. Any other is free text."""
+_IGNORES_RECEIPTS = frozenset({Source.TURN, Source.LEFT})
+_IGNORES_PUBLISH_RESULTS = _IGNORES_RECEIPTS | {Source.PEER}
 _UNDECIDED = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN}
 _MAY_FAIL = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
@@ -102,11 +104,11 @@ def receipt_deadline(row: SentRow, now: Now) -> Seconds:
 
 def failed_attempt_changes(row: SentRow, reason: str, detail: str) -> dict[str, Any]:
     """Return the changes for a message whose latest attempt has certainly not reached the broker's queue."""
-    if row.said_by == COPIES:
+    if row.has_other_copy:
         return other_copy_changes(SentState.OUTCOME_UNKNOWN, reason, detail)
     if row.owes and not row.recalling:
         return {"state": SentState.QUEUED, "reason": reason, "detail": detail}
-    return {"state": SentState.FAILED, "reason": reason, "detail": detail, "said_by": "own"}
+    return {"state": SentState.FAILED, "reason": reason, "detail": detail, "said_by": Source.OWN}
 
 
 def may_have_copy(row: SentRow) -> bool:
@@ -155,8 +157,8 @@ class Outbox:
         A receipt's outcome is kept in memory, so that a duplicate of it is recognised and changes nothing.
         """
         self.forget(before.key)
-        if left is not None and left.said_by == "peer":
-            self._recent.put(left.key, msgspec.structs.replace(left, said_by=TURN))
+        if left is not None and left.said_by is Source.PEER:
+            self._recent.put(left.key, msgspec.structs.replace(left, said_by=Source.LEFT))
         self.accept(row, now)
         self._calls.on_moved(before.key, row)
         resolved = self._calls.on_sent_changed(row.key, row)
@@ -172,22 +174,27 @@ class Outbox:
 
     def reopen(self, row: SentRow, now: Now) -> SentRow:
         """Return the row for another attempt to send a message. Pass it to `accept` unless the attempt has failed."""
-        if row.said_by in ("peer", "report"):
+        if row.said_by in (Source.PEER, Source.REPORT):
             self._earlier_reports[row.key] = row.at
-        said_by = COPIES if may_have_copy(row) else ""
-        files_sent = row.files_sent and is_open(row)
         return msgspec.structs.replace(
-            row, state=SentState.ACCEPTED, reason="", detail="", said_by=said_by, at=now.wall, files_sent=files_sent
+            row,
+            state=SentState.ACCEPTED,
+            reason="",
+            detail="",
+            said_by=Source.NONE,
+            at=now.wall,
+            files_sent=row.files_sent and is_open(row),
+            has_other_copy=may_have_copy(row),
         )
 
     def mark_copied(self, row: SentRow, now: Now) -> list[Action]:
         """Record that a member who is still waiting for a broadcast gets another copy, because it is sent again."""
-        return self._change(row, now, said_by=COPIES, at=row.at) if is_open(row) and not row.said_by else []
+        return self._change(row, now, has_other_copy=True, at=row.at) if is_open(row) else []
 
     def not_recorded(self, key: Key) -> None:
         """Drop a row that could not be stored and was never sent, unless it is resent or a copy needs an outcome."""
         row = self.rows.get(key)
-        if row is None or not (row.said_by == COPIES or row.owes or row.pool):
+        if row is None or not (row.has_other_copy or row.owes or row.pool):
             self.forget(key)
         else:
             self._put(msgspec.structs.replace(row, **other_copy_changes(SentState.OUTCOME_UNKNOWN, "store", "")))
@@ -302,19 +309,18 @@ class Outbox:
 
     def on_publish_result(self, key: Key, result: str, detail: str, now: Now) -> list[Action]:
         row = self.get(key)
-        if row is None or row.said_by in ("peer", TURN):
+        if row is None or row.said_by in _IGNORES_PUBLISH_RESULTS:
             return []
         match result:
-            case "confirmed" if row.state in _UNDECIDED or row.said_by == "own":
+            case "confirmed" if row.state in _UNDECIDED or row.said_by is Source.OWN:
                 # A confirm after a local failure belongs to another attempt, but the broker still has the message.
                 if row.is_head:
-                    return self._change(row, now, state=SentState.DONE, reason="", detail="", said_by="own")
+                    return self._change(row, now, state=SentState.DONE, reason="", detail="", said_by=Source.OWN)
                 # This write needs no commit of its own. If a crash loses it, the row is treated as written and the
                 # recipient's host is queried.
                 can_wait = row.state in AWAITING_CONFIRM
-                said_by = COPIES if row.said_by == COPIES else ""
                 confirmed = self._change(
-                    row, now, can_wait, state=SentState.CONFIRMED, reason="", detail="", said_by=said_by
+                    row, now, can_wait, state=SentState.CONFIRMED, reason="", detail="", said_by=Source.NONE
                 )
                 if row.kind in QUERYABLE_KINDS:
                     self._timers.set_if_unset(SCAN_TIMER, Seconds(now.mono + SCAN_INTERVAL_S))
@@ -342,13 +348,13 @@ class Outbox:
     def fail(self, key: Key, reason: str, detail: str, now: Now) -> list[Action]:
         """Record that an attempt was not published, or that the broker did not accept it (see invariant 5)."""
         row = self.rows.get(key)
-        if row is None or row.said_by == "peer" or row.state not in _MAY_FAIL:
+        if row is None or row.said_by is Source.PEER or row.state not in _MAY_FAIL:
             return []
         return self._change(row, now, **failed_attempt_changes(row, reason, detail))
 
     def lost(self, row: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
         """Fail a message that the broker confirmed and then lost. A later receipt from the recipient overrides this."""
-        return self._change(row, now, state=SentState.FAILED, reason=reason, detail=detail, said_by="own")
+        return self._change(row, now, state=SentState.FAILED, reason=reason, detail=detail, said_by=Source.OWN)
 
     def host_removed(self, host: HostId, now: Now) -> list[Action]:
         """Finish the open messages to a host that was revoked or removed, since no receipt can arrive.
@@ -363,12 +369,12 @@ class Outbox:
             if row.state is SentState.QUEUED:
                 actions += self.end_queued(row, SentState.FAILED, now, HOST_REVOKED)
             else:
-                actions += self._change(row, now, said_by=_without_source(row), **outcome)
+                actions += self._change(row, now, **source_lost_changes(row), **outcome)
         return actions
 
     def end_queued(self, row: SentRow, state: SentState, now: Now, reason: str = "", detail: str = "") -> list[Action]:
         """Finish a message that never left this host."""
-        return self._change(row, now, state=state, reason=reason, detail=detail, said_by="own")
+        return self._change(row, now, state=state, reason=reason, detail=detail, said_by=Source.OWN)
 
     def end_replies(self, awaited: Iterable[SentRow], now: Now) -> list[Action]:
         """Record that no reply can come to those of the delivered messages whose host a revocation has cut off."""
@@ -377,20 +383,20 @@ class Outbox:
             if self._roster.is_cut_off(stored.to_host) and stored.kind not in ENDS_ELSEWHERE:
                 row = self.get(stored.key) or stored
                 if row.state in REPLY_COMPATIBLE_STATES and not (row.answered_by or row.answer or is_open(row)):
-                    actions += self._change(row, now, answer=ENDED, reason=row.reason or HOST_REVOKED, at=row.at)
+                    actions += self._change(row, now, answer=Answer.ENDED, reason=row.reason or HOST_REVOKED, at=row.at)
         return actions
 
     def give_up_reply(self, row: SentRow, now: Now, **why: str) -> list[Action]:
         """End the waits for a reply, without changing the message's state. A later reply still counts."""
-        return self._change(row, now, answer=ENDED, at=row.at, **why)
+        return self._change(row, now, answer=Answer.ENDED, at=row.at, **why)
 
     def finish_ask(
-        self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: str = ""
+        self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: Owed = Owed.NOTHING
     ) -> list[Action]:
         """Finish a question whose asker has stopped waiting. `owes` names a notification for the recipient's host."""
-        return self._change(row, now, state=state, reason=reason, detail=detail, said_by=TURN, owes=owes)
+        return self._change(row, now, state=state, reason=reason, detail=detail, said_by=Source.TURN, owes=owes)
 
-    def set_owed(self, row: SentRow, owes: str, now: Now) -> list[Action]:
+    def set_owed(self, row: SentRow, owes: Owed, now: Now) -> list[Action]:
         """Record what still has to be sent to the recipient's host, or that nothing has."""
         return self._change(row, now, owes=owes, at=row.at)
 
@@ -400,9 +406,9 @@ class Outbox:
 
     # --- receipts and replies
 
-    def apply_receipt(self, row: SentRow, receipt: Receipt, source: str, now: Now) -> list[Action]:
-        """Apply a receipt from the recipient's host (`peer`), a dead-letter reporter (`report`) or us (`own`)."""
-        if row.said_by == TURN:
+    def apply_receipt(self, row: SentRow, receipt: Receipt, source: Source, now: Now) -> list[Action]:
+        """Apply a receipt from the recipient's host, a dead-letter reporter or this gateway."""
+        if row.said_by in _IGNORES_RECEIPTS:
             return []
         if receipt.state in PROGRESS_STATES:
             return self._note_progress(row, receipt.state, receipt.reason or receipt.state, now, receipt.detail)
@@ -418,7 +424,7 @@ class Outbox:
 
     def answered(self, row: SentRow, by: MsgId, now: Now, *, auto: bool = False) -> list[Action]:
         """Record a REPLY, which proves that the agent read the message whatever the receipts reported."""
-        if row.said_by == "peer" and row.state not in REPLY_COMPATIBLE_STATES and not is_refusal(row):
+        if row.said_by is Source.PEER and row.state not in REPLY_COMPATIBLE_STATES and not is_refusal(row):
             return [contradiction(row, "answered"), *self._change(row, now, answered_by=by)]
         state = SentState.DRAINED if row.state is SentState.DRAINED else SentState.INJECTED
         return self._change(
@@ -427,9 +433,9 @@ class Outbox:
             state=state,
             reason="",
             detail="",
-            said_by="peer",
+            said_by=Source.PEER,
             answered_by=by,
-            answer=AUTO if auto else "",
+            answer=Answer.AUTO if auto else Answer.NONE,
             recalling=False,
         )
 
@@ -468,7 +474,7 @@ class Outbox:
             self.forget(key)
             return None, []
         if row.is_head:  # the members have been queried, and no publish result can arrive any more
-            return None, self._change(row, now, state=SentState.DONE, said_by="own")
+            return None, self._change(row, now, state=SentState.DONE, said_by=Source.OWN)
         self._timers.set(("bound", *key), at_wall(WallMs(row.expires_at + FORGET_MS), now))
         if not self._awaits_receipt(row):
             return None, []
@@ -480,7 +486,7 @@ class Outbox:
                 "state": SentState.UNKNOWN,
                 "reason": NO_RECEIPT,
                 "detail": "",
-                "said_by": _without_source(row),
+                **source_lost_changes(row),
                 "recalling": wants_recall,
             }
             changed = self._change(row, now, **unknown)
@@ -532,7 +538,7 @@ class Outbox:
         """Return whether every copy of a message went to an earlier database of the broker."""
         if row.kind not in RETRYABLE_KINDS or row.to_host in self._roster.bridged:
             return False
-        if row.pool or row.said_by == COPIES:  # a task is resent by its pool, and `at` may not date the latest copy
+        if row.pool or row.has_other_copy:  # a task is resent by its pool, and `at` may not date the latest copy
             return False
         return row.at + SKEW_MS < self.broker_created_at <= now.wall + SKEW_MS
 
@@ -544,8 +550,3 @@ class Outbox:
 
 def _is_being_sent(row: SentRow) -> bool:
     return row.state in AWAITING_CONFIRM or (row.state is SentState.OUTCOME_UNKNOWN and row.reason == SLOW_LINK)
-
-
-def _without_source(row: SentRow) -> str:
-    """Return the `said_by` of a row whose state no longer has a source. A copy that the host reported still counts."""
-    return COPIES if row.said_by in ("peer", COPIES) else ""

@@ -8,7 +8,7 @@ Rules:
 3. A reply proves that the agent read the message, whatever the receipts report.
 4. Once the asker of a question has stopped waiting (`turn`), all receipts for it are ignored.
 5. `failed` means that no copy can arrive. A refusal, a dead-letter report or a failed publish concerns one copy and
-   does not say which, so it only makes a message with several (`COPIES`) unknown.
+   does not say which, so it only makes a message with several (`has_other_copy`) unknown.
 6. `unconfirmed(ledger-lost)` is provisional: the message may still be at the broker, so an outcome from the recipient's
    ledger replaces it. The failure of a copy does not, because the lost ledger may have held another.
 """
@@ -21,7 +21,7 @@ import msgspec
 
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
-from fleettrio.core.model.rows import COPIES, ENDED, Key, SentRow, SentState
+from fleettrio.core.model.rows import ENDED, Answer, Key, SentRow, SentState, Source
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
@@ -35,7 +35,6 @@ __all__ = (
     "REFUSED",
     "REPLY_COMPATIBLE_STATES",
     "TERMINAL_STATES",
-    "TURN",
     "WAITING_STATES",
     "Receipt",
     "concerns_one_copy",
@@ -45,10 +44,9 @@ __all__ = (
     "other_copy_changes",
     "receipt_changes",
     "refusal_reason",
+    "source_lost_changes",
 )
 
-TURN = "turn"
-"""The `said_by` of a question whose asker has stopped waiting. Later receipts are ignored."""
 REFUSED = "refused: "
 """The prefix of a refusal's reason. The host did not accept the message, but may accept a retry."""
 OTHER_COPY = "other-copy"
@@ -120,9 +118,9 @@ def is_refusal(row: SentRow) -> bool:
     return row.state is SentState.FAILED and row.reason.startswith(REFUSED) and row.kind != Kind.ASK
 
 
-def concerns_one_copy(receipt: Receipt, said_by: str) -> bool:
+def concerns_one_copy(receipt: Receipt, said_by: Source) -> bool:
     """Return whether a receipt is a refusal or a dead-letter report."""
-    return said_by == "report" or receipt.reason.startswith(REFUSED)
+    return said_by is Source.REPORT or receipt.reason.startswith(REFUSED)
 
 
 def refusal_reason(reason: str) -> str:
@@ -135,6 +133,11 @@ def other_copy_changes(state: SentState, reason: str, detail: str) -> dict[str, 
     return {"state": state, "reason": OTHER_COPY, "detail": f"{reason}: {detail}" if detail else reason}
 
 
+def source_lost_changes(row: SentRow) -> dict[str, Any]:
+    """Return the changes for a row whose state no longer has a source. A copy that its host reported still counts."""
+    return {"said_by": Source.NONE, "has_other_copy": row.has_other_copy or row.said_by is Source.PEER}
+
+
 def contradiction(row: SentRow, then: str) -> AppendJournal:
     """Build the alarm for a reported state that contradicts the row's current state."""
     return journal_alarm("contradiction", row, f"{row.state} then {then}")
@@ -145,7 +148,7 @@ def journal_alarm(what: str, row: SentRow, reason: str) -> AppendJournal:
     return AppendJournal(what, row.msg_id, row.gid, row.trace_id, row.to_host, reason[:64], alarm=True)
 
 
-def receipt_changes(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, Any] | AppendJournal:
+def receipt_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any] | AppendJournal:
     """Return the fields of `row` that a receipt changes, if any, or an alarm if it is invalid or contradictory."""
     if receipt.state == ENDED:
         return _turn_ended_changes(row, receipt, said_by)
@@ -156,8 +159,8 @@ def receipt_changes(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, A
         return _copy_failed_changes(row, new, receipt, said_by)
     if _is_ledger_lost(row):
         return {} if new is row.state else _receipt_fields(row, new, receipt, said_by)
-    if row.said_by == "peer" and not is_refusal(row):
-        return _later_receipt_changes(row, new, receipt) if said_by == "peer" else {}
+    if row.said_by is Source.PEER and not is_refusal(row):
+        return _later_receipt_changes(row, new, receipt) if said_by is Source.PEER else {}
     return _receipt_fields(row, new, receipt, said_by)
 
 
@@ -165,12 +168,12 @@ def _is_ledger_lost(row: SentRow) -> bool:
     return row.state is SentState.UNCONFIRMED and row.reason == LEDGER_LOST
 
 
-def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by: str) -> dict[str, Any]:
+def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by: Source) -> dict[str, Any]:
     """Return the changes for a refusal or a dead-letter report."""
-    if row.said_by in ("peer", said_by) or _is_ledger_lost(row) or is_refusal(row):
+    if row.said_by in (Source.PEER, said_by) or _is_ledger_lost(row) or is_refusal(row):
         return {}
-    is_permanent = said_by == "peer" and refusal_reason(receipt.reason) in _PERMANENT_REFUSALS
-    if row.said_by != COPIES or (is_permanent and is_open(row)):
+    is_permanent = said_by is Source.PEER and refusal_reason(receipt.reason) in _PERMANENT_REFUSALS
+    if not row.has_other_copy or (is_permanent and is_open(row)):
         return _receipt_fields(row, new, receipt, said_by)
     if row.state is SentState.ACCEPTED or not is_open(row):  # the latest copy has yet to be sent
         return {}
@@ -196,13 +199,11 @@ def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> di
         return {"state": new, "via": receipt.via, "at": receipt.at, "stale": receipt.stale} if is_drained else {}
     if new not in PEER_TRANSITIONS.get(row.state, ()):
         return {} if new is SentState.UNCONFIRMED else contradiction(row, new)  # a restored store knows less than we do
-    return _receipt_fields(row, new, receipt, "peer")
+    return _receipt_fields(row, new, receipt, Source.PEER)
 
 
-def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: str) -> dict[str, Any]:
-    if receipt.reason == LEDGER_LOST and row.said_by in ("peer", COPIES):
-        said_by = COPIES  # the lost ledger may have held a copy, so the failure of another proves nothing
-    return {
+def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: Source) -> dict[str, Any]:
+    fields = {
         "state": new,
         "reason": receipt.reason,
         "detail": receipt.detail,
@@ -212,12 +213,15 @@ def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: str
         "stale": receipt.stale,
         "recalling": row.recalling and new is SentState.HELD,
     }
+    if receipt.reason == LEDGER_LOST and (doubt := source_lost_changes(row))["has_other_copy"]:
+        return fields | doubt  # the lost ledger may have held a copy, so the failure of another proves nothing
+    return fields
 
 
-def _turn_ended_changes(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, Any]:
+def _turn_ended_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any]:
     """Return the changes for a turn that ended without a reply. A later reply still counts."""
-    is_settled = row.said_by == "peer" and row.state not in _READ_BY_AGENT
-    if said_by != "peer" or row.answered_by or row.answer == ENDED or is_settled:
+    is_settled = row.said_by is Source.PEER and row.state not in _READ_BY_AGENT
+    if said_by is not Source.PEER or row.answered_by or row.answer is Answer.ENDED or is_settled:
         return {}
-    fields = {"reason": "", "detail": receipt.detail, "said_by": "peer", "at": receipt.at, "recalling": False}
-    return {"state": SentState.INJECTED, "answer": ENDED, **fields}
+    fields = {"reason": "", "detail": receipt.detail, "said_by": Source.PEER, "at": receipt.at, "recalling": False}
+    return {"state": SentState.INJECTED, "answer": Answer.ENDED, **fields}

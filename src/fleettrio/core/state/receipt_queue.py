@@ -28,7 +28,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AtCoordinator, Publish
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import CoreCallbacks
-from fleettrio.core.model.rows import DELIVERED_STATES, ENDED, InboxRow, InboxState, Key
+from fleettrio.core.model.rows import DELIVERED_STATES, ENDED, Answer, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds, TurnId
 from fleettrio.wire.bodies import Failed, Injected, Outcome, OutcomeEntry, TurnNotice
@@ -61,7 +61,7 @@ MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL = 120, 1_024
 
 def is_ended(row: InboxRow) -> bool:
     """Return whether the turn that received the message ended without a reply."""
-    return row.state is InboxState.INJECTED and row.answer == ENDED
+    return row.state is InboxState.INJECTED and row.answer is Answer.ENDED
 
 
 def reason_of(row: InboxRow) -> str:
@@ -98,7 +98,7 @@ def _may_be_delayed(row: InboxRow, is_answered: bool) -> bool:
         return False
     if is_answered or row.kind == Kind.REPLY:
         return row.state in DELIVERED_STATES
-    return row.state is InboxState.INJECTED and row.wants_reply and row.answer != ENDED
+    return row.state is InboxState.INJECTED and row.wants_reply and row.answer is not Answer.ENDED
 
 
 def _ask_receipt_kind(row: InboxRow) -> Kind | None:

@@ -16,7 +16,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, StoreMessage
-from fleettrio.core.model.rows import DELIVERED_STATES, SentRow
+from fleettrio.core.model.rows import DELIVERED_STATES, SentRow, Source
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.ids import WallMs
 from fleettrio.wire.kinds import MESSAGE_KINDS
@@ -102,7 +102,9 @@ class OutcomeStats:
             if before not in DELIVERED_STATES:  # a reply that overtakes the receipt gives `injected`, then `drained`
                 self.sent[row.state][""] += 1
                 self.latency.add(wall - row.ts)
-        elif row.expired_in_transit or (row.state == "expired" and (row.said_by == "report" or REFUSED in row.reason)):
+        elif row.expired_in_transit or (
+            row.state == "expired" and (row.said_by is Source.REPORT or REFUSED in row.reason)
+        ):
             self.sent["expired"]["in-transit"] += 1
         else:
             _count(self.sent[row.state], row.reason)

@@ -17,6 +17,7 @@ import msgspec
 from fleettrio._accel import leaf_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.daemon.store.errors import is_corrupt
+from fleettrio.daemon.store.outcome import OUTCOME
 from fleettrio.daemon.store.schema import DELIVERED, OF_AGENT, OF_SENDER, OPEN, SENT_TEXT
 from fleettrio.daemon.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage
 from fleettrio.ids import Gid, MsgId, WallMs
@@ -50,7 +51,8 @@ MIN_ID_CHARS = 4
 
 _MAX_LIFETIME_MS = 14 * 86_400_000
 _SENT_SINCE = (
-    "SELECT state, coalesce(answered_by, '') <> '', count(*) FROM outbox WHERE ts > ?1 AND at > ?2 GROUP BY 1, 2"
+    f"SELECT {OUTCOME} AS outcome, count(*) FROM outbox WHERE ts > ?1 AND at > ?2"
+    " AND outcome NOT IN ('pending', 'cancelled') GROUP BY 1"
 )
 _RECEIVED_SINCE = f"SELECT count(*) FROM ledger WHERE {OF_AGENT} AND arrived_at > ?2"
 _JOURNAL_FROM = "SELECT coalesce(max(id), 0) FROM journal WHERE at <= ?"
@@ -282,25 +284,12 @@ class ActivitySummary(msgspec.Struct, frozen=True, kw_only=True):
     """The latest presence change of each peer: `silent`, `left` or `back`."""
 
 
-_OUTCOMES = {
-    "injected": "delivered",
-    "drained": "delivered",
-    "held": "delivered",
-    "done": "delivered",
-    "ready": "delivered",
-    "failed": "failed",
-    "expired": "expired",
-    "unknown": "unknown",
-    "unconfirmed": "unconfirmed",
-}
-
-
 def activity_since(connection: sqlite3.Connection, start: WallMs, operator: str) -> ActivitySummary:
     """Summarise the events after `start`. Messages sent more than 14 days before it are not counted."""
     run = connection.execute
     (first,) = run(_JOURNAL_FROM, (start,)).fetchone()
     return ActivitySummary(
-        sent=_count_outcomes(run(_SENT_SINCE, (start - _MAX_LIFETIME_MS, start))),
+        sent=Counter(dict(run(_SENT_SINCE, (start - _MAX_LIFETIME_MS, start)))),
         received=run(_RECEIVED_SINCE, (operator, start)).fetchone()[0],
         blocked=tuple(name for (name,) in run(_BLOCKED_AGENTS, (first,))),
         loops=run(_LOOPS, (first,)).fetchone()[0],
@@ -311,12 +300,3 @@ def activity_since(connection: sqlite3.Connection, start: WallMs, operator: str)
 def unanswered(connection: sqlite3.Connection, gid: Gid, now: WallMs) -> list[InboxRow]:
     """Return the messages delivered to `gid` that are still waiting for its reply, newest first."""
     return [*map(LEDGER.row, connection.execute(_UNANSWERED, (gid, now)))]
-
-
-def _count_outcomes(rows: Iterable[tuple[str, int, int]]) -> Counter[str]:
-    counts: Counter[str] = Counter()
-    for state, is_answered, count in rows:
-        outcome = "answered" if is_answered else _OUTCOMES.get(state)
-        if outcome:
-            counts[outcome] += count
-    return counts

@@ -17,7 +17,7 @@ import sqlite3
 from collections.abc import Iterator
 from pathlib import Path
 
-from fleettrio.core.model.rows import CALL, COPIES, DEFERRED
+from fleettrio.core.model.rows import CALL, DEFERRED
 from fleettrio.core.outbound.pool import TASK
 from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, SETTING
 from fleettrio.daemon.store.health import StoreHealth
@@ -51,18 +51,20 @@ _DOUBT_PUSHED = (
 _DOUBT_PULLED = "UPDATE ledger SET repeat = 1 WHERE state = 'waiting'"
 # Since the copy was made, a deferred or queued message may have been sent, and a failed or an open one retried.
 _DOUBT_SENT = (
-    "UPDATE outbox SET state = 'unconfirmed', reason = ?1, detail = '', said_by = ?2"
-    " WHERE kind IN ('SEND', 'REPLY', 'BROADCAST') AND to_host <> '' AND owes = '' AND (reason = ?3 OR state = 'failed'"
-    " AND (said_by <> 'peer' OR reason LIKE 'refused: %') AND expires_at > ?4)"
+    "UPDATE outbox SET state = 'unconfirmed', reason = ?1, detail = '', said_by = ''"
+    " WHERE kind IN ('SEND', 'REPLY', 'BROADCAST') AND to_host <> '' AND owes = '' AND (reason = ?2 OR state = 'failed'"
+    " AND (said_by <> 'peer' OR reason LIKE 'refused: %') AND expires_at > ?3)"
 )
 # A pool task may have gone to any member, which would not recognise a copy that went to another.
 _DOUBT_TASKS = (
-    "UPDATE outbox SET state = 'unconfirmed', reason = ?, detail = '', said_by = ?, recalling = 0"
+    "UPDATE outbox SET state = 'unconfirmed', reason = ?, detail = '', said_by = '', recalling = 0"
     f" WHERE msg_id IN (SELECT id FROM due WHERE what = '{TASK}')"
 )
 _DROP_TASKS = f"DELETE FROM due WHERE what = '{TASK}'"
 _DOUBT_QUEUED = "UPDATE outbox SET state = 'outcome-unknown', reason = ?, detail = '' WHERE state = 'queued'"
-_DOUBT_RETRIED = "UPDATE outbox SET said_by = ? WHERE said_by = ''"
+_DOUBT_RETRIED = "UPDATE outbox SET has_other_copy = 1 WHERE said_by = ''"
+_DOUBT_RETRIED_BEFORE_9 = "UPDATE outbox SET said_by = 'copies' WHERE said_by = ''"
+"""The same for a copy that an earlier release will read (`store.downgrade`)."""
 # A host grants far fewer than one claim per millisecond, so the time exceeds every fencing token that it has forgotten.
 _RAISE_FENCE = (
     "INSERT OR REPLACE INTO claim(key, holder, host, fence, at, lease)"
@@ -146,11 +148,12 @@ def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
     """
     copied_at = int(read_setting(connection, SETTING) or 0)
     write_setting(connection, CREATED_SETTING, now)
-    connection.execute(_DOUBT_SENT, (LEDGER_LOST, COPIES, DEFERRED, copied_at))
-    connection.execute(_DOUBT_TASKS, (LEDGER_LOST, COPIES))
+    connection.execute(_DOUBT_SENT, (LEDGER_LOST, DEFERRED, copied_at))
+    connection.execute(_DOUBT_TASKS, (LEDGER_LOST,))
     connection.execute(_DROP_TASKS)
     connection.execute(_DOUBT_QUEUED, (LEDGER_LOST,))
-    connection.execute(_DOUBT_RETRIED, (COPIES,))
+    (version,) = connection.execute("PRAGMA user_version").fetchone()
+    connection.execute(_DOUBT_RETRIED if version >= 9 else _DOUBT_RETRIED_BEFORE_9)
     connection.execute(_DOUBT_PUSHED, (LEDGER_LOST, CALL))
     connection.execute(_DOUBT_PULLED)
     connection.execute(_RAISE_FENCE, (now,))

@@ -229,7 +229,14 @@ _V8: Migration = (
         gid TEXT PRIMARY KEY, name TEXT NOT NULL, host TEXT NOT NULL, at INTEGER NOT NULL) WITHOUT ROWID""",
 )
 
-MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8)
+_V9: Migration = (
+    "ALTER TABLE outbox ADD COLUMN has_other_copy INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE outbox ADD COLUMN is_unassigned INTEGER NOT NULL DEFAULT 0",
+    "UPDATE outbox SET has_other_copy = 1, said_by = '' WHERE said_by = 'copies'",
+    """UPDATE outbox SET is_unassigned = 1, "to" = '' WHERE pool <> '' AND "to" = gid""",
+)
+
+MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8, _V9)
 
 OF_AGENT = "(msg_id, gid) IN (SELECT msg_id, gid FROM ledger WHERE gid = ?1)"
 """Selects one agent's rows through a covering index, without reading any other row."""

@@ -14,11 +14,11 @@ from pathlib import Path
 import msgspec
 
 from fleettrio.core.model.rows import (
-    RESEND,
     Claim,
     Entity,
     InboxRow,
     Key,
+    Owed,
     Peer,
     PeerEntity,
     ScheduledJob,
@@ -30,6 +30,7 @@ from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.daemon.store import queries
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.daemon.store.integrity import open_read_only
+from fleettrio.daemon.store.outcome import OUTCOME
 from fleettrio.daemon.store.schema import DELIVERED, OPEN, UNANSWERED, UNFINISHED
 from fleettrio.daemon.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
 from fleettrio.ids import WallMs
@@ -98,8 +99,7 @@ _LAST_TWO = (
     " ) WHERE number <= 2) ORDER BY at, seq"
 )
 _UNREPORTED = (
-    f"SELECT {OUTBOX.columns} FROM outbox WHERE ts > ? AND (state IN ('failed','expired')"
-    " OR (state = 'recalled' AND reason = '' AND at >= expires_at)) AND at > coalesce("
+    f"SELECT {OUTBOX.columns} FROM outbox WHERE ts > ? AND {OUTCOME} IN ('failed', 'expired') AND at > coalesce("
     "(SELECT CAST(value AS INTEGER) FROM setting WHERE key = ? || outbox.sender), 0) ORDER BY at"
 )
 _PENDING_KEYS = "SELECT msg_id, gid FROM outbox WHERE owes <> ''"
@@ -157,7 +157,7 @@ _WAITING = (
 )
 _UNSENT = (
     "SELECT (SELECT count(*) FROM due WHERE what = 'send')"
-    f" + (SELECT count(*) FROM outbox WHERE state = 'queued' OR owes = '{RESEND}')"
+    f" + (SELECT count(*) FROM outbox WHERE state = 'queued' OR owes = '{Owed.MESSAGE}')"
 )
 
 

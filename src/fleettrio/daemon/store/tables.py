@@ -183,6 +183,7 @@ OUTBOX = MessageTable(
         "owes",
         "stale",
         "files_sent",
+        "has_other_copy",
     ),
     kept_if_empty=("leaf", "header", "sig", "proof", "wire_leaf"),
 )

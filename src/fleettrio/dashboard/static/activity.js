@@ -5,7 +5,7 @@ import { h, svg } from "./dom.js";
 import { state } from "./state.js";
 import { age, agentLink, count, name, problemText, shorten } from "./widgets.js";
 
-const STAGES = ["answered", "delivered", "failed", "cancelled", "running", "queued"];
+const STAGES = ["answered", "delivered", "failed", "unknown", "cancelled", "running", "queued"];
 const ROWS_SHOWN = 3;
 const AGENTS_SHOWN = 8;
 

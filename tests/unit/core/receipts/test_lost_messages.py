@@ -5,7 +5,7 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.errors import FAILED
+from fleettrio.errors import EXPIRED, FAILED
 from fleettrio.wire.signing import SKEW_MS
 from tests.support.core.builders import pair
 from tests.support.core.views import view
@@ -68,7 +68,7 @@ def test_recall_at_expiry_is_reported_as_a_failure_and_a_cancellation_is_not(is_
     alpha.cancel(msg_id) if is_cancelled else alpha.wait(45)
     world.settle()
     shown = view(alpha, msg_id)
-    assert (shown.state, shown.reason, shown.exit_code) == ("recalled", reason, FAILED)
+    assert (shown.state, shown.reason, shown.exit_code) == ("recalled", reason, FAILED if is_cancelled else EXPIRED)
     assert bool(alpha.gateway.unreported_failures(alpha.gid("human"))) is not is_cancelled
 
 

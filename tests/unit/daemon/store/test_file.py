@@ -13,12 +13,13 @@ import types
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 import trio
 
 from fleettrio.config.paths import filesystem_of
 from fleettrio.core.model.actions import RecordSent
-from fleettrio.core.model.rows import COPIES, DEFERRED, Entity, InboxState, SentState
+from fleettrio.core.model.rows import DEFERRED, Entity, InboxState, SentState, Source
 from fleettrio.daemon.store import Store, open_store
 from fleettrio.daemon.store.backup import restore
 from fleettrio.daemon.store.errors import REPAIR_FIX
@@ -124,9 +125,9 @@ async def test_backup_of_a_migration_is_dated_when_the_store_was_last_in_use(pat
 
 
 async def test_restored_store_doubts_the_failures_that_a_retry_may_have_undone(path: Path) -> None:
-    failed = {"state": SentState.FAILED, "said_by": "peer"}
+    failed = {"state": SentState.FAILED, "said_by": Source.PEER}
     rows = [
-        sent_row(1, state=SentState.FAILED, reason="nacked", said_by="own"),
+        sent_row(1, state=SentState.FAILED, reason="nacked", said_by=Source.OWN),
         sent_row(2, reason="refused: revoked at beta", **failed),
         sent_row(3, reason=DEFERRED),
         sent_row(4, reason="recipient-gone", **failed),
@@ -138,7 +139,7 @@ async def test_restored_store_doubts_the_failures_that_a_retry_may_have_undone(p
     async with open_store(path) as store:
         found = [await store.sent(*row.key) for row in rows]
     assert [row.state for row in found] == [*["unconfirmed"] * 3, "failed", "confirmed"]
-    assert found[-1].said_by == COPIES
+    assert found[-1].has_other_copy
 
 
 async def test_a_migration_that_fails_changes_nothing(path: Path) -> None:
@@ -267,6 +268,21 @@ async def test_entity_from_older_schema_loads_with_defaults(path: Path) -> None:
     insert_into_older_schema(path, ENTITY, Entity(gid=WORKER, name="worker", salt=b"s" * 16))
     async with open_store(path) as store:
         assert (await store.load()).entities == (Entity(gid=WORKER, name="worker", salt=b"s" * 16),)
+
+
+async def test_migration_gives_copies_and_unassigned_tasks_their_own_columns(path: Path) -> None:
+    copied, task, broadcast = sent_row(1), sent_row(2, pool="role:worker", to=WORKER), sent_row(3, to=WORKER)
+    async with open_store(path, migrations=MIGRATIONS[:8]):
+        pass
+    insert_into_older_schema(path, OUTBOX, copied, task, broadcast)
+    with contextlib.closing(sqlite3.connect(path)) as connection, connection:
+        connection.execute("UPDATE outbox SET said_by = 'copies' WHERE msg_id = ?", (copied.msg_id,))
+    async with open_store(path) as store:
+        assert await store.sent_rows(LEAD) == [
+            broadcast,
+            msgspec.structs.replace(task, to="", is_unassigned=True),
+            msgspec.structs.replace(copied, has_other_copy=True),
+        ]
 
 
 async def test_migration_finishes_same_host_messages_that_were_answered(path: Path) -> None:

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from fleettrio.core.model.actions import RecordJob, RecordSent
-from fleettrio.core.model.rows import COPIES, RESEND, ScheduledJob, SentState
+from fleettrio.core.model.rows import Owed, ScheduledJob, SentState
 from fleettrio.daemon.store.backup import restore
 from fleettrio.daemon.store.snapshot import pending_work
 from fleettrio.daemon.store.store import Store, open_store
@@ -34,7 +34,7 @@ async def test_task_keeps_one_row_and_its_history_when_it_moves(store: Store, is
 async def test_restored_store_hands_out_no_task_again_and_doubts_that_a_queued_message_is_unsent(path: Path) -> None:
     rows = [task("0", SentState.QUEUED), task("a", SentState.CONFIRMED, 2)]
     jobs = [ScheduledJob(id=r.msg_id, what="task", at=NOW, sender=r.sender, made_at=NOW, request=b"") for r in rows]
-    rows.append(sent_row(3, state=SentState.QUEUED, owes=RESEND))
+    rows.append(sent_row(3, state=SentState.QUEUED, owes=Owed.MESSAGE))
     async with open_store(path) as store:
         await store.submit([*map(RecordSent, rows), *map(RecordJob, jobs)], NOW).done()
     assert pending_work(path).unsent == 2
@@ -43,4 +43,4 @@ async def test_restored_store_hands_out_no_task_again_and_doubts_that_a_queued_m
         found = [await store.sent(*row.key) for row in rows]
         assert (await store.load()).jobs == ()
     assert [row.state for row in found] == ["unconfirmed", "unconfirmed", "outcome-unknown"]
-    assert {row.said_by for row in found} == {COPIES}
+    assert all(row.has_other_copy for row in found)

@@ -24,7 +24,7 @@ from fleettrio.core.model.actions import (
     RecordSetting,
     StoreMessage,
 )
-from fleettrio.core.model.rows import InboxState, SentState
+from fleettrio.core.model.rows import InboxState, SentState, Source
 from fleettrio.daemon.store import Store, StoredMessage, journal, open_store, retention, snapshot
 from fleettrio.daemon.store import queries as q
 from fleettrio.daemon.store.tables import ENTITY, JOURNAL, LEDGER, OUTBOX, PEER, PEER_ENTITY
@@ -280,7 +280,7 @@ async def test_the_journal_has_each_state_once(store: Store) -> None:
 async def test_simultaneous_journal_entries_are_in_causal_order(store: Store) -> None:
     """For a local message, the sender's and recipient's entries can all be in one commit."""
     sent = sent_row(1, at=NOW)
-    held = msgspec.structs.replace(sent, state=SentState.HELD, said_by="peer")
+    held = msgspec.structs.replace(sent, state=SentState.HELD, said_by=Source.PEER)
     await store.submit([commit(1), RecordSent(sent), RecordSent(held, sent)], NOW).done()
     assert [line.what for line in await store.journal([msg_id(1)])] == ["accepted", "waiting", "held"]
 
@@ -330,7 +330,7 @@ async def test_row_changed_twice_in_one_commit_has_final_state(store: Store) -> 
     accepted = sent_row(1, header=b"signed", at=NOW)
     bare = msgspec.structs.replace(accepted, header=b"", sig=b"", proof=b"")
     confirmed = msgspec.structs.replace(bare, state=SentState.CONFIRMED, at=WallMs(NOW + 1))
-    drained = msgspec.structs.replace(confirmed, state=SentState.DRAINED, said_by="peer", at=WallMs(NOW + 2))
+    drained = msgspec.structs.replace(confirmed, state=SentState.DRAINED, said_by=Source.PEER, at=WallMs(NOW + 2))
     actions = [RecordSent(accepted), RecordSent(confirmed, bare), RecordSent(drained, confirmed)]
     await store.submit(actions, NOW).done()
     stored = msgspec.structs.replace(drained, header=b"signed", sig=accepted.sig, proof=accepted.proof)

@@ -23,7 +23,7 @@ __all__ = ("OperatorMethods",)
 AWAY_MS = 15 * 60_000
 ACTIVITY_INTERVAL_MS = 10_000
 MAX_PREVIEWS = 5
-_ORDER = ("answered", "delivered", "failed", "expired", "unconfirmed", "unknown")
+_ORDER = ("answered", "delivered", "ended", "failed", "expired", "unconfirmed", "unknown")
 _HOST_EVENTS = {"silent": "{} became unresponsive", "left": "{} shut down", "back": "{} is back online"}
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
+from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.core.model.topology import ALL_GROUP
 from fleettrio.states import state_word
@@ -49,9 +50,8 @@ def _count_outcomes(rows: Iterable[SentRow]) -> dict[str, int]:
 
 
 def _label(row: SentRow) -> str:
-    if row.answered_by:
-        return "answered"
-    return "expired" if row.expired_in_transit else state_word(str(row.state), row.reason)
+    outcome = outcome_of(row)
+    return str(outcome) if outcome in (Outcome.ANSWERED, Outcome.EXPIRED) else state_word(str(row.state), row.reason)
 
 
 def _rank(label: str) -> int:

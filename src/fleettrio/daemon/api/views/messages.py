@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
+from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.model.rows import Answer, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.core.receipts.hold_reports import NOT_READY
-from fleettrio.core.state.outbox import HOST_REMOVED
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
 from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
 from fleettrio.daemon.api.views.files import file_views, hold_text
@@ -29,18 +29,22 @@ from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = ("PREVIEW", "Viewer", "inbox_view", "journal_line", "sent_status", "sent_view")
 
-_EXIT: dict[str, int] = {
-    SentState.FAILED: FAILED,
-    SentState.SUPERSEDED: FAILED,
-    SentState.RECALLED: FAILED,
-    SentState.EXPIRED: EXPIRED,
-    SentState.OUTCOME_UNKNOWN: UNKNOWN,
-    SentState.UNKNOWN: UNKNOWN,
-    SentState.UNCONFIRMED: UNKNOWN,
+_EXIT = {
+    Outcome.PENDING: 0,
+    Outcome.DELIVERED: 0,
+    Outcome.ANSWERED: 0,
+    Outcome.ENDED: FAILED,
+    Outcome.FAILED: FAILED,
+    Outcome.CANCELLED: FAILED,
+    Outcome.EXPIRED: EXPIRED,
+    Outcome.UNKNOWN: UNKNOWN,
+    Outcome.UNCONFIRMED: UNKNOWN,
 }
+_STATE_BY_OUTCOME = {Outcome.ANSWERED: "answered", Outcome.ENDED: "ended"}
+_STATE = {state: str(state) for state in SentState} | {SentState.CONFIRMED: "waiting"}
 PREVIEW = 60
 """Maximum length of a preview, in characters."""
-_NO_ANSWER = {ENDED: "no answer", AUTO: "auto"}
+_NO_ANSWER = {Answer.ENDED: "no answer", Answer.AUTO: "auto"}
 _NO_BROKER = ("broker-unreachable", "broker-blocked", "host-silent", "queue-unavailable")
 
 MAX_JOURNAL_LINES = 200
@@ -108,14 +112,9 @@ def sent_status(row: SentRow) -> SentStatus:
 
 def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
     """Return the state to display and its exit code."""
-    is_in_doubt = row.reason == HOST_REMOVED or (row.pool and row.state is SentState.UNCONFIRMED)
-    if row.answer == ENDED and not row.answered_by and not is_in_doubt:
-        return ENDED, FAILED
-    if row.is_queued:
-        return str(SentState.QUEUED), 0
-    state = "waiting" if row.state is SentState.CONFIRMED else "answered" if row.answered_by else str(row.state)
-    is_unreachable = row.state is SentState.FAILED and row.reason in _NO_BROKER
-    return state, NO_BROKER if is_unreachable else _EXIT.get(row.state, 0)
+    outcome = outcome_of(row)
+    state = _STATE_BY_OUTCOME.get(outcome) or ("queued" if row.is_queued else _STATE[row.state])
+    return state, NO_BROKER if row.reason in _NO_BROKER and outcome is Outcome.FAILED else _EXIT[outcome]
 
 
 def _reason(row: SentRow) -> str:

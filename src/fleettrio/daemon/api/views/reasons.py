@@ -11,8 +11,8 @@ import re
 from collections.abc import Mapping
 
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.rows import SentRow
-from fleettrio.core.receipts.incoming import REPORT, TRUST_REASONS
+from fleettrio.core.model.rows import SentRow, Source
+from fleettrio.core.receipts.incoming import TRUST_REASONS
 from fleettrio.core.state.outcomes import REFUSED, refusal_reason
 from fleettrio.ids import short_id
 from fleettrio.wire.envelope import Kind
@@ -204,7 +204,7 @@ def why_refused(row: SentRow, recipient: str, gateway: Gateway, *, tools: bool =
 def refused_by(row: SentRow) -> str:
     """Return the host that refused a message: the recipient's, or a relay on the way."""
     relay = row.reason.partition(" at ")[2]
-    return relay if row.said_by == REPORT and is_name(relay) else row.to_host
+    return relay if row.said_by is Source.REPORT and is_name(relay) else row.to_host
 
 
 def refusal_of(row: SentRow) -> str:

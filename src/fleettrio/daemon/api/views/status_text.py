@@ -17,9 +17,8 @@ from fleettrio.core.inbound.intake import REPLY_FAILED
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.rows import (
-    ANSWERED,
-    AUTO,
     CALL,
+    Answer,
     BridgeStage,
     Entity,
     InboxRow,
@@ -28,7 +27,6 @@ from fleettrio.core.model.rows import (
     SentRow,
     SentState,
 )
-from fleettrio.core.model.rows import ENDED as ENDED_TURN
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
@@ -81,7 +79,9 @@ def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs
 
 def _sent_state(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     if row.answered_by:
-        return f"{recipient} answered it" + (" automatically, with its final output" if row.answer == AUTO else "")
+        return f"{recipient} answered it" + (
+            " automatically, with its final output" if row.answer is Answer.AUTO else ""
+        )
     if (
         sentence := queued_text(row, recipient, gateway, now)
         or _special_case(row, recipient, gateway)
@@ -133,7 +133,7 @@ def _sent_ask(row: SentRow, recipient: str) -> str:
 
 def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     """Describe a delivered message, including whether the agent is still working on it."""
-    if row.answer == ENDED_TURN:
+    if row.answer is Answer.ENDED:
         return f"{recipient} ended its turn without answering ({row.detail}); a later reply will still be delivered"
     local = gateway.roster.entities.get(row.gid)
     agent = local or gateway.roster.remote_entities.get(row.gid)
@@ -301,7 +301,10 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
         case InboxState.OFFERED:
             return f"delivering to {name}, which has not acknowledged it yet"
         case InboxState.INJECTED if row.answer:
-            outcomes = {ANSWERED: "answered", AUTO: "answered automatically, with the agent's final output"}
+            outcomes = {
+                Answer.REPLIED: "answered",
+                Answer.AUTO: "answered automatically, with the agent's final output",
+            }
             return f"{_delivered(row, name)}; {outcomes.get(row.answer, f'not answered: {row.detail}')}"
         case InboxState.INJECTED:
             return _delivered(row, name)

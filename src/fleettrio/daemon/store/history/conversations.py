@@ -19,6 +19,7 @@ import msgspec
 
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.daemon.store import queries
+from fleettrio.daemon.store.outcome import OUTCOME
 from fleettrio.daemon.store.schema import OPEN
 from fleettrio.ids import Gid, MsgId
 from fleettrio.wire.kinds import MESSAGE_KINDS
@@ -35,17 +36,15 @@ _CHUNK = 250
 _KINDS = ", ".join(f"'{kind}'" for kind in sorted(MESSAGE_KINDS))
 _REQUESTER, _RESPONDER = "iif(re IS NULL, sender, gid)", "iif(re IS NULL, gid, sender)"
 _DELIVERED = "state IN ('injected', 'drained')"
-_OVERDUE = "(state = 'recalled' AND reason = '' AND at >= expires_at)"
 _ORDER = {"ledger": "seq", "outbox": "ts"}
 _OUTCOMES = {
     "outbox": {
-        "pending": "to_host <> '' AND answered_by IS NULL AND answer = ''"
-        " AND state IN ('queued', 'accepted', 'written', 'confirmed', 'held', 'unknown', 'outcome-unknown')",
-        "unanswered": f"{_DELIVERED} AND wants_reply AND answer = '' AND answered_by IS NULL",
+        "pending": f"to_host <> '' AND {OUTCOME} IN ('pending', 'unknown')",
+        "unanswered": f"wants_reply AND {OUTCOME} = 'delivered'",
         "answered": "re IS NOT NULL OR answered_by IS NOT NULL",
-        "failed": "answered_by IS NULL"
-        f" AND (state IN ('failed', 'expired', 'unconfirmed') OR answer = 'ended' OR {_OVERDUE})",
-        "cancelled": f"state IN ('recalled', 'superseded') AND NOT {_OVERDUE}",
+        "failed": f"{OUTCOME} IN ('failed', 'expired', 'ended')",
+        "unknown": f"{OUTCOME} IN ('unknown', 'unconfirmed')",
+        "cancelled": f"{OUTCOME} = 'cancelled'",
     },
     "ledger": {
         "pending": OPEN,
@@ -53,7 +52,8 @@ _OUTCOMES = {
         "unanswered": f"{_DELIVERED} AND wants_reply AND answer = ''"
         " AND msg_id NOT IN (SELECT re FROM outbox WHERE ts >= :since AND re IS NOT NULL)",
         "answered": "re IS NOT NULL",
-        "failed": "state IN ('failed', 'expired', 'unconfirmed') OR answer = 'ended'",
+        "failed": "state IN ('failed', 'expired') OR answer = 'ended' AND state <> 'unconfirmed'",
+        "unknown": "state = 'unconfirmed'",
         "cancelled": "state IN ('recalled', 'superseded')",
     },
 }

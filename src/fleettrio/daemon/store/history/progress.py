@@ -12,25 +12,25 @@ import sqlite3
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from fleettrio.daemon.store.outcome import OUTCOME
 from fleettrio.ids import Gid, HostId, MsgId, WallMs
 from fleettrio.wire.gids import new_msg_id
 
 __all__ = ("Count", "count_messages", "count_pool_tasks", "keys_between")
 
 # A remote host does not report that a client has fetched a message, but a pool gives tasks only to free members.
-_STAGE = """CASE
-    WHEN answered_by IS NOT NULL OR answer = 'auto' THEN 'answered'
-    WHEN answer = 'ended' OR state IN ('failed', 'expired') THEN 'failed'
-    WHEN state = 'recalled' AND reason = '' AND at >= expires_at THEN 'failed'
-    WHEN state IN ('recalled', 'superseded') THEN 'cancelled'
-    WHEN state IN ('injected', 'drained', 'unconfirmed') AND wants_reply AND expires_at > ?1 THEN 'running'
-    WHEN state IN ('injected', 'drained') THEN 'delivered'
-    WHEN state = 'unconfirmed' THEN 'failed'
-    WHEN state = 'queued' THEN 'queued'
+_STAGE = f"""CASE {OUTCOME}
+    WHEN 'answered' THEN 'answered'
+    WHEN 'delivered' THEN iif(wants_reply AND expires_at > ?1, 'running', 'delivered')
+    WHEN 'ended' THEN 'failed'
+    WHEN 'failed' THEN 'failed'
+    WHEN 'expired' THEN 'failed'
+    WHEN 'cancelled' THEN 'cancelled'
+    WHEN 'unconfirmed' THEN iif(wants_reply AND answer = '' AND expires_at > ?1, 'running', 'unknown')
     ELSE coalesce(
         (SELECT iif(ledger.state = 'waiting', 'queued', 'running') FROM ledger
             WHERE ledger.msg_id = outbox.msg_id AND ledger.gid = outbox.gid),
-        iif(pool <> '' AND reason = '', 'running', 'queued')) END"""
+        iif(pool <> '' AND reason = '' AND NOT is_unassigned, 'running', 'queued')) END"""
 _COUNT = (
     f"SELECT pool, gid, to_host, {_STAGE} AS stage, count(*), min(ts), max(max(ts, at)) FROM outbox"
     " WHERE {} AND reason <> 'claimed-by' GROUP BY pool, gid, stage"

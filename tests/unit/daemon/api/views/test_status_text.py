@@ -7,7 +7,7 @@ import re
 import msgspec
 import pytest
 
-from fleettrio.core.model.rows import InboxState, SentState
+from fleettrio.core.model.rows import InboxState, SentState, Source
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.daemon.api.views import reasons
 from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
@@ -48,7 +48,7 @@ def test_every_inbox_state_has_status_text(state: InboxState) -> None:
 @pytest.mark.parametrize(("state", "reason"), [(s, r) for s, table in TABLES.items() for r in table])
 def test_every_reason_is_explained_with_its_detail(state: str, reason: str) -> None:
     alpha, _, row, _ = rows()
-    row = msgspec.structs.replace(row, state=SentState(state), reason=reason, detail="more of it", said_by="peer")
+    row = msgspec.structs.replace(row, state=SentState(state), reason=reason, detail="more of it", said_by=Source.PEER)
     text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert is_sentence(text)
     assert "more of it" in text
@@ -58,7 +58,7 @@ def test_every_reason_is_explained_with_its_detail(state: str, reason: str) -> N
 @pytest.mark.parametrize("reason", reasons.REFUSALS)
 def test_refusal_names_the_host_and_the_reason(reason: str) -> None:
     alpha, _, row, _ = rows()
-    row = msgspec.structs.replace(row, state=SentState.FAILED, reason=f"{REFUSED}{reason} at beta", said_by="peer")
+    row = msgspec.structs.replace(row, state=SentState.FAILED, reason=f"{REFUSED}{reason} at beta", said_by=Source.PEER)
     text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert text.startswith("beta ")
     assert (
@@ -79,7 +79,9 @@ def test_refusal_names_the_host_and_the_reason(reason: str) -> None:
 def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detail: str, grant: str) -> None:
     alpha, _, row, _ = rows()
     refused = f"{REFUSED}not-authorised at beta"
-    row = msgspec.structs.replace(row, kind=kind, state=SentState.FAILED, reason=refused, detail=detail, said_by="peer")
+    row = msgspec.structs.replace(
+        row, kind=kind, state=SentState.FAILED, reason=refused, detail=detail, said_by=Source.PEER
+    )
     text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert re.match(rf"beta .* alpha .* {grant}; .*`fleettrio host grant alpha {grant}`", text)
 
@@ -121,6 +123,8 @@ def test_paused_message_shows_the_resume_command(target: str, argument: str) -> 
 
 def test_unknown_reason_is_shown_verbatim() -> None:
     alpha, _, row, _ = rows()
-    row = msgspec.structs.replace(row, state=SentState.FAILED, reason="spawn: limit", detail="3 of 3", said_by="peer")
+    row = msgspec.structs.replace(
+        row, state=SentState.FAILED, reason="spawn: limit", detail="3 of 3", said_by=Source.PEER
+    )
     text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert text == "failed: spawn: limit: 3 of 3"

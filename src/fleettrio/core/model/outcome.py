@@ -1,0 +1,78 @@
+"""What a sent message's row means to its sender. Every view, count, exit code and wait takes it from here.
+
+`daemon.store.outcome` has the same rule in SQL, and a test compares the two.
+"""
+
+from __future__ import annotations
+
+import enum
+
+from fleettrio.core.model.rows import Answer, SentRow, SentState
+
+__all__ = ("Outcome", "has_failed", "may_get_reply", "outcome_of")
+
+
+class Outcome(enum.StrEnum):
+    """The result of a sent message so far."""
+
+    __hash__ = str.__hash__
+
+    PENDING = "pending"
+    """It is stored or on its way."""
+    UNKNOWN = "unknown"
+    """It may have been delivered, and its recipient's host will be asked."""
+    UNCONFIRMED = "unconfirmed"
+    """It may have been delivered, and no host can tell. This is not a failure: sending it again may repeat it."""
+    DELIVERED = "delivered"
+    """It has no reply yet. For a control request: it was carried out."""
+    ANSWERED = "answered"
+    ENDED = "ended"
+    """It was delivered, but no reply is expected any more."""
+    FAILED = "failed"
+    EXPIRED = "expired"
+    CANCELLED = "cancelled"
+    """Its sender recalled or replaced it before delivery."""
+
+
+_BY_STATE = {
+    SentState.QUEUED: Outcome.PENDING,
+    SentState.ACCEPTED: Outcome.PENDING,
+    SentState.WRITTEN: Outcome.PENDING,
+    SentState.CONFIRMED: Outcome.PENDING,
+    SentState.HELD: Outcome.PENDING,
+    SentState.OUTCOME_UNKNOWN: Outcome.UNKNOWN,
+    SentState.UNKNOWN: Outcome.UNKNOWN,
+    SentState.UNCONFIRMED: Outcome.UNCONFIRMED,
+    SentState.INJECTED: Outcome.DELIVERED,
+    SentState.DRAINED: Outcome.DELIVERED,
+    SentState.READY: Outcome.DELIVERED,
+    SentState.DONE: Outcome.DELIVERED,
+    SentState.FAILED: Outcome.FAILED,
+    SentState.EXPIRED: Outcome.EXPIRED,
+    SentState.RECALLED: Outcome.CANCELLED,
+    SentState.SUPERSEDED: Outcome.CANCELLED,
+}
+_FAILURES = frozenset({Outcome.FAILED, Outcome.EXPIRED})
+_UNDELIVERED = _FAILURES | {Outcome.CANCELLED}
+
+
+def outcome_of(row: SentRow) -> Outcome:
+    """Return the outcome of a message. A reply proves that it was delivered, whatever the receipts reported."""
+    if row.answered_by:
+        return Outcome.ANSWERED
+    if row.answer is Answer.ENDED and row.state is not SentState.UNCONFIRMED:
+        return Outcome.ENDED
+    outcome = _BY_STATE[row.state]
+    if outcome is Outcome.UNKNOWN and row.is_queued:
+        return Outcome.PENDING
+    return Outcome.EXPIRED if outcome is Outcome.CANCELLED and row.expired_in_transit else outcome
+
+
+def has_failed(row: SentRow) -> bool:
+    """Return whether the message ended undelivered, other than at its sender's request."""
+    return _BY_STATE[row.state] in _UNDELIVERED and outcome_of(row) in _FAILURES  # the first test is only quicker
+
+
+def may_get_reply(row: SentRow) -> bool:
+    """Return whether it is worth waiting for a reply."""
+    return not row.answered_by and row.answer is not Answer.ENDED and _BY_STATE[row.state] not in _UNDELIVERED

@@ -1,0 +1,14 @@
+"""`core.model.outcome.outcome_of` in SQL, for the queries that count or filter too many outbox rows to load."""
+
+__all__ = ("OUTCOME",)
+
+OUTCOME = """CASE
+    WHEN answered_by IS NOT NULL THEN 'answered'
+    WHEN state = 'unconfirmed' THEN 'unconfirmed'
+    WHEN answer = 'ended' THEN 'ended'
+    WHEN state IN ('injected', 'drained', 'ready', 'done') THEN 'delivered'
+    WHEN state IN ('failed', 'expired') THEN state
+    WHEN state = 'recalled' AND reason = '' AND at >= expires_at THEN 'expired'
+    WHEN state IN ('recalled', 'superseded') THEN 'cancelled'
+    WHEN state = 'unknown' OR state = 'outcome-unknown' AND (owes <> 'words' OR recalling) THEN 'unknown'
+    ELSE 'pending' END"""
