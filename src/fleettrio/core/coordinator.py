@@ -261,7 +261,7 @@ class Coordination:
             SessionClosed: self._closed,
             LinkBlocked: self.link.blocked,
             LinkUnblocked: self._unblocked,
-            LinkActive: self.link.handlers[LinkActive],
+            LinkActive: self.link.on_activity,
             InboxBound: self.mailbox.bound,
             InboxFailed: self.mailbox.failed,
             TrustChanged: self._trust_changed,

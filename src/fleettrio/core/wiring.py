@@ -7,7 +7,8 @@ its attributes afterwards. The few calls to a component that is constructed late
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
 
 from fleettrio.core.agents.listeners import Listeners
 from fleettrio.core.agents.registry import AgentRegistry
@@ -98,7 +99,10 @@ _ANNOUNCED_KINDS = (*SUPPORTED_KINDS, ANNOUNCED)
 
 
 class Components:
-    """The components of one gateway, constructed in dependency order."""
+    """The components of one gateway, constructed in dependency order.
+
+    The gateway merges the `handlers` and `timer_handlers` tables of every attribute that has them.
+    """
 
     def __init__(self, settings: Settings, restored: RestoredState) -> None:
         self._build_state(settings, restored)
@@ -122,11 +126,14 @@ class Components:
             self.pauses.check,
             self.steering.check,
             self.loop_guard.check,
-            self.files.receiver.check,
+            self.file_receiver.check,
             self.inbox.drift_checks.check,
             self.claim_gate.check,
             self.pending_asks.check,
         )
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(vars(self).values())
 
     def _build_state(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
@@ -199,6 +206,7 @@ class Components:
             gate=Gate(policies=self),
             callbacks=self,
         )
+        self.hook_delivery = self.inbox.hook_delivery
         self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links, callbacks=self)
         self.fleet_files = FleetFileCarrier(settings.me, self.link, self.trust, settings.trace_id)
 
@@ -281,7 +289,7 @@ class Components:
             self.timers,
             self.turns,
             reply_mode=self.spawns.reply_mode,
-            confirm_polled=self.inbox.hook_delivery.on_turn_ended,
+            confirm_polled=self.hook_delivery.on_turn_ended,
             auto_reply=self.auto_replier.send,
             may_peek=lambda host: self.trust.may_steer(host, "peek"),
         )
@@ -298,10 +306,9 @@ class Components:
         )
 
     def _build_files(self, settings: Settings) -> None:
-        self.files = Transfers(
-            FileSender(settings.me, self.links, self.outbox, self.timers),
-            FileReceiver(settings.me, self.roster, self.links, self.inbox, self.timers),
-        )
+        self.file_sender = FileSender(settings.me, self.links, self.outbox, self.timers)
+        self.file_receiver = FileReceiver(settings.me, self.roster, self.links, self.inbox, self.timers)
+        self.files = Transfers(self.file_sender, self.file_receiver)
 
     def _build_outbound(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
@@ -480,7 +487,7 @@ class Components:
 
     def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
         self.alerts = OperatorAlerts(
-            settings.me, self.roster, self.link, self.files.receiver, self.timers, settings.notify_on
+            settings.me, self.roster, self.link, self.file_receiver, self.timers, settings.notify_on
         )
         self.failures = Failures(self.outbox, restored.unreported)
         self.interrupt_warnings = InterruptWarnings(
@@ -549,7 +556,7 @@ class Components:
         return self.alerts.on_heartbeat(peer, now)
 
     def _peer_online(self, host: HostId, now: Now) -> list[Action]:
-        requests = self.files.receiver.peer_online(host, now)
+        requests = self.file_receiver.peer_online(host, now)
         return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now), *requests]
 
     def _forget_encryption(self, host: HostId) -> list[Action]:
@@ -580,12 +587,12 @@ class Components:
                 Kind.TRACED: self.traces.on_traced,
                 Kind.STEER: self.steering.on_request,
                 Kind.STEERED: self.steering.on_response,
-                Kind.WANT: self.files.sender.on_want,
-                Kind.NO_FILES: self.files.receiver.on_no_files,
+                Kind.WANT: self.file_sender.on_want,
+                Kind.NO_FILES: self.file_receiver.on_no_files,
             },
             tagged={
                 Kind.PRESENCE: self.peer_tracker.arrive,
-                Kind.CHUNK: self.files.receiver.on_chunk,
+                Kind.CHUNK: self.file_receiver.on_chunk,
                 Kind.ABANDONED: self.responder.abandoned,
                 **dict.fromkeys(receipts, self.receipt_handler.receive),
             },
@@ -634,7 +641,7 @@ class Components:
         return self.pools.reclaim(before, row, now)
 
     def chunk_settled(self, chunk: ChunkId, result: str, now: Now) -> list[Action]:
-        return self.files.sender.on_result(chunk, result, now)
+        return self.file_sender.on_result(chunk, result, now)
 
     def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
         return self.store_failure.publish_not_recorded(keys, reason, now)

@@ -135,7 +135,7 @@ class Rpc:
         """Counts of `late` responses, which no call was waiting for, and of calls `cancelled` by their caller."""
         control_server.register(Kind.RPC, self._serve, self._fail_interrupted, self._resend_response)
         self.handlers: Handlers = {RpcRequested: self._on_client_call}
-        self.timer_handlers: TimerHandlers = {"rpc": self._on_timeout, **cancels.timer_handlers}
+        self.timer_handlers: TimerHandlers = {"rpc": self._on_timeout}
 
     def register(self, name: str, procedure: Procedure, undo: Undo | None = None) -> None:
         """Serve calls of `name`. `undo` reverts a completed call that the caller has cancelled."""

@@ -21,7 +21,6 @@ from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S
 from fleettrio.core.model.actions import Action, AppendJournal, AtCoordinator, ChunkId, Publish, RecordKey, Republish
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.events import CloseCause, LinkActive, LinkBlocked
-from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.kinds import FANOUT_KINDS, is_persistent, lane_of
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.core.model.tiers import Lane
@@ -130,7 +129,6 @@ class BrokerLink:
         self._next_id = 1
         self._silent_since = Seconds(0.0)
         self._last_activity = self._data_progress_at = Seconds(float("-inf"))
-        self.handlers: Handlers = {LinkBlocked: self.blocked, LinkActive: self._on_activity}
 
     @property
     def is_open(self) -> bool:
@@ -216,7 +214,7 @@ class BrokerLink:
         if self.state is LinkState.BLOCKED:
             self.state, self.detail = LinkState.UP, ""
 
-    def _on_activity(self, event: LinkActive, _: Now) -> list[Action]:
+    def on_activity(self, event: LinkActive, _: Now) -> list[Action]:
         self.record_activity(event.at)
         if event.data_progress_at is not None and event.data_progress_at > self._data_progress_at:
             self._data_progress_at = event.data_progress_at

@@ -84,7 +84,6 @@ class Reconciler:
         self._is_withdrawal = is_withdrawal
         """Whether a recall serves to give a pool task to another member, which only an unseen one allows."""
         self.timer_handlers: TimerHandlers = {
-            **hold_reports.timer_handlers,
             "bound": self._on_deadline,
             "look": self._scan_outbox,
             "partly": self._query_member,
