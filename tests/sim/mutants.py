@@ -72,7 +72,7 @@ class Mutant:
     patches: tuple[tuple[Any, str, Callable[[Any], Any]], ...]
     simulate: Callable[[int], Run] = run_seed
     seed: int = 0
-    """A seed that is known to expose the bug, and is tried first."""
+    """A seed that once exposed the bug. Trying it first only saves time, so it may be out of date."""
 
     @contextlib.contextmanager
     def applied(self) -> Iterator[None]:
@@ -88,13 +88,13 @@ class Mutant:
 
 
 def first_failing_run(mutant: Mutant) -> Run | None:
-    """Return the first run in which the mutant violates a guarantee, if any."""
-    # A mutant may also disorder its writes, but only a violated guarantee counts.
-    with mutant.applied(), mock.patch("tests.sim.disk.check_write_order", return_value=None):
-        for seed in dict.fromkeys((mutant.seed, *range(MAX_SEEDS))):
+    """Return the first run in which the mutant violates a guarantee, although the same seed passes without it."""
+    for seed in dict.fromkeys((mutant.seed, *range(MAX_SEEDS))):
+        # A mutant may also disorder its writes, but only a violated guarantee counts.
+        with mutant.applied(), mock.patch("tests.sim.disk.check_write_order", return_value=None):
             run = mutant.simulate(seed)
-            if run.violations:
-                return run
+        if run.violations and not mutant.simulate(seed).violations:
+            return run
     return None
 
 
