@@ -5,11 +5,12 @@ from __future__ import annotations
 import functools
 from typing import TYPE_CHECKING
 
+from fleettrio.core.control import pause
 from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import RestoredState, Settings
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.events import TrustChanged
-from fleettrio.core.model.rows import Entity, SentRow
+from fleettrio.core.model.rows import Entity, SentRow, Spawnable
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
 from fleettrio.daemon.store.snapshot import load_contents
@@ -51,6 +52,7 @@ class Host:
     """
 
     process_type = Process
+    profiles: tuple[Spawnable, ...] = ()
 
     def __init__(self, world: World, name: str, fleet: Fleet, coordinator: CoordinatorSettings | None = None) -> None:
         self.world, self.name, self.fleet = world, HostId(name), fleet
@@ -187,6 +189,8 @@ class Host:
             limits=self.limits,
             highest_wall=WallMs(int(contents.settings.get("highest-wall", "0"))),
             coordinator=self.coordinator,
+            profiles=self.profiles,
+            paused=contents.settings.get(pause.SETTING, ""),
             receipt_delay_s=RECEIPT_DELAY_S,
             opens=contents.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,
@@ -197,6 +201,7 @@ class Host:
             sent=contents.sent,
             peers=contents.peers,
             remote_entities=contents.peer_entities,
+            spawns=contents.spawns,
             claims=contents.claims,
             jobs=contents.jobs,
             resend_bodies=contents.resend_bodies,

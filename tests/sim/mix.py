@@ -5,15 +5,29 @@ import random
 from tests.sim.files.run import Files
 from tests.sim.membership.run import KeyChanges
 from tests.sim.messages import Forgery, Leads, Messages
+from tests.sim.pausing import Pauses
 from tests.sim.pools import Pools, QueuedSends, ScheduledSends
 from tests.sim.regions.run import Relays
 from tests.sim.run import run_features
+from tests.sim.spawning import Spawns
 from tests.sim.steering.run import Steering
 from tests.sim.world import World
 
 FEATURES = {
     feature.name: feature
-    for feature in (Files, Pools, QueuedSends, ScheduledSends, Steering, KeyChanges, Relays, Leads, Forgery)
+    for feature in (
+        Files,
+        Pools,
+        QueuedSends,
+        ScheduledSends,
+        Spawns,
+        Pauses,
+        Steering,
+        KeyChanges,
+        Relays,
+        Leads,
+        Forgery,
+    )
 }
 """In the order of their construction. `Files` may switch off all earlier faults, and `Relays` needs the final owner."""
 SHARE = 0.5

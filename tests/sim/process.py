@@ -68,7 +68,7 @@ class _Calls(PendingCalls):
 class Process:
     """One run of a host's daemon, from start-up until it exits or crashes."""
 
-    def __init__(self, host: Host, number: int, steering: Port[do.Steer] | None = None) -> None:
+    def __init__(self, host: Host, number: int, **ports: Port) -> None:
         self.host, self.world, self.number = host, host.world, number
         self.is_dead = False
         self.store = SyncStore(host.disk, self._commit_step, host.record_status)
@@ -83,10 +83,10 @@ class Process:
             host.clock,
             Port[do.WatchEntity](self, self._watch),
             Port[StoreRequest](self, self._read),
-            steering=steering,
             stall_detector=self._stall_detector,
             calls=self.calls,
             files=self.files,
+            **ports,
         )
         self.opener = Opener([seed_of(host.name)])
         signer = Signer(FLEET, host.name, 1, seed_of(host.name))

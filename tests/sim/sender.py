@@ -38,6 +38,8 @@ class Sender:
         self._counter = 0
         self._retry_rng = random.Random(f"retries {world.seed}")
         self.cancel_chance = 0.12
+        self.group = "all"
+        """The group of the push agents that the hosts start with."""
         self.attachments = Attachments(world)
 
     async def send_random(self) -> None:
@@ -58,7 +60,7 @@ class Sender:
         is_remote = rng.random() < 0.85
         to = rng.choice([p for p in self._parties if (p.host != sender.host) is is_remote and p is not sender])
         lifetime_s = rng.choice(LIFETIMES_S)
-        message = self._record(sender, to, "SEND", rng.choice(WHENS), lifetime_s)
+        message = self.record(sender, to, "SEND", rng.choice(WHENS), lifetime_s)
         older = self._supersede_previous(message) if rng.random() < 0.08 else None
         await self._request(process, message, lifetime_s, older)
 
@@ -66,7 +68,7 @@ class Sender:
         """Send one message and return it, unless the sender's daemon is down."""
         if (process := self._hosts[sender.host].process) is None:
             return None
-        message = self._record(sender, to, "SEND", when, lifetime_s)
+        message = self.record(sender, to, "SEND", when, lifetime_s)
         await process.enter(lambda: self._request(process, message, lifetime_s, None))
         return message
 
@@ -99,7 +101,7 @@ class Sender:
             if self._world.rng.random() < self.cancel_chance:
                 self._later(message, self._cancel)
 
-        message, call = self._record(sender, recipient, "SEND", "idle", lifetime_s), process.calls.new()
+        message, call = self.record(sender, recipient, "SEND", "idle", lifetime_s), process.calls.new()
         message.route, message.is_scheduled, process.calls.callbacks[call] = route, is_scheduled, callback
         if route == "any":
             self._world.history.tasks[message.msg_id] = message
@@ -150,13 +152,13 @@ class Sender:
         members = [party for party in self._parties if party.is_push and party is not sender]
         lifetime_s = self._world.rng.choice(LIFETIMES_S)
         self._world.faults.fault_counts["two-members-on-one-host"] += 1
-        messages = [self._record(sender, members[0], "BROADCAST", "idle", lifetime_s)]
-        messages += [self._record(sender, to, "BROADCAST", "idle", lifetime_s, messages[0]) for to in members[1:]]
+        messages = [self.record(sender, members[0], "BROADCAST", "idle", lifetime_s)]
+        messages += [self.record(sender, to, "BROADCAST", "idle", lifetime_s, messages[0]) for to in members[1:]]
         await process.executor.handle(
             ask.BroadcastRequested(
                 call=self._new_call(process, messages),
                 sender=sender.gid,
-                group="all",
+                group=self.group,
                 body=messages[0].body,
                 msg_id=messages[0].msg_id,
                 trace_id=TraceId(TRACE),
@@ -175,7 +177,7 @@ class Sender:
     async def _send_to_lead(self, process: Process, host: Host, other: Host) -> None:
         assert other.coordinator is not None
         lifetime_s = self._world.leads_rng.choice(LIFETIMES_S)
-        message = self._record(host.lead, other.lead, "COORD", "idle", lifetime_s)
+        message = self.record(host.lead, other.lead, "COORD", "idle", lifetime_s)
         message.mailbox = other.coordinator.me.gid
         await process.executor.handle(
             ask.CoordRequested(
@@ -200,7 +202,7 @@ class Sender:
             (row,) = await process.store.lookup_inbox([(original.msg_id, agent.gid)])
             if row is None:
                 return
-            message = self._record(agent, original.sender, "REPLY", "idle", REPLY_LIFETIME_S)
+            message = self.record(agent, original.sender, "REPLY", "idle", REPLY_LIFETIME_S)
             call, msg_id = self._new_call(process, [message]), message.msg_id
             files = self.attachments.attach(process, message)
             await process.executor.handle(
@@ -301,7 +303,7 @@ class Sender:
 
     # --- helpers
 
-    def _record(
+    def record(
         self, sender: Party, to: Party, kind: str, when: str, lifetime_s: float, like: Message | None = None
     ) -> Message:
         """Record a send under a new number, or under that of `like` for further members of a broadcast."""

@@ -299,14 +299,8 @@ class Sessions:
                 queue = session.inboxes.name_of(gid)
                 session.inboxes.consumer_stopped(queue)
                 await session.path.data.stop_consuming(queue)
-            case do.CloseInbox(owner):
-                queue = session.inboxes.name_of(owner.gid)
-                _, bindings = inbox_queue(self.host.name, owner)
-                await session.path.data.unbind(bindings)
-                session.inboxes.consumer_stopped(queue)
-                await session.path.data.stop_consuming(queue)
-                await session.path.data.delete_queue(queue)
-                session.inboxes.drop(owner.gid)
+            case do.CloseInbox(owner):  # the core refuses what remains in the queue, which is never deleted here
+                await session.path.data.unbind(inbox_queue(self.host.name, owner)[1])
 
     async def _open_inbox(self, session: _Session, owner: InboxQueue, since: float) -> None:
         if self.current is not session or session.path.is_cut:

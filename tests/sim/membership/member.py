@@ -35,8 +35,8 @@ class _Reloader(TrustReloader):
 
 
 class MemberProcess(Process):
-    def __init__(self, host, number):
-        super().__init__(host, number)
+    def __init__(self, host, number, **ports):
+        super().__init__(host, number, **ports)
         verifier = self.verifier
         self.trust = _Reloader(host.config, host.identity, verifier, self.executor)
         self.trust.host, self.distributor = host, self.trust.distributor

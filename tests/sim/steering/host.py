@@ -31,8 +31,8 @@ class Job:
 class SteeringProcess(Process):
     """Reports its jobs, call results and deliveries to the checker, and stands in for `PermissionRequests`."""
 
-    def __init__(self, host, number):
-        super().__init__(host, number, Port(self, self._on_steer))
+    def __init__(self, host, number, **ports):
+        super().__init__(host, number, steering=Port(self, self._on_steer), **ports)
         self.executor.permissions = self
         self.jobs = []
         self.job = None
