@@ -10,9 +10,24 @@ cd "$(dirname "$0")/.."
 say() { printf 'set-up: %s\n' "$*"; }
 fail() { printf 'set-up: %s\n' "$@" >&2; exit 1; }
 
+has_broker() { [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || command -v rabbitmq-server > /dev/null; }
+has_compiler() { command -v "${CC:-cc}" > /dev/null || command -v gcc > /dev/null; }
+has_headers() {
+    "$1" -c 'import os, sys, sysconfig; sys.exit(not os.path.exists(sysconfig.get_path("include") + "/Python.h"))'
+}
+has_venv() { "$1" -c 'import ensurepip, venv' 2> /dev/null; }
+
+# Debian's Python is optimised, and runs the tests 10 to 20% faster than a default build from source, such as pyenv's.
+# Prefer it unless completing it would need sudo.
+system_python() {
+    local system=/usr/bin/python3
+    [ -e /etc/debian_version ] || return 0
+    if [ "$(id -u)" -eq 0 ] || { has_venv $system && has_headers $system; }; then echo $system; fi
+}
+
 find_python() {
     local candidate
-    for candidate in ${PYTHON:-} python3.13 python3.12 python3.11 python3.14 python3; do
+    for candidate in ${PYTHON:-} $(system_python) python3.13 python3.12 python3.11 python3.14 python3; do
         if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
             command -v "$candidate"
             return
@@ -20,17 +35,11 @@ find_python() {
     done
 }
 
-has_broker() { [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || command -v rabbitmq-server > /dev/null; }
-has_compiler() { command -v "${CC:-cc}" > /dev/null || command -v gcc > /dev/null; }
-has_headers() {
-    "$1" -c 'import os, sys, sysconfig; sys.exit(not os.path.exists(sysconfig.get_path("include") + "/Python.h"))'
-}
-
 # --- which system packages are missing ---------------------------------------------------------
 python=$(find_python)
 missing=()
 [ -n "$python" ] || missing+=(python3)
-if [ -z "$python" ] || ! "$python" -c 'import ensurepip, venv' 2> /dev/null; then missing+=(python3-venv); fi
+if [ -z "$python" ] || ! has_venv "$python"; then missing+=(python3-venv); fi
 has_broker || missing+=(rabbitmq-server)
 command -v tmux > /dev/null || missing+=(tmux)
 if [ -e /etc/debian_version ]; then PATH=$PATH:/usr/sbin:/sbin command -v ip > /dev/null || missing+=(iproute2); fi # for network namespaces
