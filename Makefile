@@ -13,10 +13,10 @@ PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) -
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev test-tools demo test test-all test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
+.PHONY: help dev test-tools demo test test-all test-promises test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
 
 help: ## list the targets
-	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 14
+	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 17
 
 dev: $(READY) ## create .venv, build the extension and install missing system packages
 	@$(BIN)/python -m compileall -q src
@@ -34,8 +34,26 @@ demo: dev ## run a demo fleet on this machine
 test: test-tools ## run the quick tests, with a real broker and tmux
 	FLEETTRIO_TEST_SAMPLE=1 $(PYTEST) -m 'not slow and not timing' tests
 
-test-all: test-tools ## run the quick and the slow tests
-	$(PYTEST) -m 'not timing' tests
+COMMIT :=
+RESUME :=
+JOURNAL = -p tests.support.plugins.journal --journal $@ $(if $(RESUME),--resume)
+ifeq ($(COMMIT),)
+test-all: test-tools ## run the quick and the slow tests; COMMIT=HEAD tests a copy of a commit, RESUME=1 continues a run
+	$(PYTEST) $(JOURNAL) -m 'not timing' tests
+else
+test-all:
+	@bash scripts/test-commit.sh '$(COMMIT)' $@
+endif
+
+FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/e2e/client/test_restarts.py \
+	tests/e2e/agents/test_spawn.py::test_crash_at_any_spawn_step_reports_outcome_and_leaves_no_orphan \
+	tests/e2e/client/test_two_hosts.py::test_sender_crash_delivers_exactly_once \
+	tests/e2e/messages/test_batches.py::test_batch_outlives_the_daemon \
+	tests/e2e/messages/test_bridge.py::test_killed_daemon_delivers_exactly_once \
+	tests/e2e/messages/test_dead_letters.py::test_reporter_crash_between_report_and_move_does_not_duplicate_report
+MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/client/test_examples.py
+test-promises: test-tools ## run the slow tests of compatibility, fail points, the simulation and the manual's commands
+	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat tests/sim $(FAIL_POINT_TESTS) $(MANUAL_TESTS)
 
 test-pure: dev ## test an installation built without a compiler
 	@bash scripts/test-pure.sh $(PURE)
@@ -107,7 +125,7 @@ lock: dev ## regenerate requirements.lock from pyproject.toml
 	@bash scripts/relock.sh
 
 clean: ## remove environments, caches and build output
-	rm -rf .clients .matrix .venv .venv-fuzz .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
-	rm -rf .mypy_cache .ruff_cache .hypothesis .import_linter_cache
+	rm -rf .clients .matrix .snapshot .venv .venv-fuzz .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
+	rm -rf .mypy_cache .pytest_cache .ruff_cache .hypothesis .import_linter_cache
 	find src -name '_fast*.so' -delete
 	find src tests benchmarks -name __pycache__ -prune -exec rm -rf {} + 2> /dev/null || true

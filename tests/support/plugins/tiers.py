@@ -15,11 +15,12 @@ TESTS = Path(__file__).resolve().parents[2]
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     lines = (TESTS / "slow.txt").read_text(encoding="utf-8").splitlines()
     is_whole_suite = [Path(argument).resolve() for argument in config.args] == [TESTS]
+    is_whole_suite &= not config.getoption("ignore") and not config.getoption("lf", False)
     slow: set[pytest.Item] = set()
     for rule in (line for line in lines if line and not line.startswith("#")):
         pattern = re.compile("tests/" + re.escape(rule.lstrip("!~")).replace(r"\*", ".*"))
         matched = [item for item in items if pattern.match(item.nodeid)]
-        if is_whole_suite and not matched and not config.getoption("ignore"):
+        if is_whole_suite and not matched:
             # Otherwise renaming a test would silently move it to the other tier.
             problem = f"this line matches no test; update or remove it: {rule}"
             config.hook.pytest_collectreport(report=pytest.CollectReport("tests/slow.txt", "failed", problem, []))
