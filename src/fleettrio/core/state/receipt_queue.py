@@ -147,6 +147,10 @@ class ReceiptQueue:
         """Return whether receipts for `host` go through the broker and so stay pending until confirmed."""
         return host != self._me.host
 
+    def pending_count(self, host: HostId) -> int:
+        """Return the number of receipts for `host` that the broker has not confirmed."""
+        return len(self._pending.get(host, ()))
+
     def enqueue(self, row: InboxRow, now: Now, *, is_answered: bool = False) -> list[Action]:
         """Queue a receipt with the row's current state. The caller must store the row."""
         if delegate := self._by_kind.get(row.kind):

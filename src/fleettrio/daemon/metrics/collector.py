@@ -160,6 +160,8 @@ def _brokers(gateway: Gateway) -> _Metrics:
         current["coordinator"] = broker_status(gateway.coordination.link, is_kept_off=is_kept_off)
     states = {(broker, state): state == current[broker] for broker in current for state in _BROKER_STATES}
     yield Metric("broker_state", "1 for the current state of each configured broker.", states, "broker state")
+    unconfirmed = gateway.link.pending_count + gateway.coordination.link.pending_count
+    yield Metric("pending_confirms", "Publishes that a broker has yet to confirm.", unconfirmed)
 
 
 def _peers(gateway: Gateway, wall: WallMs) -> _Metrics:
@@ -175,6 +177,8 @@ def _peers(gateway: Gateway, wall: WallMs) -> _Metrics:
     yield Metric("peer_clock_offset_seconds", "A host's clock minus this host's.", offsets, "peer")
     refusing = {host: bool(peer.refuses_us) for host, peer in peers.items()}
     yield Metric("peer_refusing", "Whether a host distrusts this host's messages.", refusing, "peer")
+    receipts = {host: gateway.components.receipts.pending_count(host) for host in hosts}
+    yield Metric("peer_pending_receipts", "Receipts for a host that are unsent or unconfirmed.", receipts, "peer")
 
 
 def _health(gateway: Gateway, store: Store, now: Now) -> _Metrics:
@@ -189,6 +193,7 @@ def _health(gateway: Gateway, store: Store, now: Now) -> _Metrics:
     }
     yield Metric("fault", "Whether the host has a fault that needs the operator.", faults, "fault")
     yield Metric("store_commits_total", "Commits to the store.", store.commits)
+    yield Metric("store_pending_transactions", "Transactions that await their commit.", store.pending_count)
     with contextlib.suppress(OSError):  # the state folder may have been deleted
         yield Metric("store_size_bytes", "The size of the store with its write-ahead log.", store.size_bytes())
         yield Metric("store_disk_free_bytes", "Free space on the store's disk.", shutil.disk_usage(store.path).free)

@@ -297,6 +297,11 @@ class Store:
         """The number of commits (fsyncs) since opening. Under load, several transactions share one commit."""
         return self._writer.commits
 
+    @property
+    def pending_count(self) -> int:
+        """The number of transactions that await their commit."""
+        return self._writer.pending_count
+
 
 @contextlib.asynccontextmanager
 async def open_store(

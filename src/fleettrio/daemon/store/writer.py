@@ -74,9 +74,15 @@ class Writer:
         """Number of successful commits."""
         self.transactions = 0
         """Number of transactions processed, including failed ones."""
+        self._submitted = self._finished = 0  # each is written by one thread
 
     def start(self) -> None:
         self._thread.start()
+
+    @property
+    def pending_count(self) -> int:
+        """The number of transactions that await their commit, including deferred ones."""
+        return self._submitted - self._finished
 
     @property
     def has_deferred(self) -> bool:
@@ -100,6 +106,7 @@ class Writer:
         if may_wait:
             self._forget_done()
             self._deferred.append(ticket)
+        self._submitted += 1
         self._handoff.put(ticket)
         return ticket
 
@@ -123,6 +130,7 @@ class Writer:
                 if group:
                     began = time.monotonic()
                     self._commit(group)
+                    self._finished += len(group)
                     self._handoff.finish(group, time.monotonic() - began)
                     group = []
                 else:

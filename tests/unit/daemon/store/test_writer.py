@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import shutil
 import sqlite3
 import threading
 from collections.abc import AsyncIterator
@@ -174,9 +175,34 @@ async def test_closed_store_raises_store_error(path: Path) -> None:
         await store.find("abcd")
 
 
-async def test_the_wal_is_truncated_after_start_up(store):
-    await until(lambda: not store.wal_bytes(), "an empty WAL")
-    assert store.size_bytes() > 0
+async def test_transactions_are_pending_until_their_commit(writer):
+    gate = Gate()
+    tickets = [writer.submit(gate), writer.submit(Transaction([commit(1)], NOW), may_wait=True)]
+    await until(gate.reached.is_set)
+    pending = writer.pending_count
+    gate.opened.set()
+    for ticket in tickets:
+        await ticket.done()
+    assert (pending, writer.pending_count) == (2, 0)
+
+
+async def test_the_wal_is_truncated_after_start_up(path, monkeypatch):
+    sizes, checkpoint = [], Writer._checkpoint
+
+    def measure_and_checkpoint(writer):
+        sizes.append(writer.wal_bytes())
+        checkpoint(writer)
+
+    crashed = path.parent.with_name("crashed") / path.name
+    monkeypatch.setattr(Writer, "_checkpoint", lambda _: None)
+    async with open_store(path, at=NOW) as store:
+        await store.submit([commit(1)], NOW).done()
+        shutil.copytree(path.parent, crashed.parent)
+    monkeypatch.setattr(Writer, "_checkpoint", measure_and_checkpoint)
+    async with open_store(crashed, at=NOW) as store:
+        await until(lambda: sizes and not store.wal_bytes(), "an empty WAL")
+        assert sizes[0] > 0
+        assert store.size_bytes() > 0
 
 
 async def test_only_pruning_truncates_the_wal_of_a_running_store(store, monkeypatch):
