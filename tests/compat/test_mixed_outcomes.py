@@ -41,7 +41,6 @@ def test_claims_and_hold_reasons_between_releases(broker, released, current, upg
 
         agent = attach_fake_agent(room, beta, "worker")
         room.tmux("send-keys", "-t", agent.pane, "half a thought")
-        wait_until("alpha lists the agent", lambda: alpha.agent("worker@beta"))
         msg_id = alpha.ok("send", "worker@beta", "hello", "--json").json()["messages"][0]["msg_id"]
         if upgraded == "beta":
             wait_status_text(alpha, msg_id, "not-ready")

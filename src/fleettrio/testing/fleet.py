@@ -6,9 +6,9 @@ import functools
 import secrets
 import shutil
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Self
+from typing import ClassVar, Self
 
 from fleettrio._util.wallclock import WallClock
 from fleettrio.config.broker import QueueType
@@ -19,10 +19,24 @@ from fleettrio.ids import FleetId, HostId
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.hosts import Host, clean_environment
+from fleettrio.testing.settling import wait_reachable
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.fleet import DEFAULT_GRANTS
 
-__all__ = ("Fleet",)
+__all__ = ("Fleet", "FleetHost")
+
+
+class FleetHost(Host):
+    """A host that knows the other hosts of its fleet."""
+
+    def __init__(self, fleet: Fleet, name: str, env: Mapping[str, str]) -> None:
+        super().__init__(name, fleet.folder / name, env)
+        self.fleet = fleet
+
+    def attach_filter(self, name: str, *program: str) -> None:
+        """Attach the agent, and wait until every connected host can reach it."""
+        super().attach_filter(name, *program)
+        wait_reachable(self, name, self.fleet)
 
 
 class Fleet:
@@ -30,6 +44,9 @@ class Fleet:
 
     The fleet has its own virtual host. Without a broker, each host runs standalone. The first host owns the fleet.
     """
+
+    running: ClassVar[list[Fleet]] = []
+    """The fleets of this process that have started and are not closed."""
 
     def __init__(
         self,
@@ -57,7 +74,7 @@ class Fleet:
         self._extra_config, self._fleet_id, self._port = more, fleet_id, port
         # Tests kill daemons freely, so repeated crashes trigger safe mode only if a test enables it.
         base = {**clean_environment(), "TMUX_TMPDIR": str(self.folder), "FLEETTRIO_LIMITS_DEATHS": "0", **(env or {})}
-        self.hosts = {name: Host(name, self.folder / name, base) for name in (*names, *later)}
+        self.hosts: dict[str, Host] = {name: FleetHost(self, name, base) for name in (*names, *later)}
         self._initial_hosts = [self.hosts[name] for name in names]
         self._queue_type = queue_type
         self.logins: dict[str, tuple[str, str]] = {}
@@ -65,6 +82,9 @@ class Fleet:
 
     def __getitem__(self, name: str) -> Host:
         return self.hosts[name]
+
+    def __iter__(self) -> Iterator[Host]:
+        return iter(self.hosts.values())
 
     def __enter__(self) -> Self:
         try:
@@ -78,6 +98,7 @@ class Fleet:
         except BaseException:
             self.close()
             raise
+        Fleet.running.append(self)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -141,6 +162,8 @@ class Fleet:
 
     def close(self) -> None:
         """Kill the daemons and their agents, and delete their files. The virtual host stays on the broker."""
+        if self in Fleet.running:
+            Fleet.running.remove(self)
         for host in self.hosts.values():
             host.kill()
             host.end_panes()

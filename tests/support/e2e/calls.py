@@ -8,6 +8,8 @@ import os
 
 from fleettrio.cli.common.wait import worst_exit
 from fleettrio.client.connection import CallFailed
+from fleettrio.testing.fleet import FleetHost
+from fleettrio.testing.settling import wait_reachable
 from fleettrio.testing.waiting import HostTrouble, wait_until
 
 AFTER_INJECTED = ("answered", "ended")
@@ -21,8 +23,12 @@ def call(host, method, token=None, /, **params):
 
 
 def attach(host, name, *, seen_from=None, **fields):
-    """Attach an agent with these fields of `schema.Attach`, and return its token. Wait until `seen_from` lists it."""
+    """Attach an agent with these fields of `schema.Attach`, and return its token.
+
+    Wait until every connected host of its `Fleet` can reach it, and until the further host `seen_from` lists it.
+    """
     token = call(host, "attach", name=name, cwd=os.getcwd(), **fields).token
+    wait_reachable(host, name, host.fleet if isinstance(host, FleetHost) else ())
     if seen_from:
         wait_until(f"{seen_from.name} lists {name}", lambda: seen_from.agent(f"{name}@{host.name}"))
     return token
