@@ -14,9 +14,9 @@ import pytest
 
 from fleettrio._util.observe import FAILPOINT_EXIT
 from fleettrio.client.connection import ConnectionLost
-from fleettrio.core.model.topology import control_queue
 from fleettrio.schema import MessageView, Send
 from fleettrio.testing.hosts import Host
+from fleettrio.testing.settling import settle
 from fleettrio.testing.waiting import wait_until
 from tests.faults.pair import ROUNDS, Pair
 
@@ -48,21 +48,13 @@ RECIPIENT_POINTS: dict[str, tuple[dict[str, Any] | None, int, str]] = {
 }
 
 
-def _stop_with_receipts_sent(host: Host) -> bool:
-    """Stop the daemon and return whether all its receipts were sent. The next daemon would send any others."""
-    if not host.is_up:
-        host.up()
-    host.stop()
-    return not host.rows("SELECT * FROM ledger WHERE notified = 0")
-
-
 def _kill_recipient(pair: Pair, point: str, body: str) -> MessageView:
     """Send a message that makes beta exit at the fail point, and check the state that beta leaves."""
     row, turns, _ = RECIPIENT_POINTS[point]
-    wait_until("beta has sent every receipt", lambda: _stop_with_receipts_sent(pair.beta))
-    pair.beta.up({"FLEETTRIO_FAILPOINT": point})
+    pair.beta.stop()
     before = pair.beta.log.count(f"failpoint {point}: ")
     sent = pair.send(body)
+    pair.beta.begin({"FLEETTRIO_FAILPOINT": f"{point}@{sent.short}"})
     _assert_exited_at(pair.beta, point, before)
     found = pair.beta.rows(LEDGER, [sent.msg_id])
     assert [{key: actual[key] for key in row or actual} for actual in found] == ([row] if row else [])
@@ -90,20 +82,10 @@ def test_recipient_crash_neither_duplicates_nor_loses_a_message(pair: Pair, poin
     assert [pair.turns_of(short) for short in shorts] == [0 if point == "R4-injecting" else 1] * ROUNDS
 
 
-def _stop_with_receipts_received(pair):
-    """Stop alpha and return whether no receipt is left for it. One would trigger the next daemon's fail point."""
-    if not pair.alpha.is_up:
-        pair.alpha.up()
-    pair.alpha.ok("ping", "beta", token=pair.operator)  # beta first answers any earlier query
-    pair.alpha.stop()
-    are_sent = _stop_with_receipts_sent(pair.beta)
-    pair.beta.up()
-    return are_sent and not pair.broker.message_count(control_queue("alpha")[0].name, pair.fleet.vhost)
-
-
 def _kill_sender(pair: Pair, point: str, body: str) -> str:
     """Send a message that makes alpha exit at the fail point, and return its id from the store."""
-    wait_until("alpha has received every receipt", lambda: _stop_with_receipts_received(pair))
+    settle(pair.fleet)  # the message has no id yet, so any receipt that is left would trigger the fail point
+    pair.alpha.stop()
     pair.alpha.up({"FLEETTRIO_FAILPOINT": point})
     before = pair.alpha.log.count(f"failpoint {point}: ")
     with pair.alpha.client(pair.operator) as client, contextlib.suppress(ConnectionLost):

@@ -171,7 +171,7 @@ class FailPoint:
     """Kills the process at a named step, to simulate a crash.
 
     Set `FLEETTRIO_FAILPOINT` to `name`, to `name:3` for the third time the step is reached, or to `name@9f31c2d4` for
-    the message whose id has that suffix.
+    the message with that short id. Only `handling` and a recipient's steps, `R1` to `R8`, know their message.
 
     `os._exit` runs no handlers and flushes nothing, so the disk and peers see the same as after SIGKILL. One line is
     written to standard error first, so that a test can verify where the process died.

@@ -296,7 +296,7 @@ class TerminalTransport:
                 return Delivery.nothing("the terminal closed, entered copy mode or had its input disabled")
         except TerminalError as error:
             return Delivery.unconfirmed(str(error)) if error.may_have_run else Delivery.nothing(str(error))
-        failpoint("R5-pasted")
+        failpoint("R5-pasted", msg_id=text.short_id)
         confirmed = self._confirmations.expect(mark) if self._confirmations else trio.Event()
         try:
             return await self._submit(mark, confirmed, mid_turn=snapshot.reading.state is AgentState.WORKING)

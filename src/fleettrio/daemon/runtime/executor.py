@@ -541,10 +541,10 @@ def _failpoints(records: Sequence[do.Action]) -> None:
     """Trigger the fail points at which `tests/faults` kills the daemon after a commit."""
     for action in records:
         if isinstance(action, do.StoreMessage):
-            failpoint("R2-committed")
+            failpoint("R2-committed", msg_id=action.row.msg_id)
         elif isinstance(action, do.RecordSpawn) and action.before is None:
             failpoint("P1-recorded")
         elif isinstance(action, do.RecordInbox) and action.row.state is InboxState.READY and not action.row.notified:
             failpoint("P5-announced")
         elif isinstance(action, do.RecordInbox) and action.row.state is InboxState.INJECTED and not action.row.notified:
-            failpoint("R7-recorded")
+            failpoint("R7-recorded", msg_id=action.row.msg_id)

@@ -316,6 +316,6 @@ def log_refusal(event: RefusedArrival) -> None:
 def _failpoints(owner: QueueOwner, envelope: Envelope) -> None:
     failpoint("handling", msg_id=envelope.msg_id)
     if isinstance(owner, InboxQueue):
-        failpoint("R1-delivered")
+        failpoint("R1-delivered", msg_id=envelope.msg_id)
     elif envelope.kind in RECEIPT_KINDS:
         failpoint("S3-notice")

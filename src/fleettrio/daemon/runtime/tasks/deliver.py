@@ -235,7 +235,7 @@ async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Re
             AgentNotReady(row.gid, row.msg_id, found.why, _status(found.state), found.gone, unrecognised)
         )
         return None
-    failpoint("R3-before-injecting")
+    failpoint("R3-before-injecting", msg_id=row.msg_id)
     await executor.handle(AgentReserved(row.gid, row.msg_id, drift))
     return found
 
@@ -265,12 +265,12 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
                 Injected(row.gid, row.msg_id, str(DeliveryOutcome.NOTHING_WRITTEN), transport.name, error)
             )
             return DeliveryOutcome.NOTHING_WRITTEN
-    failpoint("R4-injecting")
+    failpoint("R4-injecting", msg_id=row.msg_id)
     delivery = Delivery(DeliveryOutcome.UNCONFIRMED, f"not finished within {WRITE_LIMIT_S:.0f} s")
     try:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
             delivery = await transport.deliver(reserved, text)
-            failpoint("R6-written")
+            failpoint("R6-written", msg_id=row.msg_id)
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
             await _report_delivery(row, delivery, transport, executor)

@@ -283,4 +283,5 @@ def _failpoints(batch: list[PublishResult], realm: Realm) -> None:
         if isinstance(purpose, ForSent):
             failpoint("S2-written")
         elif isinstance(purpose, ForReceipt):
-            failpoint("R8-published")
+            for row in purpose.rows:
+                failpoint("R8-published", msg_id=row.msg_id)
