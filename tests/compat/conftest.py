@@ -10,6 +10,7 @@ import pytest
 from fleettrio.bench.releases import BUILD_FILES, RELEASES, install
 from tests.architecture.sources import ROOT
 from tests.compat.releases import unpack
+from tests.support.e2e.shared_fleets import shared_fleets_stay_intact  # noqa: F401 - a fixture
 
 
 @pytest.fixture(scope="session")

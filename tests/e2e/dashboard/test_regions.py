@@ -26,3 +26,6 @@ def test_map_shows_the_cost_and_state_of_links_in_other_regions(fleet, page):
     expect(far).to_have_class("link down")
     expect(page.locator("[data-region=us] [data-value=down]")).to_be_visible()
     expect(near).to_have_class("link up")
+
+    fleet.proxy("us", "world").delay(0)
+    fleet.proxy("us", "world").forward()

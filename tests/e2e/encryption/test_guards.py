@@ -33,8 +33,14 @@ def tap(broker):
 
 @pytest.fixture(scope="module")
 def fleet(tap):
-    """alpha sends and reports dead letters. beta's key and gamma's membership change."""
-    with Fleet(tap, "alpha", "beta", "gamma", "delta", more="") as fleet:
+    """alpha sends and reports dead letters. beta's key changes."""
+    with Fleet(tap, "alpha", "beta", "gamma", more="") as fleet:
+        yield fleet
+
+
+@pytest.fixture
+def own_fleet(tap):
+    with Fleet(tap, "alpha", "beta", "delta", more="") as fleet:
         yield fleet
 
 
@@ -204,8 +210,8 @@ def test_dead_letters_reveal_no_file_and_only_the_message_is_kept(fleet, tap, re
     assert not file.is_revealed_by(tap.readable())
 
 
-def test_a_revoked_key_opens_no_later_broadcast(fleet, tap):
-    alpha, beta, delta = fleet["alpha"], fleet["beta"], fleet["delta"]
+def test_a_revoked_key_opens_no_later_broadcast(own_fleet, tap):
+    alpha, beta, delta = own_fleet
     token = attach(beta, "member", groups=["crew"], seen_from=alpha)
 
     def broadcast(text):

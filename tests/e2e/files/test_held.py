@@ -29,7 +29,7 @@ INBOX_LIMIT = 3
 
 @pytest.fixture(scope="module")
 def fleet(broker, room):
-    """alpha sends and beta receives. The last test revokes gamma."""
+    """alpha sends and beta receives."""
     env = {**room.env, "FLEETTRIO_LIMITS_INBOX_MESSAGES": str(INBOX_LIMIT)}
     with Fleet(broker, "alpha", "beta", "gamma", env=env) as fleet:
         yield fleet
@@ -44,7 +44,6 @@ def reader(fleet):
 
 def test_poll_sees_neither_the_message_nor_its_senders_next_one(fleet, reader):
     (alpha, beta, gamma), (address, token) = fleet.hosts.values(), reader
-    wait_until("gamma lists the reader", lambda: gamma.agent(address))
     with HeldChunks(fleet, beta):
         first, digest = send_file(alpha, address, PUSHED)
         second = send(alpha, address, "about that file").msg_id
@@ -143,15 +142,16 @@ def test_expiry_removes_the_partial_file(fleet, reader, size):
     assert received_size(beta) == before
 
 
-def test_revocation_removes_the_partial_file(fleet, reader):
-    alpha, beta, gamma = fleet.hosts.values()
-    before = received_size(beta)
-    wait_until("gamma lists the reader", lambda: gamma.agent(reader[0]))
-    with HeldChunks(fleet, beta) as chunks:
-        msg_id, _ = send_file(gamma, reader[0], FETCHED)
-        chunks.release(1)
-        wait_arrived(beta, msg_id, 1)
-        alpha.ok("host", "revoke", "gamma", "--yes")
-        wait_state(beta, msg_id, "failed")
-    before += wait_drained(fleet, reader, alpha)
-    assert received_size(beta) == before
+def test_revocation_removes_the_partial_file(broker):
+    with Fleet(broker, "alpha", "beta", "gamma") as fleet:
+        alpha, beta, gamma = fleet
+        reader = "reader@beta", attach(beta, "reader")
+        before = received_size(beta)
+        with HeldChunks(fleet, beta) as chunks:
+            msg_id, _ = send_file(gamma, reader[0], FETCHED)
+            chunks.release(1)
+            wait_arrived(beta, msg_id, 1)
+            alpha.ok("host", "revoke", "gamma", "--yes")
+            wait_state(beta, msg_id, "failed")
+        before += wait_drained(fleet, reader, alpha)
+        assert received_size(beta) == before

@@ -15,7 +15,7 @@ from tests.support.e2e.calls import attach, failing_checks, wait_state
 from tests.support.e2e.fleet_files import resigned
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def one_way(broker: BrokerNode) -> Iterator[Fleet]:
     """Start a fleet owned by alpha, in which beta's fleet file does not list gamma.
 
@@ -73,15 +73,16 @@ def test_one_way_trust_is_reported_on_both_hosts_and_retry_succeeds_after_import
     )
 
 
-def test_revoked_host_is_refused_immediately(one_way: Fleet) -> None:
-    gamma, beta = one_way["gamma"], one_way["beta"]
-    one_way["alpha"].up()
-    one_way["alpha"].ok("host", "revoke", "gamma", "--yes")
-    before = beta.status().refused.get("revoked", 0)
-    sent = gamma.cli("send", "reader@beta", "still there?")
-    assert sent.code in (0, 3), sent
-    wait_until("the message is refused", lambda: beta.status().refused.get("revoked", 0) > before)
-    wait_until("gamma is listed as revoked", lambda: _peer_status(beta, "gamma") == "revoked")
+def test_revoked_host_is_refused_immediately(broker: BrokerNode) -> None:
+    with Fleet(broker, "alpha", "beta", "gamma") as fleet:
+        alpha, beta, gamma = fleet
+        attach(beta, "reader")
+        alpha.ok("host", "revoke", "gamma", "--yes")
+        before = beta.status().refused.get("revoked", 0)
+        sent = gamma.cli("send", "reader@beta", "still there?")
+        assert sent.code in (0, 3), sent
+        wait_until("the message is refused", lambda: beta.status().refused.get("revoked", 0) > before)
+        wait_until("gamma is listed as revoked", lambda: _peer_status(beta, "gamma") == "revoked")
 
 
 def _peer_status(host: Host, other: str) -> str:

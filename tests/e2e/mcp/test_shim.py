@@ -33,19 +33,18 @@ def token(fleet: Fleet) -> str:
 
 
 @pytest.fixture
-def running_host(fleet: Fleet) -> Host:
-    """Return the host, starting its daemon if an earlier test stopped it."""
+def running_host(fleet: Fleet) -> Iterator[Host]:
+    """Return the host, and start its daemon again if the test stops it."""
+    yield fleet["solo"]
     if not fleet["solo"].is_up:
         fleet["solo"].up()
-    return fleet["solo"]
 
 
 @pytest.fixture
-def stopped_host(fleet: Fleet, token: str) -> Host:
+def stopped_host(running_host: Host, token: str) -> Host:
     """Return the host with its daemon stopped. Depends on `token` so that the agent is attached first."""
-    if fleet["solo"].is_up:
-        fleet["solo"].kill()
-    return fleet["solo"]
+    running_host.kill()
+    return running_host
 
 
 @pytest.fixture

@@ -26,6 +26,13 @@ def pair(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
         yield pair
 
 
+@pytest.fixture
+def own_pair(broker, room):
+    """Two fleets without leads, which the test may damage."""
+    with leads(broker, room) as pair:
+        yield pair
+
+
 @pytest.fixture(scope="module")
 def token(pair: Leads) -> str:
     """Attach alpha's lead as a pull agent and return its token."""
@@ -50,8 +57,8 @@ def refusal_count(host: Host) -> int:
     return sum(host.status().refused.values())
 
 
-def test_doctor_reports_missing_lead(pair: Leads) -> None:
-    done = pair.alpha.cli("doctor")
+def test_doctor_reports_missing_lead(own_pair: Leads) -> None:
+    done = own_pair.alpha.cli("doctor")
     assert done.code == 3
     assert "fleettrio attach --name lead" in " ".join(done.text.split())
 
@@ -67,7 +74,7 @@ def test_message_reaches_other_lead_and_receipt_returns(pair: Leads, token: str,
     assert "fleettrio send --coord lead-a" in turn
     readable = pair.broker.readable()
     assert (b"lead.lead-b" in readable, b"we take src/ui" in readable) == (True, False)
-    assert [bool(item.envelope.sealed) for item in pair.broker.published(kind=Kind.COORD)] == [True]
+    assert [bool(item.envelope.sealed) for item in pair.broker.published(kind=Kind.COORD, host="alpha")] == [True]
     assert pair.broker.wait_published(kind=Kind.INJECTED).envelope.sealed
 
 
@@ -146,9 +153,9 @@ def test_trusted_host_without_lead_is_refused(pair: Leads, other_lead: StandIn) 
     assert pair.beta.status().refused["not-authorised"] >= 1
 
 
-def test_coordinator_outage_fails_send_immediately_and_does_not_affect_fleet(
-    pair: Leads, token: str, other_lead: StandIn
-) -> None:
+def test_coordinator_outage_fails_send_immediately_and_does_not_affect_fleet(own_pair: Leads) -> None:
+    pair, token = own_pair, attach(own_pair.alpha, "lead")
+    pair.wait_link(pair.alpha, "connected")
     pair.broker.delete_vhost(pair.vhost)
     pair.wait_link(pair.alpha, "connecting", "refused-login")
     done = pair.alpha.cli("send", "--coord", "lead-b", "are you there?", token=token)

@@ -136,6 +136,7 @@ def test_retried_dead_letter_is_delivered_and_receipt_overrides_failure(pair: Le
     taken = pair.beta.ok("inbox", "--take", "--wait", "50", "--json", token=lead).json()["messages"]
     assert [message["msg_id"] for message in taken] == [msg_id]
     wait_until("the other lead's receipt arrives", lambda: outcome(pair.alpha, msg_id, token)[0] == "drained")
+    pair.beta.stop()
 
 
 def test_coordinator_dead_letters_require_reporter_permissions(pair: Leads) -> None:
