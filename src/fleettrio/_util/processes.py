@@ -218,13 +218,12 @@ def session_members(leader: int, started: int) -> Iterator[int]:
             yield pid
 
 
-def suspend(child: int) -> None:
-    """Send SIGSTOP to a child process, and block until all its threads have stopped or it has exited."""
-    os.kill(child, signal.SIGSTOP)
-    if sys.platform == "linux":
-        os.waitid(os.P_PID, child, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-    else:  # macOS has no `os.waitid` before Python 3.13
-        while _ask_psutil(child, lambda process: process.status(), "dead") not in ("stopped", "zombie", "dead"):
+def suspend(pid: int) -> None:
+    """Send SIGSTOP to a process, and block until all its threads have stopped or it has exited."""
+    os.kill(pid, signal.SIGSTOP)
+    threads = [int(name) for name in os.listdir(f"/proc/{pid}/task")] if sys.platform == "linux" else [pid]
+    for thread in threads:
+        while _ask_psutil(thread, lambda process: process.status(), "dead") not in ("stopped", "zombie", "dead"):
             time.sleep(0.005)
 
 
