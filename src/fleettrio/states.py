@@ -8,6 +8,7 @@ imports nothing.
 __all__ = ("WORDS", "WORDS_BY_REASON", "event_word", "is_worth_a_peek", "state_label", "state_word")
 
 WORDS = {
+    "deferred": "sending",
     "accepted": "sending",
     "written": "sending",
     "confirmed": "queued",

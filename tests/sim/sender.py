@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted, WaitResult
-from fleettrio.core.model.rows import ScheduledJob, SentRow
+from fleettrio.core.model.rows import SentRow
 from fleettrio.core.model.topology import inbox_name
 from fleettrio.ids import Gid, MsgId, TraceId
 from fleettrio.wire.gids import new_msg_id
@@ -96,8 +96,6 @@ class Sender:
 
         async def callback(result: object) -> None:
             message.send_state = str(result.rows[0].state) if isinstance(result, Accepted) else "refused"
-            if isinstance(result, ScheduledJob):
-                message.send_state = "scheduled"
             if self._world.rng.random() < self.cancel_chance:
                 self._later(message, self._cancel)
 

@@ -114,7 +114,8 @@ class LeadDirectory:
     def correspondent(self, row: InboxRow | SentRow) -> str:
         """Return the display address of a message's other party, which is an agent of this fleet or a remote lead."""
         if isinstance(row, SentRow) and row.is_unassigned:
-            return row.pool
+            target = self._roster.scheduled_for(row)
+            return f"{target.name}@{target.host}" if target else row.pool or row.to
         host, gid = (row.from_host, row.sender) if isinstance(row, InboxRow) else (row.to_host, row.gid)
         return self.address(host) if row.kind == Kind.COORD else self._roster.address(gid, host)
 

@@ -199,11 +199,10 @@ class Gateway:
         return gid in self.roster.entities or gid == self.settings.me.gid
 
     def files_in_use(self) -> set[tuple[HostId, Content]]:
-        """Return the files that open messages and scheduled sends list, each with the host that it came from."""
+        """Return the files that open messages list, each with the host that it came from."""
         me = self.settings.me.host
         fields = {(row.from_host, row.files) for row in self.ledger.rows.values()}
         fields |= {(me, row.files) for row in self.outbox.rows.values()}
-        fields |= {(me, self.scheduler.files(job)) for job in self.scheduler if b"files" in job.request}
         return {(host, content) for host, field in fields for content in contents_of(field)}
 
     def being_injected(self, gid: Gid) -> InboxRow | None:
@@ -390,7 +389,8 @@ class Gateway:
             return [self.coordination.reject_cancel(event)]
         if event.row.kind == Kind.ASK:
             return self.components.pending_asks.cancel(event, now)
-        return [*self.pools.release(event.row.msg_id), *self.components.outbound.cancel(event, now)]
+        released = [*self.scheduler.cancel(event.row, now), *self.pools.release(event.row.msg_id)]
+        return [*released, *self.components.outbound.cancel(event, now)]
 
     # --- time
 

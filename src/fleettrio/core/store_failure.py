@@ -9,7 +9,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from fleettrio.core.agents.replies import ReplyTracker
 from fleettrio.core.fleet.roster import Roster
@@ -17,11 +17,13 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.push import UNAVAILABLE_STATUSES
 from fleettrio.core.model.actions import (
     Action,
+    DropJob,
     EndSession,
     Fail,
     ProbeStore,
     RecordEntity,
     RecordInbox,
+    RecordJob,
     RecordSent,
     StoreMessage,
     WatchEntity,
@@ -36,11 +38,21 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED
 from fleettrio.ids import Now, Seconds
 
-__all__ = ("StoreFailureHandler",)
+__all__ = (
+    "JobOwner",
+    "StoreFailureHandler",
+)
 
 PROBE_S = 5.0
 
 Undo = Callable[[Any, Now], None]
+
+
+class JobOwner(Protocol):
+    """The component that keeps one kind of job in memory."""
+
+    def undo_record(self, action: RecordJob, now: Now, /) -> None: ...
+    def undo_drop(self, action: DropJob, now: Now, /) -> None: ...
 
 
 class StoreFailureHandler:

@@ -14,7 +14,7 @@ from fleettrio.core.agents.listeners import Listeners
 from fleettrio.core.agents.registry import AgentRegistry
 from fleettrio.core.agents.replies import AutoReplier, ReplyTracker
 from fleettrio.core.agents.spawn import Spawns
-from fleettrio.core.agents.spawn_client import SpawnClient
+from fleettrio.core.agents.spawn_client import PROMPT, SpawnClient
 from fleettrio.core.agents.steering import Steering
 from fleettrio.core.agents.stop import Stops
 from fleettrio.core.agents.turns import Turns
@@ -75,7 +75,7 @@ from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
 from fleettrio.core.outbound.pool import TASK, Pools
 from fleettrio.core.outbound.pool_members import Members
-from fleettrio.core.outbound.scheduler import Scheduler
+from fleettrio.core.outbound.scheduler import REMIND, SEND, Scheduler
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.receipts.confirms import ConfirmHandler
@@ -89,7 +89,7 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
-from fleettrio.core.store_failure import StoreFailureHandler
+from fleettrio.core.store_failure import JobOwner, StoreFailureHandler
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import Kind
 
@@ -233,7 +233,7 @@ class Components:
         self.control_server = ControlServer(me, self.inbox, self.receipts, self.loader)
         self.immediate = ImmediateSender(me, self.roster, self.links, self.outbox, self.calls)
         self.control_client = ControlClient(me, self.immediate, self.control_server)
-        self.cancels = Cancels(me, self.links, self.timers, (job for job in restored.jobs if job.what == CANCEL))
+        self.cancels = Cancels(me, self.links, self.timers, restored.jobs_of(CANCEL))
         self.rpc = Rpc(me, self.links, self.immediate, self.timers, self.control_server, self.loader, self.cancels)
         self.claims = Claims(me, self.roster, self.rpc, restored.claims)
         self.claim_gate = ClaimGate(me, self.roster, self.inbox, self.claims, self.rpc, self.timers)
@@ -354,7 +354,9 @@ class Components:
             on_reply=self.replies.replied,
         )
         self.broadcasts = Broadcasts(me, self.roster, self.links, self.inbox, self.outbox, self.outbound, self.calls)
-        self.spawn_client = SpawnClient(me, self.roster, self.control_client, self.outbox, self.outbound)
+        self.spawn_client = SpawnClient(
+            me, self.roster, self.control_client, self.outbox, self.outbound, self.timers, restored.jobs_of(PROMPT)
+        )
         self.pools = Pools(
             me,
             self.roster,
@@ -364,9 +366,8 @@ class Components:
             self.ledger,
             self.calls,
             self.timers,
-            (job for job in restored.jobs if job.what == TASK),
+            restored.jobs_of(TASK),
         )
-        jobs = [job for job in restored.jobs if job.what not in (NUDGE, CANCEL, TASK)]
         self.scheduler = Scheduler(
             me,
             self.roster,
@@ -374,10 +375,12 @@ class Components:
             self.pools,
             self.link,
             self.inbox,
+            self.outbox,
+            self.calls,
             self.loader,
             self.timers,
             self.clock_guard,
-            jobs,
+            restored.jobs_of(SEND, REMIND),
         )
 
     def _build_asks(self, settings: Settings) -> None:
@@ -495,8 +498,9 @@ class Components:
         )
         self.rights_notices = RightsNotices(settings, self.trust, warn=self.scheduler.warn)
         self.operator_activity = OperatorActivity(settings.operator_seen_at)
-        jobs = [job for job in restored.jobs if job.what == NUDGE]
-        self.nudges = Nudges(self.roster, self.ledger, self.inbox.gate, self.leads, self.timers, jobs)
+        self.nudges = Nudges(
+            self.roster, self.ledger, self.inbox.gate, self.leads, self.timers, restored.jobs_of(NUDGE)
+        )
 
     def _confirm_handler(self, link: BrokerLink) -> ConfirmHandler:
         return ConfirmHandler(
@@ -509,6 +513,14 @@ class Components:
         )
 
     def _store_failure_handler(self) -> StoreFailureHandler:
+        owners: dict[str, JobOwner] = {
+            SEND: self.scheduler,
+            REMIND: self.scheduler,
+            TASK: self.pools,
+            PROMPT: self.spawn_client,
+            NUDGE: self.nudges,
+            CANCEL: self.rpc,
+        }
         return StoreFailureHandler(
             self.inbox,
             self.replies,
@@ -520,8 +532,8 @@ class Components:
             undo={
                 RecordSpawn: self.spawns.undo,
                 RecordClaim: self.claims.undo,
-                RecordJob: self._undo_job,
-                DropJob: self._undo_drop,
+                RecordJob: lambda action, now: owners[action.row.what].undo_record(action, now),
+                DropJob: lambda action, now: owners[action.row.what].undo_drop(action, now),
                 KeepBody: self.backlog.undo_keep,
                 DropBody: self.backlog.undo_drop,
             },
@@ -544,13 +556,6 @@ class Components:
 
     def _is_withdrawal(self, row: SentRow) -> bool:
         return self.pools.may_hand_out(row)
-
-    def _undo_job(self, action: RecordJob, now: Now) -> None:
-        (self.nudges.undo if action.row.what == NUDGE else self.scheduler.undo_record)(action, now)
-
-    def _undo_drop(self, action: DropJob, now: Now) -> None:
-        owners = {CANCEL: self.rpc.undo_drop, TASK: self.pools.undo_drop}
-        owners.get(action.row.what, self.scheduler.undo_drop)(action, now)
 
     def _heartbeat_arrived(self, peer: Peer, now: Now) -> Iterable[Action]:
         return self.alerts.on_heartbeat(peer, now)

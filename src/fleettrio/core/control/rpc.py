@@ -194,6 +194,9 @@ class Rpc:
         ]
         return [action for msg_id in gone for action in self.cancel(msg_id, now)]
 
+    def undo_record(self, _action: RecordJob, _now: Now) -> None:
+        """Do nothing: a cancellation is still sent from memory."""
+
     def undo_drop(self, action: DropJob, now: Now) -> None:
         """Fail and cancel a call whose completion could not be stored, since a restart would cancel it anyway."""
         self._cancels.add(action.row)

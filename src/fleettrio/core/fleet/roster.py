@@ -25,7 +25,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
-from fleettrio.core.model.rows import Entity, Peer, PeerEntity
+from fleettrio.core.model.rows import Entity, Peer, PeerEntity, SentRow
 from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
 from fleettrio.wire.bodies import PauseEntry
@@ -410,6 +410,11 @@ class Roster:
         if "@" in address or address == found.gid:
             return found
         return UnknownRecipient(f"no agent {address!r} on this host", f"did you mean {found.name}@{found.host}?")
+
+    def scheduled_for(self, row: SentRow) -> Target | None:
+        """Return the agent that a scheduled message would go to now. Return None for any other message."""
+        target = self.resolve(row.to) if row.is_unassigned and not row.pool else None
+        return target if isinstance(target, Target) else None
 
     def matching(self, address: str) -> tuple[Target, ...]:
         """Return every entity that matches `address`, such as all agents with a role."""

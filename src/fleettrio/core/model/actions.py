@@ -107,7 +107,7 @@ class RecordInbox(msgspec.Struct, frozen=True, gc=False):
 class RecordSent(msgspec.Struct, frozen=True, gc=False):
     """Insert or replace an outbox row. See `RecordInbox` for `before` and `may_wait`.
 
-    A pool task has a single row, which moves if `before` has another gid.
+    A pool task or scheduled message has a single row, which moves if `before` has another gid.
 
     `body` is the message's text, for the sender's history. The publisher adds it to the rows that it records, and the
     recipient's copy serves for a local message, so the core sets it only for other messages.

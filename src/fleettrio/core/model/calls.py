@@ -17,7 +17,7 @@ from typing import Any, Generic, Protocol, TypeVar
 import msgspec
 
 from fleettrio.core.model.actions import Action, Resolve
-from fleettrio.core.model.rows import ENDED, Entity, InboxRow, Key, SentRow, SentState
+from fleettrio.core.model.rows import ENDED, UNSENT_STATES, Entity, InboxRow, Key, SentRow, SentState
 from fleettrio.ids import Gid, HostId, MsgId
 
 __all__ = (
@@ -41,7 +41,7 @@ NO_CALL = 0
 """The call id of sends that the gateway initiates itself, for which no client is waiting."""
 AWAITING_CONFIRM = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
 AWAITING_RECEIPT = AWAITING_CONFIRM | {
-    SentState.QUEUED,
+    *UNSENT_STATES,
     SentState.OUTCOME_UNKNOWN,
     SentState.CONFIRMED,
     SentState.UNKNOWN,

@@ -35,6 +35,8 @@ class Outcome(enum.StrEnum):
 
 
 _BY_STATE = {
+    SentState.SCHEDULED: Outcome.PENDING,
+    SentState.DEFERRED: Outcome.PENDING,
     SentState.QUEUED: Outcome.PENDING,
     SentState.ACCEPTED: Outcome.PENDING,
     SentState.WRITTEN: Outcome.PENDING,

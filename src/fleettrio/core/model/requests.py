@@ -39,7 +39,6 @@ __all__ = (
     "Request",
     "RetryRequested",
     "RpcRequested",
-    "ScheduleCancelled",
     "ScheduleRequested",
     "SendRequested",
     "SpawnRequested",
@@ -129,16 +128,10 @@ class BroadcastRetryRequested(Request, frozen=True):
 
 
 class ScheduleRequested(Request, frozen=True):
-    """Send a message after a delay of at least `after_ms`."""
+    """Send a message after a delay of at least `after_ms`. The result is that of a send."""
 
     send: SendRequested
     after_ms: int
-
-
-class ScheduleCancelled(Request, frozen=True):
-    """Cancel a scheduled job. The result is the job, or None if it is no longer pending."""
-
-    id: MsgId
 
 
 class ReplyRequested(Request, frozen=True, kw_only=True):

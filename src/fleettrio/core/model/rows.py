@@ -16,10 +16,11 @@ __all__ = (
     "AUTO",
     "CALL",
     "COMMAND_TRANSPORTS",
-    "DEFERRED",
     "DELIVERED_STATES",
     "ENDED",
     "SIZE_SEPARATOR",
+    "STARTING",
+    "UNSENT_STATES",
     "Answer",
     "BridgeStage",
     "Claim",
@@ -44,8 +45,8 @@ __all__ = (
 Key = tuple[MsgId, Gid]
 """Identifies one message to one recipient."""
 
-DEFERRED = "starting"
-"""The reason on an accepted message that is deferred until its recipient is ready (`core.agents.spawn_client`)."""
+STARTING = "starting"
+"""The reason on a `deferred` message."""
 SIZE_SEPARATOR = "\x1f"
 """Precedes the size in `SentRow.about`, since the outbox has no column for it."""
 CALL = "call"
@@ -186,8 +187,12 @@ class SentState(enum.StrEnum):
 
     __hash__ = str.__hash__
 
+    SCHEDULED = "scheduled"
+    """Stored on this host until it is due (`core.outbound.scheduler`)."""
+    DEFERRED = "deferred"
+    """Stored on this host until its recipient has been spawned (`core.agents.spawn_client`)."""
     QUEUED = "queued"
-    """Stored on this host, until the link is up or a pool member is free. No copy exists elsewhere."""
+    """Stored on this host until the link is up or a pool member is free."""
     ACCEPTED = "accepted"
     WRITTEN = "written"
     OUTCOME_UNKNOWN = "outcome-unknown"
@@ -203,6 +208,10 @@ class SentState(enum.StrEnum):
     FAILED = "failed"
     READY = "ready"
     DONE = "done"
+
+
+UNSENT_STATES = frozenset({SentState.SCHEDULED, SentState.DEFERRED, SentState.QUEUED})
+"""No copy exists outside this host, so the message can be ended here."""
 
 
 class Source(enum.StrEnum):
@@ -273,7 +282,7 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     proof: bytes = b""
     """Like `sig`, stored only by earlier releases: each attempt is signed afresh."""
     to: str = ""
-    """The address, if it is not the gid: a broadcast key or a host."""
+    """The address, if it is not the gid: a broadcast key, a host, or what a scheduled message is addressed to."""
     turn_id: str = ""
     wants_reply: bool = False
     answer: Answer = Answer.NONE
@@ -337,19 +346,14 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         is_resent = self.state is SentState.OUTCOME_UNKNOWN and self.owes is Owed.MESSAGE and not self.recalling
         return is_resent or self.state is SentState.QUEUED
 
-    @property
-    def is_deferred(self) -> bool:
-        """Whether the send awaits its recipient's start-up. Nothing has been sent, and the body is only in memory."""
-        return self.state is SentState.ACCEPTED and self.reason == DEFERRED
-
 
 class ScheduledJob(msgspec.Struct, frozen=True, kw_only=True):
-    """A job to run at a given time (`core.outbound.scheduler`)."""
+    """Stored work for later, such as the request for a message that has not been sent yet."""
 
     id: MsgId
     """The id of the message that the job concerns, or of the first if there are several."""
     what: str
-    """`send` or `remind`."""
+    """Its kind, which selects its owner (`core.wiring`)."""
     at: WallMs
     sender: Gid
     made_at: WallMs

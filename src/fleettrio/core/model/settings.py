@@ -121,3 +121,6 @@ class RestoredState(msgspec.Struct, frozen=True, kw_only=True):
     resend_bodies: Mapping[Key, bytes] = msgspec.field(default_factory=dict)
     """The bodies of outbound messages that must be resent."""
     seq: int = 0
+
+    def jobs_of(self, *kinds: str) -> list[ScheduledJob]:
+        return [job for job in self.jobs if job.what in kinds]

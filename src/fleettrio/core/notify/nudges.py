@@ -112,11 +112,14 @@ class Nudges:
                 touched.setdefault(action.gid, False)
         return [found for gid, fetched in touched.items() for found in self._review(gid, now, fetched=fetched)]
 
-    def undo(self, action: RecordJob, now: Now) -> None:
+    def undo_record(self, action: RecordJob, now: Now) -> None:
         """Retry a nudge that was not typed because its job could not be stored."""
         cycle = self._cycles.get(Gid(action.row.id))
         if cycle is not None and cycle.in_flight is not None:
             self._retry(Gid(action.row.id), cycle, now)
+
+    def undo_drop(self, _action: DropJob, _now: Now) -> None:
+        """Do nothing: `start` discards the job of an agent that needs no nudge."""
 
     def queued_counts(self, gid: Gid, now: Now) -> tuple[tuple[str, int], ...]:
         """Count the messages that `gid` could fetch now by sender, highest count first."""

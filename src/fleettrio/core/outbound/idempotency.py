@@ -83,8 +83,8 @@ class IdempotencyKeys:
     # --- internals
 
     def _rows(self, sender: Gid, key: str, stored: Sequence[SentRow]) -> dict[Key, SentRow]:
-        """Return the key's cached rows, falling back to `stored`. The result is empty for a new or absent key."""
-        return (self._cache.get((sender, key)) if key else None) or {row.key: row for row in stored}
+        """Return the key's rows, or none for a new or absent key. The cached ones are never newer than `stored`."""
+        return {row.key: row for row in stored} or (self._cache.get((sender, key)) if key else None) or {}
 
     def _answer(self, call: int, rows: dict[Key, SentRow], conflict: Fail | None) -> list[Action]:
         """Fail the call with `conflict`, or make it wait for the publish results of the existing messages."""
@@ -101,7 +101,7 @@ class IdempotencyKeys:
         Recipients that have since been removed no longer resolve, so they are left out of the comparison.
         """
         requested = {target.gid for address in to if isinstance(target := self._roster.resolve(address), Target)}
-        original = {row.gid for row in rows}
+        original = {one.gid for row in rows if (one := self._roster.scheduled_for(row) if row.is_unassigned else row)}
         same_recipients = {gid for gid in original if self._roster.knows(gid)} <= requested <= original
         is_live = isinstance(event, AskRequested | AnswerRequested)
         same_text = all(

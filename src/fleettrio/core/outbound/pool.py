@@ -32,7 +32,7 @@ from fleettrio.core.inbound.intake import DEFAULT_PRIORITY
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.actions import Action, DropJob, Fail, RecordJob, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, CallRegistry, SendCall
-from fleettrio.core.model.envelopes import GatewayIdentity, sent_row
+from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.requests import CancelRequested, RetryRequested, SendRequested
 from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState, Source
@@ -45,7 +45,6 @@ from fleettrio.core.state.outbox import SLOW_LINK, Outbox
 from fleettrio.core.state.outcomes import is_open, refusal_reason
 from fleettrio.errors import FAILED, MalformedEnvelope
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
-from fleettrio.wire.envelope import encode_envelope
 from fleettrio.wire.plain import dump_plain
 
 __all__ = ("MAX_BYTES", "MAX_TASKS", "OVERDUE_S", "TASK", "Pools")
@@ -130,9 +129,7 @@ class Pools:
         if error := self.check(event):
             return [error]
         step = event.step or self._outbound.next_hop(self._roster.entities[event.sender])
-        envelope = self._outbound.envelope(event, event.msg_ids[0], self._gateway, step, now)
-        row = sent_row(envelope, encode_envelope(envelope), event.body, self._me.gid, self._me.host)
-        row = self._unassigned(msgspec.structs.replace(row, pool=pool))
+        row = self._outbound.unassigned_row(event, event.msg_ids[0], step, now, state=SentState.QUEUED, pool=pool)
         members = self.members.of(event.to, event.sender)
         announced = {member.gid: self._roster.repo_and_head(member.gid) for member in members if event.worktree}
         request = dump_plain({**store_send(event, step, announced), "hosts": sorted({one.host for one in members})})
@@ -148,7 +145,7 @@ class Pools:
 
     def check(self, event: SendRequested) -> Fail | None:
         """Return the error that rejects a task, such as an address that no agent has."""
-        if error := self._outbound.recipients.check_request(event, self._gateway):
+        if error := self._outbound.recipients.check_request(event):
             return error
         for address in event.to:
             if not self._roster.matching(address) and isinstance(
@@ -283,7 +280,7 @@ class Pools:
         event = msgspec.structs.replace(event, expires_in_ms=queued.expires_at - now.wall)
         assert event.step is not None
         envelope = self._outbound.envelope(event, queued.msg_id, member, event.step, now)
-        return self._outbound.router.hand_out(queued, member, envelope, event.body, now)
+        return self._outbound.router.release(queued, member, envelope, event.body, now, is_durable=False)
 
     def _on_tick(self, _: tuple[str, ...], now: Now) -> list[Action]:
         """Notice the changes that have no event, and look after the tasks that have not been delivered in time."""
@@ -322,11 +319,6 @@ class Pools:
 
     # --- bookkeeping
 
-    @property
-    def _gateway(self) -> Target:
-        """The recipient of a queued task."""
-        return Target(self._me.gid, self._me.host, "a pool", "push")
-
     def _unassigned(self, row: SentRow) -> SentRow:
         place = {"gid": self._me.gid, "to_host": self._me.host, "is_unassigned": True}
         return msgspec.structs.replace(row, **place, state=SentState.QUEUED, said_by=Source.NONE, has_other_copy=False)
@@ -364,8 +356,13 @@ class Pools:
         """Hand out nothing until `start` is called again."""
         self._is_suspended = True
 
+    def undo_record(self, action: RecordJob, _: Now) -> None:
+        """Forget a new task that the store failed to record."""
+        if "tried" not in load_request(action.row.request):
+            self._forget(action.row.id)
+
     def undo_drop(self, action: DropJob, _: Now) -> None:
-        """Keep a job that the store failed to delete. `start` deletes the jobs whose tasks were never stored."""
+        """Keep a job that the store failed to delete."""
         self._remember(action.row)
 
 

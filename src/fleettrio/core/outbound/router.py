@@ -74,20 +74,10 @@ class Router:
         is_single = len(messages) == 1
         for target, unstamped in messages:
             envelope = self._loop_guard.stamp(unstamped, target.host, body, now)
-            header = encode_envelope(envelope)
-            row = sent_row(envelope, header, body, target.gid, target.host)
-            if target.host == self._me.host:
-                row, more = self.deliver_locally(row, envelope, header, body, now)
-            elif (is_kept := is_durable and self._backlog.covers(row)) and self._backlog.must_wait(row):
-                row, more = self._backlog.add(row, body, now)
-            else:
-                if is_kept:
-                    self._backlog.watch(row.key, body)
-                row, more = self.publish(row, envelope, body, keyed if is_single else None, now)
-                if keyed and not is_single and row.state is SentState.ACCEPTED:
-                    more = [RecordSent(row), *more]  # store the key and all its rows in one transaction
-            if row.state is SentState.FAILED:
-                self._loop_guard.not_sent(row.key)
+            row = sent_row(envelope, encode_envelope(envelope), body, target.gid, target.host)
+            row, more = self._route(row, envelope, body, keyed if is_single else None, now, is_durable=is_durable)
+            if keyed and not is_single and row.state is SentState.ACCEPTED:
+                more = [RecordSent(row), *more]  # store the key and all its rows in one transaction
             rows[row.key] = row
             actions += more
         if keyed:
@@ -98,17 +88,38 @@ class Router:
         self._calls.add_send(SendCall(call, latest))
         return actions
 
-    def hand_out(self, task: SentRow, target: Target, envelope: Envelope, body: bytes, now: Now) -> list[Action]:
-        """Move the row of a queued pool task to `target`, which must be reachable and have room, and send it."""
+    def release(
+        self, unsent: SentRow, target: Target, envelope: Envelope, body: bytes, now: Now, *, is_durable: bool
+    ) -> list[Action]:
+        """Send a message that has waited on this host for its time, a pool member or a spawn.
+
+        Its row moves to `target`, and the calls that wait for it follow.
+        """
         envelope = self._loop_guard.stamp(envelope, target.host, body, now)
-        header, is_local = encode_envelope(envelope), target.host == self._me.host
-        state = SentState.CONFIRMED if is_local else SentState.ACCEPTED
-        row = sent_row(envelope, header, body, target.gid, target.host)
-        row = msgspec.structs.replace(row, state=state, pool=task.pool, ts=task.ts)
-        moved = self._outbox.move(task, row, now)
-        if is_local:
-            return [*moved, *self.deliver_locally(row, envelope, header, body, now)[1]]
-        return [*moved, *self.publish(row, envelope, body, None, now)[1]]
+        row = sent_row(envelope, encode_envelope(envelope), body, target.gid, target.host)
+        if unsent.pool:
+            state = SentState.CONFIRMED if target.host == self._me.host else SentState.ACCEPTED
+            row = msgspec.structs.replace(row, state=state, pool=unsent.pool, ts=unsent.ts)
+        moved = self._outbox.move(unsent, row, now, body=body if unsent.state is SentState.SCHEDULED else b"")
+        sent, actions = self._route(row, envelope, body, None, now, is_durable=is_durable)
+        if sent.state is SentState.FAILED:
+            actions = self._outbox.end_queued(row, SentState.FAILED, now, sent.reason, sent.detail)
+        return [*moved, *actions]
+
+    def _route(
+        self, row: SentRow, envelope: Envelope, body: bytes, keyed: RecordKey | None, now: Now, *, is_durable: bool
+    ) -> tuple[SentRow, list[Action]]:
+        if row.to_host == self._me.host:
+            routed = self.deliver_locally(row, envelope, row.header, body, now)
+        elif (is_kept := is_durable and self._backlog.covers(row)) and self._backlog.must_wait(row):
+            routed = self._backlog.add(row, body, now)
+        else:
+            if is_kept:
+                self._backlog.watch(row.key, body)
+            routed = self.publish(row, envelope, body, keyed, now)
+        if routed[0].state is SentState.FAILED:
+            self._loop_guard.not_sent(row.key)
+        return routed
 
     def publish(
         self, row: SentRow, envelope: Envelope, body: bytes, keyed: RecordKey | None, now: Now

@@ -8,7 +8,8 @@ A request may carry an idempotency key (`core.outbound.idempotency`), which is r
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
 import msgspec
 
@@ -19,13 +20,13 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.model import envelopes
 from fleettrio.core.model.actions import Action, Fail, Publish, RecordKey, Resolve
-from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, Accepted, CallRegistry, SendCall
+from fleettrio.core.model.calls import AWAITING_CONFIRM, Accepted, CallRegistry, SendCall
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.requests import CancelRequested, ReplyRequested, RetryRequested, SendRequested
-from fleettrio.core.model.rows import DEFERRED, Entity, InboxRow, Key, SentRow, SentState, Source
+from fleettrio.core.model.rows import UNSENT_STATES, Entity, InboxRow, Key, SentRow, SentState, Source
 from fleettrio.core.outbound.backlog import MAX_BYTES, MAX_MESSAGES, Backlog
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.outbound.router import Router
@@ -33,7 +34,7 @@ from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.state.outbox import Outbox, may_have_copy
 from fleettrio.core.state.outcomes import REFUSED, Receipt
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE
-from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId
+from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.envelope import (
     Envelope,
     Kind,
@@ -46,7 +47,7 @@ from fleettrio.wire.kinds import format_duration_ms
 
 __all__ = ("Recipients", "Sender", "not_resent")
 
-_IN_PROGRESS = AWAITING_CONFIRM | {SentState.QUEUED, SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
+_IN_PROGRESS = AWAITING_CONFIRM | UNSENT_STATES | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
 
 def _not_attached(call: int) -> Fail:
@@ -94,11 +95,11 @@ class Recipients:
             if event.files and (error := self.check_files(event.call, target.host)):
                 return error
             targets.append(target)
-        return self._check_lifetime(event, targets) or targets
+        return self._check_lifetime(event, targets[0].name) or targets
 
-    def check_request(self, event: SendRequested, target: Target) -> Fail | None:
-        """Return the error that rejects a send whatever its addresses are."""
-        return self._check_sender_and_body(event) or self._check_lifetime(event, [target])
+    def check_request(self, event: SendRequested) -> Fail | None:
+        """Return the error that rejects a pool task whatever its addresses are."""
+        return self._check_sender_and_body(event) or self._check_lifetime(event, "a pool")
 
     def check_online(self, call: int, targets: list[Target], now: Now) -> Fail | None:
         """Return the error for a `--live` send if a target's host is unresponsive.
@@ -149,14 +150,14 @@ class Recipients:
         hint = "name a host from `fleettrio host list`, or omit the `HOST:` prefix to let this host grant the claim"
         return Fail(event.call, USAGE, "no-such-host", no_such_arbiter(arbiter), hint)
 
-    def _check_lifetime(self, event: SendRequested, targets: list[Target]) -> Fail | None:
+    def _check_lifetime(self, event: SendRequested, recipient: str) -> Fail | None:
         if event.expires_in_ms is None:
             return None
         max_ms = longest_lifetime_ms(event.kind, event.when)
         if 0 < event.expires_in_ms <= max_ms:
             return None
         limit = format_duration_ms(max_ms)
-        text = f"the maximum lifetime of a {event.kind} with when={event.when} to {targets[0].name} is {limit}"
+        text = f"the maximum lifetime of a {event.kind} with when={event.when} to {recipient} is {limit}"
         return Fail(event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s")
 
 
@@ -195,8 +196,8 @@ class Sender:
 
     # --- client requests
 
-    def send(self, event: SendRequested, now: Now) -> list[Action]:
-        """Send one message to each recipient of the request."""
+    def send(self, event: SendRequested, now: Now, scheduled: Sequence[SentRow] = ()) -> list[Action]:
+        """Send one message to each recipient of the request. If it was scheduled, they have these rows already."""
         if (event.key or event.known) and (replayed := self.keys.replay(event, event.to)) is not None:
             return replayed
         targets = self.recipients.resolve(event)
@@ -216,7 +217,20 @@ class Sender:
             (target, self.envelope(event, msg_id, target, step, now))
             for target, msg_id in zip(targets, event.msg_ids, strict=True)
         ]
-        return self.router.dispatch(event.call, messages, event.body, keyed, now, is_durable=event.queue)
+        if not scheduled:
+            return self.router.dispatch(event.call, messages, event.body, keyed, now, is_durable=event.queue)
+        return [
+            action
+            for row, (target, envelope) in zip(scheduled, messages, strict=True)
+            for action in self.router.release(row, target, envelope, event.body, now, is_durable=event.queue)
+        ]
+
+    def unassigned_row(self, event: SendRequested, msg_id: MsgId, step: HopContext, now: Now, **fields: Any) -> SentRow:
+        """Build the row of a message whose recipient is chosen later. Its header serves only to recognise its text."""
+        gateway = Target(self._me.gid, self._me.host, "", "push")
+        envelope = self.envelope(event, msg_id, gateway, step, now)
+        row = sent_row(envelope, encode_envelope(envelope), event.body, gateway.gid, gateway.host)
+        return msgspec.structs.replace(row, is_unassigned=True, **fields)
 
     def envelope(self, event: SendRequested, msg_id: MsgId, target: Target, step: HopContext, now: Now) -> Envelope:
         """Build the envelope of the request's message to `target`."""
@@ -302,6 +316,9 @@ class Sender:
         if event.row.pool:
             text = "a pool task cannot be retried: this host hands it out again whenever that is safe"
             return [Fail(event.call, USAGE, "not-retryable", text, "check its status, then send a new task")]
+        if event.row.is_unassigned:
+            text = "a scheduled message that has not been sent cannot be retried"
+            return [Fail(event.call, USAGE, "not-retryable", text, "send a new message")]
         return self.resend(event, now)
 
     def resend(self, event: RetryRequested, now: Now) -> list[Action]:
@@ -351,7 +368,7 @@ class Sender:
         key = row.key
         if not self._outbox.can_recall(row):
             return [Resolve(event.call, Accepted((row,)))]
-        if row.is_deferred or row.state is SentState.QUEUED:
+        if row.state in UNSENT_STATES:
             actions = self._outbox.end_queued(row, SentState.RECALLED, now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.latest(row),)))]
         if row.to_host == self._me.host:
@@ -381,34 +398,3 @@ class Sender:
     def next_hop(self, sender: Entity) -> HopContext:
         """Return the hop depth and trace for a message that `sender` sends now."""
         return self._depths.next_hop(sender.gid)
-
-    def defer(self, target: Target, sender: Entity, body: bytes, msg_id: MsgId, trace_id: TraceId, now: Now) -> SentRow:
-        """Create the outbox row for a message to an agent that is still starting.
-
-        The message is later sent by `send_deferred`, or fails.
-        """
-        envelope = message(
-            self._me,
-            Kind.SEND,
-            sender,
-            target.gid,
-            msg_id=msg_id,
-            trace_id=trace_id,
-            expires_in_ms=default_lifetime_ms(Kind.SEND),
-            now=now,
-            depth=self.next_hop(sender).depth,
-        )
-        row = sent_row(envelope, encode_envelope(envelope), body, target.gid, target.host)
-        row = msgspec.structs.replace(row, reason=DEFERRED)
-        self._outbox.accept(row, now)
-        return row
-
-    def send_deferred(self, target: Target, row: SentRow, body: bytes, now: Now) -> list[Action]:
-        """Send a deferred message now that its recipient is ready, unless it was recalled or has otherwise ended."""
-        key = row.key
-        row = self._outbox.get(key) or row
-        if not row.is_deferred:
-            return []
-        if target.host != self._me.host and (problem := self._links.link_for(target.host, row.kind).send_error()):
-            return self._outbox.fail(key, problem[0], problem[1], now)
-        return self.router.dispatch(NO_CALL, [(target, decode_envelope(row.header))], body, None, now)

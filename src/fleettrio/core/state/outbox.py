@@ -36,7 +36,7 @@ from fleettrio.core.model.kinds import (
     RECEIPTED_KINDS,
     RETRYABLE_KINDS,
 )
-from fleettrio.core.model.rows import Answer, BridgeStage, Key, Owed, SentRow, SentState, Source
+from fleettrio.core.model.rows import UNSENT_STATES, Answer, BridgeStage, Key, Owed, SentRow, SentState, Source
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
     PROGRESS_STATES,
@@ -88,18 +88,20 @@ SLOW_LINK = "slow-link"
 NO_CONFIRM, NO_RECEIPT = "no-confirm", "no-receipt"
 """The reasons on a message that the broker has not confirmed, and on one that its host has not reported on in time."""
 _ANY = Gid("")
-"""The gid under which a finished pool task is cached, besides its own."""
+"""The gid under which a finished pool task, or a scheduled message that has moved, is cached besides its own."""
 _UNKNOWN_CODES = (SLOW_LINK, "queue-unavailable")
 """The details of an `outcome-unknown` publish result that are reason codes. Any other is free text."""
 _IGNORES_RECEIPTS = frozenset({Source.TURN, Source.LEFT})
 _IGNORES_PUBLISH_RESULTS = _IGNORES_RECEIPTS | {Source.PEER}
+_EXPIRE_HERE = UNSENT_STATES - {SentState.SCHEDULED}
+"""The lifetime of a scheduled message starts when it is sent, however late."""
 _UNDECIDED = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN}
 _MAY_FAIL = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 
 def receipt_deadline(row: SentRow, now: Now) -> Seconds:
     """Return the monotonic time at which the sender stops waiting for a receipt, or a queued message expires."""
-    return at_wall(row.expires_at if row.state is SentState.QUEUED else WallMs(row.expires_at + GRACE_MS), now)
+    return at_wall(row.expires_at if row.state in _EXPIRE_HERE else WallMs(row.expires_at + GRACE_MS), now)
 
 
 def failed_attempt_changes(row: SentRow, reason: str, detail: str) -> dict[str, Any]:
@@ -113,7 +115,7 @@ def failed_attempt_changes(row: SentRow, reason: str, detail: str) -> dict[str, 
 
 def may_have_copy(row: SentRow) -> bool:
     """Return whether a copy of the message may have arrived or may still arrive."""
-    return row.state not in UNANSWERABLE_STATES and row.state is not SentState.QUEUED
+    return row.state not in UNANSWERABLE_STATES and row.state not in UNSENT_STATES
 
 
 class Outbox:
@@ -146,23 +148,29 @@ class Outbox:
         return self.rows.get(key) or self._recent.get(key)
 
     def latest(self, row: SentRow) -> SentRow:
-        """Return the newest version of `row` in memory, or else `row`. For a pool task, it may have another key."""
+        """Return the newest version of `row` in memory, or else `row`. It may have moved to another key."""
         if row.pool:
             return self.tasks.get(row.msg_id) or self._recent.get((row.msg_id, _ANY)) or row
+        if row.is_unassigned:
+            row = self._recent.get((row.msg_id, _ANY)) or row
         return self.get(row.key) or row
 
-    def move(self, before: SentRow, row: SentRow, now: Now, left: SentRow | None = None) -> list[Action]:
-        """Give a pool task to another recipient. `left` is the outcome at the previous one.
+    def move(
+        self, before: SentRow, row: SentRow, now: Now, left: SentRow | None = None, body: bytes = b""
+    ) -> list[Action]:
+        """Replace a message's row by one that may have another recipient. `left` is the outcome at the previous one.
 
         A receipt's outcome is kept in memory, so that a duplicate of it is recognised and changes nothing.
         """
         self.forget(before.key)
         if left is not None and left.said_by is Source.PEER:
             self._recent.put(left.key, msgspec.structs.replace(left, said_by=Source.LEFT))
+        if before.is_unassigned and not row.pool:
+            self._recent.put((row.msg_id, _ANY), row)
         self.accept(row, now)
         self._calls.on_moved(before.key, row)
         resolved = self._calls.on_sent_changed(row.key, row)
-        return [RecordSent(row, before), *resolved, *self._callbacks.outcome_recorded(row, now)]
+        return [RecordSent(row, before, body=body), *resolved, *self._callbacks.outcome_recorded(row, now)]
 
     def accept(self, row: SentRow, now: Now) -> None:
         """Track a new or retried message. Its row is stored as part of the publish."""
@@ -213,6 +221,7 @@ class Outbox:
         if before is not None:
             self._put(before)
             if before.gid != row.gid:
+                self._recent.drop((row.msg_id, _ANY))
                 self._calls.on_moved(key, before)
             self._arm(before, now, not_before=Seconds(now.mono + UNDO_RETRY_S))
 
@@ -235,7 +244,8 @@ class Outbox:
             self._bridge_stages[key] = stage
 
     def open_rows(self) -> Iterator[SentRow]:
-        return (r for r in self.rows.values() if is_open(r))
+        """Return the messages that are under way, which a scheduled one is not."""
+        return (r for r in self.rows.values() if is_open(r) and r.state is not SentState.SCHEDULED)
 
     # --- row updates
 
@@ -294,7 +304,7 @@ class Outbox:
     def _mark_in_doubt(self, reason: str, now: Now) -> list[Action]:
         actions: list[Action] = []
         for row in list(self.rows.values()):
-            if _is_being_sent(row) and not row.is_deferred:
+            if _is_being_sent(row):
                 actions += self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=reason, detail="")
         return actions
 
@@ -362,11 +372,10 @@ class Outbox:
         The host may have delivered them before that, so they are unconfirmed and not failed.
         """
         rows = [row for row in self.rows.values() if row.to_host == host and row.kind not in ENDS_ELSEWHERE]
-        rows = [row for row in rows if not row.is_deferred]  # the scheduler fails these when they are due
         outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": "", "recalling": False}
         actions: list[Action] = []
         for row in rows:
-            if row.state is SentState.QUEUED:
+            if row.state in UNSENT_STATES:
                 actions += self.end_queued(row, SentState.FAILED, now, HOST_REVOKED)
             else:
                 actions += self._change(row, now, **source_lost_changes(row), **outcome)
@@ -465,7 +474,7 @@ class Outbox:
         row = self.rows.get(key)
         if row is None:
             return None, []
-        if row.state is SentState.QUEUED and now.wall >= row.expires_at:
+        if row.state in _EXPIRE_HERE and now.wall >= row.expires_at:
             return None, self.end_queued(row, SentState.EXPIRED, now)
         if now.wall < row.expires_at + GRACE_MS:
             self._arm(row, now)

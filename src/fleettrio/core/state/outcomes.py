@@ -21,7 +21,7 @@ import msgspec
 
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
-from fleettrio.core.model.rows import ENDED, Answer, Key, SentRow, SentState, Source
+from fleettrio.core.model.rows import ENDED, UNSENT_STATES, Answer, Key, SentRow, SentState, Source
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
@@ -67,7 +67,7 @@ TERMINAL_STATES = frozenset(
         SentState.DONE,
     }
 )
-OPEN_STATES = WAITING_STATES | AWAITING_CONFIRM | {SentState.QUEUED, SentState.HELD}
+OPEN_STATES = WAITING_STATES | AWAITING_CONFIRM | UNSENT_STATES | {SentState.HELD}
 RECEIPT_STATES = TERMINAL_STATES | {SentState.HELD, SentState.UNCONFIRMED}
 """The states that a receipt can set on an outbox row."""
 PROGRESS_STATES = frozenset({"absent", "waiting", "injecting", "offered"})

@@ -81,7 +81,11 @@ class Collector:
         build = {(gateway.settings.version, _accel.IMPLEMENTATION, me.fleet_id, me.host): 1}
         yield Metric("build_info", "The daemon's version and identity.", build, "version implementation fleet host")
         yield from _outcomes(self._executor.outcomes)
-        yield Metric("outbox_messages", "Sent messages and requests without an outcome.", len(gateway.outbox.rows))
+        yield Metric(
+            "outbox_messages",
+            "Sent messages and requests without an outcome.",
+            sum(1 for _ in gateway.outbox.open_rows()),
+        )
         yield from _inboxes(gateway, now.wall)
         yield from _events(gateway, self._trust.distributor.refused)
         yield from _brokers(gateway)

@@ -17,7 +17,7 @@ import sqlite3
 from collections.abc import Iterator
 from pathlib import Path
 
-from fleettrio.core.model.rows import CALL, DEFERRED
+from fleettrio.core.model.rows import CALL, STARTING
 from fleettrio.core.outbound.pool import TASK
 from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, SETTING
 from fleettrio.daemon.store.health import StoreHealth
@@ -148,7 +148,7 @@ def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
     """
     copied_at = int(read_setting(connection, SETTING) or 0)
     write_setting(connection, CREATED_SETTING, now)
-    connection.execute(_DOUBT_SENT, (LEDGER_LOST, DEFERRED, copied_at))
+    connection.execute(_DOUBT_SENT, (LEDGER_LOST, STARTING, copied_at))
     connection.execute(_DOUBT_TASKS, (LEDGER_LOST,))
     connection.execute(_DROP_TASKS)
     connection.execute(_DOUBT_QUEUED, (LEDGER_LOST,))

@@ -234,6 +234,7 @@ _V9: Migration = (
     "ALTER TABLE outbox ADD COLUMN is_unassigned INTEGER NOT NULL DEFAULT 0",
     "UPDATE outbox SET has_other_copy = 1, said_by = '' WHERE said_by = 'copies'",
     """UPDATE outbox SET is_unassigned = 1, "to" = '' WHERE pool <> '' AND "to" = gid""",
+    "UPDATE outbox SET state = 'deferred' WHERE state = 'accepted' AND reason = 'starting'",
 )
 
 MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8, _V9)

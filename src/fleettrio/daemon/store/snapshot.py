@@ -147,7 +147,7 @@ class PendingWork(msgspec.Struct, frozen=True):
     queued: tuple[tuple[str, int], ...] = ()
     """Each recipient's name and number of queued messages. The operator's name is empty."""
     unsent: int = 0
-    """Number of scheduled sends, and of messages that wait for the broker or for a pool."""
+    """Number of scheduled sends, and of messages that wait for the broker, a pool or a spawn."""
 
 
 _AGENTS = "SELECT name FROM entity WHERE status NOT IN ('away', 'stopping', 'gone') ORDER BY name"
@@ -157,7 +157,7 @@ _WAITING = (
 )
 _UNSENT = (
     "SELECT (SELECT count(*) FROM due WHERE what = 'send')"
-    f" + (SELECT count(*) FROM outbox WHERE state = 'queued' OR owes = '{Owed.MESSAGE}')"
+    f" + (SELECT count(*) FROM outbox WHERE state IN ('queued', 'deferred') OR owes = '{Owed.MESSAGE}')"
 )
 
 

@@ -18,6 +18,7 @@ from itertools import compress, groupby
 from operator import itemgetter, ne
 from typing import Generic, NamedTuple, TypeVar, assert_never
 
+from fleettrio.core.agents.spawn_client import PROMPT
 from fleettrio.core.model.actions import (
     AppendJournal,
     DropBody,
@@ -113,10 +114,11 @@ class Statements:
     def add(self, transaction: Transaction) -> None:
         at, texts = transaction.at, self._texts if transaction.keep_sent else {}
         for action in transaction.actions:  # message actions dominate, so they bypass the slower `match`
-            if type(action) is RecordSent and action.row.pool and action.before and action.before.gid != action.row.gid:
-                self._sent.move(action.row, action.before, _sent_steps(action.row, action.before, at))
-            elif type(action) is RecordSent:
-                self._sent.put(action.row, action.before, _sent_steps(action.row, action.before, at))
+            if type(action) is RecordSent:
+                if action.before and action.before.gid != action.row.gid:
+                    self._sent.move(action.row, action.before, _sent_steps(action.row, action.before, at))
+                else:
+                    self._sent.put(action.row, action.before, _sent_steps(action.row, action.before, at))
                 if action.body and action.row.kind in MESSAGE_KINDS:
                     texts[action.row.msg_id] = action.body
             elif type(action) is RecordInbox:
@@ -150,7 +152,7 @@ class Statements:
                 self._add("bus", _BUS, (msg_id, gid, b"", b"", b"", body))
             case DropBody(msg_id=msg_id, gid=gid):
                 self._add("bus", _DROP_BODY, (msg_id, gid))
-            case RecordJob(row=job) if job.what == TASK:  # no journal entry: its outbox row has the history
+            case RecordJob(row=job) if job.what in (TASK, PROMPT):  # no journal entry: its outbox row has the history
                 self._add("due", _JOB, JOB.values(job))
             case RecordKey(key=key, sender=sender, msg_ids=msg_ids):
                 self._add("idempotency", _KEY, (key, sender, json.dumps(msg_ids), at))

@@ -88,7 +88,7 @@ def test_initial_prompt_is_deferred_until_agent_is_ready() -> None:
     spawn(alpha, brief=b"count the tests")
     world.settle()
     (deferred,) = [row for row in alpha.outbox.values() if row.gid == spawned(beta)]
-    assert (deferred.state, deferred.reason) == ("accepted", "starting")
+    assert (deferred.state, deferred.reason) == ("deferred", "starting")
     assert spawned(beta) not in {row.gid for row in beta.ledger.values()}
     ready(beta)
     world.settle()
@@ -137,11 +137,38 @@ def prompt_id(host: Host, spawn_id: MsgId) -> MsgId:
     return next(row.msg_id for row in host.outbox.values() if row.kind == Kind.SEND and row.msg_id != spawn_id)
 
 
-def test_restart_fails_deferred_prompt() -> None:
+def test_deferred_prompt_survives_a_restart() -> None:
+    world, alpha, beta = hosts()
+    spawn(alpha, brief=b"count the tests")
+    world.settle()
+    alpha.start()
+    alpha.open()
+    ready(beta)
+    world.settle()
+    assert [beta.bodies[one.row.key] for one in beta.deliveries] == [b"count the tests"]
+    assert not alpha.jobs
+
+
+def test_prompt_fails_if_a_restart_lost_the_request() -> None:
+    world, alpha, beta = hosts()
+    request = spawn(alpha, brief=b"count the tests")
+    alpha.out.clear()
+    alpha.start()
+    alpha.open()
+    for _ in range(12):
+        beta.wait(0)
+        world.settle()
+        alpha.wait(60)
+    assert alpha.sent_state(prompt_id(alpha, request)) == "failed(spawn-failed)"
+    assert not alpha.jobs
+
+
+def test_restart_fails_the_prompt_of_an_earlier_release() -> None:
     world, alpha, beta = hosts()
     request = spawn(alpha, brief=b"count the tests")
     world.settle()
     prompt = prompt_id(alpha, request)
+    alpha.jobs.clear()
     alpha.start()
     assert alpha.sent_state(prompt) == "failed(spawn-interrupted)"
     alpha.open()

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import pytest
+
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.calls import WaitResult
 from fleettrio.core.model.drift import WorktreeSnapshot
-from fleettrio.core.model.requests import DetachRequested, ScheduleCancelled, ScheduleRequested, SendRequested
-from fleettrio.core.model.rows import ScheduledJob
+from fleettrio.core.model.requests import (
+    CancelRequested,
+    DetachRequested,
+    ScheduleRequested,
+    SendRequested,
+    WaitRequested,
+)
 from fleettrio.ids import MsgId
 from fleettrio.wire.causal import read_causal
 from fleettrio.wire.envelope import decode_envelope
@@ -17,14 +25,20 @@ def schedule(host: Host, to: str, after_s: float, sender: str = "human", **field
     request = SendRequested(
         call=host.call(),
         sender=host.gid(sender),
-        to=(to,),
+        to=tuple(to.split()),
         body=b"later",
-        msg_ids=(host.new_id(),),
+        msg_ids=tuple(host.new_id() for _ in to.split()),
         trace_id=TRACE,
         **fields,  # type: ignore[arg-type]
     )
     host.last = host.run(ScheduleRequested(request.call, request, int(after_s * 1000)))
     return request.msg_ids[0]
+
+
+def wait_for_reply(host: Host, row) -> int:
+    call = host.call()
+    host.run(WaitRequested(call, "session", row.sender, (row,), "answer"))
+    return call
 
 
 def gateway_warnings(host: Host, name: str = "human") -> list[bytes]:
@@ -36,7 +50,7 @@ def gateway_warnings(host: Host, name: str = "human") -> list[bytes]:
 def test_scheduled_message_is_built_only_when_due() -> None:
     world, alpha, beta = pair()
     msg_id = schedule(alpha, "worker@beta", 600, expires_in_ms=60_000)
-    assert summarise(alpha.last)[-1].startswith("resolve")
+    assert summarise(alpha.last)[-1] == "resolve scheduled"
     alpha.wait(599)
     world.settle()
     assert not beta.ledger
@@ -148,16 +162,102 @@ def test_outbox_row_is_recorded_with_job_deletion() -> None:
 
 def test_scheduled_send_can_be_cancelled() -> None:
     world, alpha, beta = pair()
-    msg_id = schedule(alpha, "worker@beta", 600)
-    call = alpha.call()
-    alpha.run(ScheduleCancelled(call, msg_id))
-    assert isinstance(alpha.results[call], ScheduledJob)
+    schedule(alpha, "worker@beta lead@alpha", 600)
+    _, second = alpha.outbox.values()
+    waiting = wait_for_reply(alpha, second)
+    for _ in range(2):
+        assert summarise(alpha.run(CancelRequested(alpha.call(), second)))[-1] == "resolve recalled"
+    assert [row.state for row in alpha.results[waiting].rows] == ["recalled"]
+    alpha.start()
+    alpha.open()
     alpha.wait(700)
     world.settle()
-    assert not beta.ledger
-    call = alpha.call()
-    alpha.run(ScheduleCancelled(call, msg_id))
-    assert alpha.results[call] is None
+    assert [row.state for row in alpha.outbox.values()] == ["recalled"] * 2
+    assert not any([beta.ledger, alpha.ledger, alpha.jobs])
+
+
+def test_cancelling_with_the_row_from_before_it_was_due_recalls_the_sent_message() -> None:
+    world, alpha, beta = pair()
+    msg_id = schedule(alpha, "worker@beta", 10)
+    (scheduled,) = alpha.outbox.values()
+    alpha.wait(11)
+    assert deliver(world, beta, msg_id, "worker")
+    world.settle()
+    assert summarise(alpha.run(CancelRequested(alpha.call(), scheduled))) == ["resolve injected"]
+
+
+@pytest.mark.parametrize("fields", [{}, {"any": True}])
+def test_wait_for_a_scheduled_message_ends_with_its_reply(fields) -> None:
+    world, alpha, beta = pair()
+    msg_id = schedule(alpha, "worker@beta", 10, **fields)
+    waiting = wait_for_reply(alpha, *alpha.outbox.values())
+    alpha.wait(11)
+    deliver(world, beta, msg_id, "worker")
+    world.settle()
+    assert waiting not in alpha.results
+    beta.reply(msg_id, "worker")
+    world.settle()
+    assert isinstance(alpha.results[waiting], WaitResult)
+    assert len(alpha.results[waiting].answers) == 1
+    assert [row.gid for row in alpha.outbox.values()] == [beta.gid("worker")]
+
+
+@pytest.mark.parametrize("fields", [{}, {"any": True}])
+def test_key_names_one_message_before_and_after_it_is_due(fields) -> None:
+    world, alpha, beta = pair()
+    msg_id = schedule(alpha, "worker@beta", 10, key="k", **fields)
+    for state in ("scheduled", "confirmed"):
+        schedule(alpha, "worker@beta", 10, key="k", **fields)
+        assert summarise(alpha.last) == [f"resolve {state}"]
+        schedule(alpha, "lead@alpha", 10, key="k", **fields)
+        assert summarise(alpha.last) == ["fail 2 key-conflict"]
+        alpha.wait(11)
+        world.settle()
+    assert [row.msg_id for row in beta.ledger.values()] == [msg_id]
+
+
+def test_job_of_an_earlier_release_gets_its_row_at_start_up() -> None:
+    world, alpha, beta = pair()
+    msg_id = schedule(alpha, "worker@beta", 600)
+    stored = dict(alpha.outbox)
+    alpha.outbox.clear()
+    alpha.start()
+    assert [(row.key, row.state, row.ts) for row in alpha.outbox.values()] == [
+        (row.key, "scheduled", row.ts) for row in stored.values()
+    ]
+    alpha.open()
+    alpha.wait(601)
+    assert deliver(world, beta, msg_id, "worker")
+
+
+def test_message_is_sent_however_late_its_daemon_returns() -> None:
+    _, alpha, _ = pair()
+    msg_id = schedule(alpha, "lead@alpha", 10, expires_in_ms=60_000)
+    alpha.clock.advance(40 * 86_400)
+    alpha.start()
+    alpha.expire()
+    assert alpha.row(msg_id, "lead").expires_at == alpha.clock.now.wall + 60_000
+
+
+@pytest.mark.parametrize(
+    ("fault", "outcome"),
+    [("offline", "failed(broker-unreachable)"), ("sender gone", "recalled"), ("restored", "unconfirmed(ledger-lost)")],
+)
+def test_wait_ends_if_the_message_is_not_sent_when_due(fault, outcome) -> None:
+    _, alpha, _ = pair()
+    msg_id = schedule(alpha, "worker@beta", 10, sender="lead", live=fault == "offline")
+    waiting = wait_for_reply(alpha, *alpha.outbox.values())
+    if fault == "offline":
+        alpha.run(ev.SessionClosed(1, "link lost"))
+    elif fault == "restored":
+        alpha.gateway.clock_guard.store_created_at = alpha.clock.now.wall + 10_001
+    else:
+        alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), True))
+    alpha.clock.advance(11)
+    alpha.expire()
+    assert alpha.sent_state(msg_id).startswith(outcome)
+    assert waiting in alpha.results
+    assert not any([alpha.jobs, *(publish.sent for publish in alpha.out)])
 
 
 def test_unknown_recipient_is_reported_when_scheduling_or_when_due() -> None:
@@ -171,6 +271,7 @@ def test_unknown_recipient_is_reported_when_scheduling_or_when_due() -> None:
     (warning,) = gateway_warnings(alpha)
     assert msg_id[-8:].encode() in warning
     assert b"worker" in warning
+    assert alpha.sent_state(msg_id) == "failed(no-such-recipient)"
     assert not beta.ledger
 
 

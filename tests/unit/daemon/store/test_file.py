@@ -19,7 +19,7 @@ import trio
 
 from fleettrio.config.paths import filesystem_of
 from fleettrio.core.model.actions import RecordSent
-from fleettrio.core.model.rows import DEFERRED, Entity, InboxState, SentState, Source
+from fleettrio.core.model.rows import STARTING, Entity, InboxState, SentState, Source
 from fleettrio.daemon.store import Store, open_store
 from fleettrio.daemon.store.backup import restore
 from fleettrio.daemon.store.errors import REPAIR_FIX
@@ -129,7 +129,7 @@ async def test_restored_store_doubts_the_failures_that_a_retry_may_have_undone(p
     rows = [
         sent_row(1, state=SentState.FAILED, reason="nacked", said_by=Source.OWN),
         sent_row(2, reason="refused: revoked at beta", **failed),
-        sent_row(3, reason=DEFERRED),
+        sent_row(3, reason=STARTING),
         sent_row(4, reason="recipient-gone", **failed),
         sent_row(5, state=SentState.CONFIRMED),
     ]

@@ -49,6 +49,6 @@ class TrafficLog:
         for gid in local:
             if gid not in operators and (oldest := gateway.ledger.queue(gid).oldest()):
                 yield oldest.arrived_at
-        for row in gateway.outbox.rows.values():
+        for row in gateway.outbox.open_rows():
             if row.gid not in local and row.gid not in operators and row.to_host and row.kind in MESSAGE_KINDS:
                 yield row.ts

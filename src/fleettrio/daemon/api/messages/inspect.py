@@ -7,7 +7,7 @@ import trio
 from fleettrio import schema
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.kinds import RECALLABLE_KINDS
-from fleettrio.core.model.rows import InboxRow, ScheduledJob, SentRow
+from fleettrio.core.model.rows import InboxRow, SentRow, SentState
 from fleettrio.daemon.api.agents.steering import SteeringMethods
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.send import SendMethods
@@ -18,11 +18,10 @@ from fleettrio.daemon.api.server.results import result_of
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext
 from fleettrio.daemon.api.views.lookup import FIND_RECEIVED_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_view
-from fleettrio.daemon.api.views.scheduled import ScheduledSends
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import frame_for_display
 from fleettrio.errors import FAILED
-from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.ids import MsgId, WallMs, short_id
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import quote
@@ -48,11 +47,10 @@ class InspectMethods:
         self._gateway = executor.gateway
         self._store = executor.store
         self._lookup = Lookup(executor)
-        self._scheduled = ScheduledSends(executor)
         self._viewer = Viewer(executor, self._lookup)
         self.steering = SteeringMethods(executor)
         self.waiting = WaitMethods(executor, self._lookup, self._viewer)
-        self.sending = SendMethods(executor, self._lookup, self._scheduled, self._viewer)
+        self.sending = SendMethods(executor, self._lookup, self._viewer)
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -66,9 +64,8 @@ class InspectMethods:
         }
 
     async def cancel(self, params: schema.Cancel, caller: Caller, connection: Connection) -> schema.Shown:
-        if job := await self._find_scheduled(params.id, identity_of(caller), count_received=False):
-            return schema.Shown(await self._scheduled.cancel(job), [])
         rows = await self._lookup.all_sent(params.id, identity_of(caller))
+        rows = self._gateway.scheduler.together_with(rows[0]) or rows
         if rows[0].kind not in RECALLABLE_KINDS:
             short, kind = short_id(rows[0].msg_id), rows[0].kind
             text = f"{short} is a {kind} request and cannot be cancelled"
@@ -96,9 +93,15 @@ class InspectMethods:
         gid = identity_of(caller)
         limit = max(1, min(params.limit, 1_000))
         if params.sent:
-            scheduled = self._scheduled.views(self._scheduled.visible_to(gid))
-            views = (scheduled + await self._viewer.sent(await self._store.sent_rows(gid, limit=limit)))[:limit]
-            total = len(scheduled) + await self._store.count_sent(gid)
+            human = self._gateway.settings.me.human
+            scheduled = [
+                row for rows in self._gateway.scheduler.requests() for row in rows if gid in (row.sender, human)
+            ]
+            sent = [
+                row for row in await self._store.sent_rows(gid, limit=limit) if row.state is not SentState.SCHEDULED
+            ]
+            views = await self._viewer.sent([*scheduled, *sent][:limit])
+            total = sum(row.sender != gid for row in scheduled) + await self._store.count_sent(gid)
         else:
             rows = await self._store.inbox_rows(gid, open_only=not params.all, limit=limit)
             views = await self._viewer.received(sorted(rows, key=lambda row: not _is_open_question(row)))
@@ -107,9 +110,8 @@ class InspectMethods:
 
     async def show(self, params: schema.Show, caller: Caller, connection: Connection) -> schema.Shown:
         gid = identity_of(caller)
-        if job := await self._find_scheduled(params.id, gid, count_received=True):
-            return schema.Shown(self._scheduled.views([job]), await self._viewer.journal([job.id]))
         inbox, sent = await self._lookup.both(params.id, gid)
+        sent = (sent and self._gateway.scheduler.together_with(sent[0])) or sent
         if gid != self._gateway.settings.me.human:
             inbox, sent = [r for r in inbox if gid in (r.gid, r.sender)], [r for r in sent if gid in (r.gid, r.sender)]
             if not inbox and not sent:
@@ -132,24 +134,6 @@ class InspectMethods:
         return schema.Framed(row.msg_id, quote(view.short, view.sender, view.recipient, body, new_nonce(), files))
 
     # --- helpers
-
-    async def _find_scheduled(self, message_id: str, gid: Gid, *, count_received: bool) -> ScheduledJob | None:
-        """Return the scheduled send that `message_id` refers to, if any.
-
-        `@last` refers to it only if nothing was sent after it was scheduled and, with `count_received`, nothing was
-        received either.
-        """
-        if message_id != "@last":
-            return self._scheduled.find(message_id, gid)
-        job = self._scheduled.latest(gid)
-        if job is None:
-            return None
-        sent, received = (
-            await self._store.last_sent(gid),
-            await self._store.last_delivered(gid) if count_received else None,
-        )
-        newer = (sent and (sent.ts, sent.msg_id) > (job.made_at, job.id)) or (received and received.at > job.made_at)
-        return None if newer else job
 
     async def _read(self, message_id: str, caller: Caller) -> tuple[InboxRow | SentRow, bytes]:
         """Return a message that the caller sent or received, and its body."""

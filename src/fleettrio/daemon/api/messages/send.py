@@ -20,7 +20,7 @@ from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.depth import HopContext
-from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState
+from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.daemon.api.agents.claims import check_key
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import Attachments, body_for
@@ -32,7 +32,6 @@ from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of
 from fleettrio.daemon.api.views.encryption import unencrypted_warning
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
-from fleettrio.daemon.api.views.scheduled import ScheduledSends
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE, FleetTrioError
@@ -60,7 +59,7 @@ _FORMATTED_RANGE_MS = (1000, 10**12)
 _NO_ROWS: tuple[SentRow, ...] = ()
 _NO_GIDS = frozenset[Gid]()
 _Event = ask.SendRequested | ask.ScheduleRequested
-_Formatter = Callable[[_Event, object, WallMs], schema.SendResult | schema.Sent]
+_Formatter = Callable[[object, WallMs], schema.SendResult | schema.Sent]
 
 
 def lifetime_ms(seconds: float, kind: Kind, when: str = "idle") -> int:
@@ -92,11 +91,10 @@ def _validate_duration(seconds: float, subject: str, max_ms: int, example: tuple
 class SendMethods:
     """Handlers for sends, broadcasts, replies and retries."""
 
-    def __init__(self, executor: Executor, lookup: Lookup, scheduled: ScheduledSends, viewer: Viewer) -> None:
+    def __init__(self, executor: Executor, lookup: Lookup, viewer: Viewer) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._lookup = lookup
-        self._scheduled = scheduled
         self._viewer = viewer
         self._attachments = Attachments(executor)
         self._snapshots = WorktreeSnapshots(executor)
@@ -171,7 +169,7 @@ class SendMethods:
             while results := await group.next_results():
                 now = self._now()
                 for call, result in results:
-                    answer = CallFailed(result) if type(result) is Fail else to_result(events[call], result, now)
+                    answer = CallFailed(result) if type(result) is Fail else to_result(result, now)
                     if call in warnings and not isinstance(answer, CallFailed):
                         answer.warnings = warnings[call] + answer.warnings
                     answers[call](answer)
@@ -200,9 +198,6 @@ class SendMethods:
         if not params.to:
             hint, tool_hint = "fleettrio send NAME 'text'", "call fleet_send with `to`"
             raise CallError(USAGE, "usage", "no recipient was given", hint, tool_hint)
-        if params.after_s and params.key:
-            text = "--key cannot be combined with --after"
-            raise CallError(USAGE, "usage", text, "omit --key; `fleettrio cancel ID` removes a scheduled send")
         if params.any or params.queue:
             _check_queueing(params)
         if params.budget and not caller.is_operator:
@@ -388,22 +383,16 @@ class SendMethods:
         warnings = await self._attachments.pushed(row.msg_id for row in rows) if rows and rows[0].files else []
         return schema.SendResult(_trace_of(rows), await self._viewer.sent(rows, tools=caller.uses_tools), warnings)
 
-    def _full_result(self, caller: Caller, event: _Event, result: object, now: WallMs) -> schema.SendResult:
+    def _full_result(self, caller: Caller, result: object, now: WallMs) -> schema.SendResult:
         """Build the response to an immediate or scheduled `send`. Unlike `accepted`, this never reads the store."""
-        if isinstance(event, ask.ScheduleRequested):
-            assert isinstance(result, ScheduledJob)
-            return schema.SendResult(event.send.trace_id, self._scheduled.views([result]))
         rows = self._rows(result)
         views = [sent_view(row, self._gateway, now, tools=caller.uses_tools) for row in rows]
         return schema.SendResult(_trace_of(rows), views)
 
-    def _compact_result(self, _: _Event, result: object, now: WallMs) -> schema.Sent:
-        if isinstance(result, ScheduledJob):
-            views = self._scheduled.views([result])
-            return schema.Sent([schema.SentStatus(view.msg_id, view.gid, view.state, at=view.at) for view in views])
+    def _compact_result(self, result: object, now: WallMs) -> schema.Sent:
         sent = schema.Sent()
         for row in self._rows(result):
-            sent.messages.append(sent_status(row))
+            sent.messages.append(sent_status(row, self._gateway))
             if row.is_encrypted is False and (warning := unencrypted_warning(row, self._gateway)) not in sent.warnings:
                 sent.warnings.append(warning)
         return sent

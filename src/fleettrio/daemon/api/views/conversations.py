@@ -10,8 +10,7 @@ import msgspec
 
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.daemon.api.views.lookup import Lookup
-from fleettrio.daemon.api.views.messages import Viewer
-from fleettrio.daemon.api.views.scheduled import ScheduledSends
+from fleettrio.daemon.api.views.messages import Viewer, sent_view
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.history.conversations import ConversationFilter, ConversationFinder, Found
 from fleettrio.ids import HostId
@@ -65,12 +64,11 @@ class Conversations:
         """Return the matching scheduled sends, earliest first. One with several recipients is listed once."""
 
         def matches() -> Iterator[MessageView]:
-            for job in scheduled.visible_to(self._gateway.settings.me.human):
-                views = scheduled.views([job])
-                if views and (not wanted.agents or wanted.agents & {job.sender, *(view.gid for view in views)}):
+            for rows in self._gateway.scheduler.requests():
+                views = [sent_view(row, self._gateway, self._executor.clock.now().wall) for row in rows]
+                if not wanted.agents or wanted.agents & {rows[0].sender, *(view.gid for view in views)}:
                     yield msgspec.structs.replace(views[0], recipient=", ".join(view.recipient for view in views))
 
-        scheduled = ScheduledSends(self._executor)
         return [*itertools.islice(matches(), wanted.limit)] if wanted.outcome in ("", "pending") else []
 
     def _recency(self, row: InboxRow | SentRow) -> tuple[int, str]:

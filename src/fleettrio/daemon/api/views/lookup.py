@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Sequence
 
 from fleettrio.core.fleet.roster import Target
-from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.core.model.rows import InboxRow, SentRow, SentState
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.runtime.executor import Executor
@@ -91,7 +91,7 @@ class Lookup:
 
     async def sent_body(self, row: SentRow) -> bytes:
         """Return the body of a sent message. Raises `CallError` if it is not stored."""
-        body = await self._store.sent_body(row)
+        body = self._gateway.scheduler.body(row) or await self._store.sent_body(row)
         if body is not None:
             return body
         text = f"the body of the sent message {short_id(row.msg_id)} is not stored"
@@ -179,6 +179,11 @@ class Lookup:
     async def replaced(self, message_id: str, sender: Gid, to: Sequence[str]) -> MsgId:
         """Return the id of the message to supersede, after checking that it went to one of the addresses in `to`."""
         older = await self.sent(message_id, sender)
+        if older.state is SentState.SCHEDULED:
+            short = short_id(older.msg_id)
+            raise CallError(
+                USAGE, "usage", f"{short} has not been sent yet", f"cancel {short}, then send its replacement"
+            )
         _, rows = await self._store.find(older.msg_id)
         resolved = [self._gateway.roster.resolve(address) for address in to]
         gids = {target.gid for target in resolved if isinstance(target, Target)}
@@ -198,7 +203,7 @@ class Lookup:
 
     async def refresh(self, row: SentRow) -> SentRow:
         """Return the current version of `row`, from memory if possible and otherwise from the store."""
-        if row.pool:  # its key may have changed
+        if row.pool or row.is_unassigned:  # its key may have changed
             stored = [] if row.msg_id in self._gateway.outbox.tasks else (await self._store.find(row.msg_id))[1]
             return self._gateway.outbox.latest(next(iter(stored), row))
         latest = self._gateway.outbox.get(row.key)

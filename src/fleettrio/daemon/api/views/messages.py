@@ -41,7 +41,7 @@ _EXIT = {
     Outcome.UNCONFIRMED: UNKNOWN,
 }
 _STATE_BY_OUTCOME = {Outcome.ANSWERED: "answered", Outcome.ENDED: "ended"}
-_STATE = {state: str(state) for state in SentState} | {SentState.CONFIRMED: "waiting"}
+_STATE = {state: str(state) for state in SentState} | {SentState.CONFIRMED: "waiting", SentState.DEFERRED: "accepted"}
 PREVIEW = 60
 """Maximum length of a preview, in characters."""
 _NO_ANSWER = {Answer.ENDED: "no answer", Answer.AUTO: "auto"}
@@ -57,7 +57,7 @@ def sent_view(
     recipient = group_name(row.to) if row.is_head else gateway.leads.correspondent(row)
     if row.kind == Kind.SPAWN and row.state is SentState.READY:
         recipient = f"{row.detail}@{row.to_host}"
-    elif (row.gid, row.to_host) == (gateway.settings.me.gid, gateway.settings.me.host) and not row.pool:
+    elif (row.gid, row.to_host) == (gateway.settings.me.gid, gateway.settings.me.host) and not row.is_unassigned:
         recipient = row.to_host  # a control request to this host: use the name that other hosts see
     sentence = tally(row, members) if row.is_head else sent_status_text(row, recipient, gateway, now, tools=tools)
     state, exit_code = _state_and_exit_code(row)
@@ -65,7 +65,7 @@ def sent_view(
         exit_code = 0
     reason, detail = _progress(row, gateway) or (_reason(row), row.detail)
     preview, size = row.preview_and_size
-    is_encrypted = was_encrypted(row, members)
+    is_encrypted, is_scheduled = was_encrypted(row, members), row.state is SentState.SCHEDULED
     return MessageView(
         msg_id=row.msg_id,
         short=short_id(row.msg_id),
@@ -73,7 +73,7 @@ def sent_view(
         direction="out",
         sender=gateway.roster.address(row.sender, gateway.settings.me.host),
         recipient=recipient,
-        gid="" if row.is_unassigned else row.gid,
+        gid=_recipient_gid(row, gateway) if row.is_unassigned else row.gid,
         pool=row.pool,
         claim=(decode_envelope(row.header).claim or "") if b"claim" in row.header else "",
         state=state,
@@ -82,8 +82,8 @@ def sent_view(
         sentence=sentence,
         trace_id=row.trace_id,
         ts=row.ts,
-        expires_at=row.expires_at,
-        at=row.at,
+        expires_at=0 if is_scheduled else row.expires_at,
+        at=gateway.scheduler.due_at(row) if is_scheduled else row.at,
         via=row.via,
         size=size,
         re=row.re,
@@ -103,11 +103,18 @@ def sent_view(
     )
 
 
-def sent_status(row: SentRow) -> SentStatus:
+def sent_status(row: SentRow, gateway: Gateway) -> SentStatus:
     """Build the compact status of a sent message, as `send_many` returns it."""
     state, exit_code = _state_and_exit_code(row)
-    gid = "" if row.is_unassigned else row.gid
+    gid = _recipient_gid(row, gateway) if row.is_unassigned else row.gid
+    if state == "scheduled":
+        return SentStatus(row.msg_id, gid, state, at=gateway.scheduler.due_at(row))
     return SentStatus(row.msg_id, gid, state, _reason(row), row.detail, exit_code, encrypted=row.is_encrypted)
+
+
+def _recipient_gid(unassigned: SentRow, gateway: Gateway) -> str:
+    target = gateway.roster.scheduled_for(unassigned)
+    return target.gid if target else ""
 
 
 def _state_and_exit_code(row: SentRow) -> tuple[str, int]:

@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.rows import SentRow
+from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.daemon.api.views.times import dated
-from fleettrio.ids import WallMs
+from fleettrio.ids import WallMs, short_id
 
 __all__ = ("queued_text",)
 
 
 def queued_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> str:
-    """Say what the message waits for, and until when. Return an empty string if it is not queued."""
+    """Say what the message waits for, and until when. Return an empty string if it has left this host."""
+    if row.state is SentState.SCHEDULED:
+        due = dated(gateway.scheduler.due_at(row), now)
+        return f"scheduled for {recipient} at {due}; cancel with `fleettrio cancel {short_id(row.msg_id)}`"
+    if row.state is SentState.DEFERRED:
+        return f"will be sent when {recipient} is ready"
+    if row.is_unassigned and not row.pool and row.state is SentState.RECALLED:
+        return f"cancelled before it was sent to {recipient}"
+    if row.is_unassigned and not row.pool and row.state is SentState.FAILED:
+        return f"failed: it could not be sent when it was due: {row.detail or row.reason}"
     if not row.is_queued:
         return ""
     expiry = f"expires {dated(row.expires_at, now)}"

@@ -90,8 +90,7 @@ def _sent_state(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, too
         return sentence
     match row.state:
         case SentState.ACCEPTED | SentState.WRITTEN:
-            deferred = f"will be sent when {recipient} is ready, if this daemon is still running"
-            return deferred if row.is_deferred else "sending to the broker"
+            return "sending to the broker"
         case SentState.OUTCOME_UNKNOWN:
             why = _reason(UNKNOWN, row, recipient) or "the broker did not confirm it"
             return f"unknown: it was published, but {why}; {row.to_host} will be queried once it is online"
@@ -209,7 +208,7 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
 
 def _bridged(row: SentRow, gateway: Gateway, now: WallMs) -> str:
     """Describe a message that a bridged host has not reported on. Return an empty string for any other."""
-    if row.to_host not in gateway.roster.bridged or row.kind == Kind.COORD or row.is_deferred or not row.header:
+    if row.to_host not in gateway.roster.bridged or row.kind == Kind.COORD or not row.header:
         return ""
     stage, host = _BRIDGE_STAGES[gateway.outbox.bridge_stage(row.key)], row.to_host
     match row.state:

@@ -183,7 +183,7 @@ class _Scan:
             + f" AND (sender IN {_listed('agents')} OR gid IN {_listed('agents')})"
             * bool(wanted.agents)
             + f" AND {_REQUESTER} || {_RESPONDER} NOT IN {_listed('bulk')} AND {_REQUESTER} NOT IN {_listed('bulk')}"
-            f" AND trace_id NOT IN {_listed('seen')} AND kind IN ({_KINDS})"
+            f" AND trace_id NOT IN {_listed('seen')} AND kind IN ({_KINDS}) AND state <> 'scheduled'"
             f" ORDER BY {order} DESC, msg_id DESC LIMIT {_CHUNK}"
         )
         heads, bulk, top = _Heads(), frozenset[str](), 2**63 - 1
