@@ -12,6 +12,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.events import TrustChanged
 from fleettrio.core.model.rows import Entity, SentRow, Spawnable
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
+from fleettrio.core.receipts.refused_copies import stored_copies
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
 from fleettrio.daemon.store.snapshot import load_contents
 from fleettrio.ids import HostId, TraceId, WallMs
@@ -192,6 +193,7 @@ class Host:
             profiles=self.profiles,
             paused=contents.settings.get(pause.SETTING, ""),
             receipt_delay_s=RECEIPT_DELAY_S,
+            refused_copies=stored_copies(contents.settings),
             opens=contents.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,
         )

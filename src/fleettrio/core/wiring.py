@@ -315,6 +315,16 @@ class Components:
         self.hold_reports = HoldReports(
             self.roster, self.inbox, self.receipts, self.timers, hold_reason=self.pauses.hold_reason
         )
+        self.refusals = Refusals(
+            me,
+            self.links,
+            self.timers,
+            self.roster,
+            self.presence.reannounce,
+            self.offsets,
+            predates_store=self.inbox.intake.predates_store,
+            stored_copies=settings.refused_copies,
+        )
         self.reconciler = Reconciler(
             me,
             self.links,
@@ -325,6 +335,7 @@ class Components:
             self.timers,
             self.hold_reports,
             is_withdrawal=self._is_withdrawal,
+            report_refusals=self.refusals.report_again,
         )
         self.peer_tracker = PeerTracker(
             me,
@@ -439,15 +450,6 @@ class Components:
         )
         self.local_receipts = LocalReceipts(self.outbox, self.loader)
         self.confirms = self._confirm_handler(self.link)
-        self.refusals = Refusals(
-            me,
-            self.links,
-            self.timers,
-            self.roster,
-            self.presence.reannounce,
-            self.offsets,
-            predates_store=self.inbox.intake.predates_store,
-        )
         self.dead_letters = DeadLetterReporter(me, self.link)
 
     def _build_bridge(self, settings: Settings) -> None:

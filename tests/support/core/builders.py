@@ -39,6 +39,7 @@ from fleettrio.core.model.rows import (
 )
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner, RosterQueue
+from fleettrio.core.receipts.refused_copies import stored_copies
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import BRIDGE_EPOCH, FleetId, Gid, HostId, MsgId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import Outcome
@@ -195,6 +196,7 @@ class Host:
             store_created_at=self.store_created_at,
             highest_wall=WallMs(int(self.settings.get("highest-wall", "0"))),
             paused=self.settings.get("paused", ""),
+            refused_copies=stored_copies(self.settings),
             budgets=self.settings.get("budgets", ""),
             opens=self.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,

@@ -78,6 +78,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The budgets of single traces when the previous process ended (`core.inbound.budgets`)."""
     opens: str = ""
     """Which hosts could decrypt when the previous process ended (`core.fleet.encryption`)."""
+    refused_copies: tuple[str, ...] = ()
+    """The refusals that earlier processes stored (`core.receipts.refused_copies`)."""
     requires_encryption: bool = False
     allows_steering: bool = True
     """Whether other hosts' grants to peek, interrupt and approve apply here."""

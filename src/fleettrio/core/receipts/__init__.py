@@ -4,6 +4,7 @@
 - `incoming` applies delivery receipts from recipients.
 - `reconcile` sends and answers QUERY and RECALL.
 - `refusals`, `dead_letters` and `abandoned` report refused messages, dead letters and abandoned questions.
+- `refused_copies` remembers the refusals whose reports are most easily lost.
 
 Outgoing delivery receipts are queued by `core.state.receipt_queue`.
 """

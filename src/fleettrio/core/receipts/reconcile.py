@@ -68,7 +68,9 @@ class Reconciler:
         hold_reports: HoldReports,
         *,
         is_withdrawal: Callable[[SentRow], bool],
+        report_refusals: Callable[[HostId, list[Key], Now], list[Action]],
     ) -> None:
+        self._report_refusals = report_refusals
         self._timers = timers
         self._retry_delays: dict[tuple[str, HostId], float] = {}
         """The next retry delay for each timer name and host."""
@@ -178,7 +180,11 @@ class Reconciler:
     # --- answering requests
 
     def on_query(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        """Answer a QUERY with the current status of each message."""
+        """Answer a QUERY with the current status of each message.
+
+        An absent one may have been refused. That report goes first, so that the sender keeps `absent` if the message
+        has other copies.
+        """
         items = Question.from_bytes(message.body).items
         host, trace_id = message.envelope.host, message.envelope.trace_id
 
@@ -187,7 +193,8 @@ class Reconciler:
                 self._outcome(item, self._visible_row(item, row, host), host, now)
                 for item, row in zip(items, rows, strict=True)
             ]
-            return self._answer(host, trace_id, outcomes, now)
+            absent = [(outcome.msg_id, outcome.gid) for outcome in outcomes if outcome.state == "absent"]
+            return [*self._report_refusals(host, absent, now), *self._answer(host, trace_id, outcomes, now)]
 
         return self._loader.look_up([(MsgId(item.msg_id), Gid(item.gid)) for item in items], (), then, now)
 

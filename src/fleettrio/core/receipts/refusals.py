@@ -10,7 +10,7 @@ Invariants:
 3. A roster request from an untrusted host is not answered. This host repeats its public announcement instead: the other
    host needs names to send to, or it would never discover that the trust is one-way.
 4. The delivery is then rejected to the dead-letter queue. A refusal leaves no ledger row, so the same bytes are
-   accepted once trust is fixed.
+   accepted once trust is fixed, unless the broker redelivers them by itself (`core.receipts.refused_copies`).
 5. An authentic message that predates this store may have been delivered before the store was restored or the machine
    replaced. Whatever the refusal, it is reported as `unconfirmed(ledger-lost)`, as in the answer to a QUERY.
 """
@@ -18,7 +18,7 @@ Invariants:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from fleettrio.core.fleet.epochs import STALE_EPOCH
 from fleettrio.core.fleet.link import ForControl
@@ -30,13 +30,15 @@ from fleettrio.core.model.envelopes import GatewayIdentity, report
 from fleettrio.core.model.events import RefusedArrival
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.kinds import NEVER_REPORTED, RECEIPTED_KINDS, SHORT_LIVED
+from fleettrio.core.model.rows import Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.incoming import TRUST_REASONS
+from fleettrio.core.receipts.refused_copies import RefusedCopies, RefusedCopy
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.core.state.receipt_queue import MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL
-from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, Now, Seconds, Tag, TraceId
+from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, MsgId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import MAX_OUTCOMES, Failed, Outcome, OutcomeEntry
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import Refusal
@@ -69,7 +71,9 @@ class Refusals:
         *,
         timer: str = "refusals",
         predates_store: Callable[[int, HostId], bool] = lambda *_: False,
+        stored_copies: tuple[str, ...] = (),
     ) -> None:
+        self.copies = RefusedCopies(stored_copies)
         self._predates_store = predates_store
         self._on_untrusted_request = on_untrusted_request
         self._offsets = offsets
@@ -103,6 +107,8 @@ class Refusals:
             alarm=True,
         )
         actions: list[Action] = [note, *self._update_peer(refusal, now)]
+        if isinstance(owner, InboxQueue):
+            actions += self.copies.record(refusal, owner.gid, now)
         is_untrusted = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
         if is_untrusted and self._on_untrusted_request:
             self._on_untrusted_request(now)
@@ -114,6 +120,11 @@ class Refusals:
             actions += self._report(tag, refusal, envelope, gid, refusal.leaf, now)
         return [*actions, Ack(tag) if isinstance(owner, RosterQueue) else Reject(tag)]
 
+    def report_again(self, host: HostId, keys: Iterable[Key], now: Now) -> list[Action]:
+        """Repeat the remembered refusals of these messages from `host`."""
+        copies = [copy for key in keys if (copy := self.copies.get(key)) and copy.host == host]
+        return self._report_batches(host, [self._entry(*copy.key, copy, copy.leaf, copy.at) for copy in copies], now)
+
     def _update_peer(self, refusal: Refusal, now: Now) -> list[Action]:
         """Record what the refusal reveals about the peer: missing trust or clock skew."""
         envelope = refusal.envelope
@@ -123,7 +134,7 @@ class Refusals:
             return []
         if refusal.reason == "revoked" and envelope.host not in self._roster.revoked_hosts:
             return []  # only an earlier key of that host
-        if refusal.reason in TRUST_REASONS:
+        if refusal.reason in TRUST_REASONS and not refusal.signature_good:
             known = self._roster.peers.get(envelope.host)
             if known and known.we_refuse == refusal.reason:
                 return []
@@ -157,28 +168,25 @@ class Refusals:
             )
             receipt = report(self._me, Kind.OUTCOME, host, trace_id=envelope.trace_id, now=now, re=envelope.msg_id)
             return [self._links.publish(ForControl(), receipt, Outcome(fates=(lost,)).to_bytes())]
-        reason = f"{REFUSED}{refusal.reason} at {self._me.host}"[:64]
         is_proven = (refusal.signature_good and not is_stale) or tag.epoch == BRIDGE_EPOCH  # by the bridge's key
         if not is_proven and host in self._backlogs:
             if not is_stale and self._backlog_size < MAX_BACKLOG:  # a stale heartbeat is followed by another
-                detail = refusal.detail[:MAX_BATCH_DETAIL]
-                entry = OutcomeEntry(
-                    msg_id=envelope.msg_id,
-                    gid=gid,
-                    leaf=leaf,
-                    state="failed",
-                    reason=reason,
-                    detail=detail,
-                    at=now.wall,
-                )
-                self._backlogs[host].append(entry)
+                self._backlogs[host].append(self._entry(envelope.msg_id, gid, refusal, leaf, now.wall))
                 self._backlog_size += 1
             return []
         if not is_proven:
             self._hold_back(host, [], now)
-        body = Failed(gid=gid, leaf=leaf, reason=reason, detail=refusal.detail[:MAX_SINGLE_DETAIL], at=now.wall)
+        detail = refusal.detail[:MAX_SINGLE_DETAIL]
+        body = Failed(gid=gid, leaf=leaf, reason=self._reason(refusal), detail=detail, at=now.wall)
         receipt = report(self._me, Kind.FAILED, host, trace_id=envelope.trace_id, now=now, re=envelope.msg_id)
         return [self._links.publish(ForControl(), receipt, body.to_bytes())]
+
+    def _reason(self, refusal: Refusal | RefusedCopy) -> str:
+        return f"{REFUSED}{refusal.reason} at {self._me.host}"[:64]
+
+    def _entry(self, msg_id: MsgId, gid: Gid, refusal: Refusal | RefusedCopy, leaf: Leaf, at: WallMs) -> OutcomeEntry:
+        reason, detail = self._reason(refusal), refusal.detail[:MAX_BATCH_DETAIL]
+        return OutcomeEntry(msg_id=msg_id, gid=gid, leaf=leaf, state="failed", reason=reason, detail=detail, at=at)
 
     def _hold_back(self, host: HostId, backlog: list[OutcomeEntry], now: Now) -> None:
         self._backlogs[host] = backlog
@@ -195,9 +203,12 @@ class Refusals:
         count = min(len(backlog), MAX_PER_INTERVAL) if self._can_reach(host) else 0
         self._hold_back(host, backlog[count:], now)
         self._backlog_size -= count
+        return self._report_batches(host, backlog[:count], now)
+
+    def _report_batches(self, host: HostId, entries: list[OutcomeEntry], now: Now) -> list[Action]:
         actions: list[Action] = []
-        for start in range(0, count, MAX_OUTCOMES):
-            batch = tuple(backlog[start : start + MAX_OUTCOMES])
+        for start in range(0, len(entries), MAX_OUTCOMES):
+            batch = tuple(entries[start : start + MAX_OUTCOMES])
             # A batch gets a trace of its own: under that of a clock probe, it would only count as the probe's response.
             trace_id = TraceId(batch[0].leaf[:16].hex())
             receipt = report(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=batch[0].msg_id)

@@ -260,6 +260,8 @@ class Consumer:
                     events.append(DuplicateArrived(raw.tag, request))
                 case Refusal():
                     events.append(RefusedArrival(raw.tag, owner, result))
+                case _ if raw.redelivered and (refusal := self._earlier_refusal(owner, item)):
+                    events.append(RefusedArrival(raw.tag, owner, refusal))
                 case _ if len(result.body) > self._body_limit and item.envelope.kind not in FILE_KINDS:
                     # The exact size is not for an unencrypted refusal.
                     detail, outer = f"body: over the limit of {self._body_limit} bytes", item.envelope
@@ -270,6 +272,14 @@ class Consumer:
                         _failpoints(owner, item.envelope)
                     events.append(Arrived(raw.tag, owner, result, row))
         return events
+
+    def _earlier_refusal(self, owner: QueueOwner, item: Parsed) -> Refusal | None:
+        """Return the refusal that this very copy got before, if it is remembered (`core.receipts.refused_copies`)."""
+        key, outer = self._ledger_key(owner, item), item.envelope
+        copy = self._realm.gateway.components.refusals.copies.get(key) if key else None
+        if copy is None or copy.leaf != item.leaf:
+            return None
+        return Refusal(copy.reason, copy.detail, outer, item.leaf, True, outer.host, outer.trace_id)
 
     async def _known(self, parsed: list[_ParsedDelivery]) -> list[InboxRow | None]:
         """Fetch each delivery's stored row, if it has one, in a single query."""

@@ -1,0 +1,78 @@
+"""Remember the copies that this host refused while its fleet file and the sender's may have differed.
+
+The report of such a refusal is easily lost: the sender may not trust this host's key yet, or the report waits in a
+backlog when the connection ends. The sender would then wait for the message until it expires.
+
+Invariants:
+1. A refusal is stored before it is reported, and is reported again when a QUERY finds the message `absent`.
+2. A redelivery of that copy is refused again, because its sender may have been told that it failed.
+3. Only sealed copies are remembered. Each has its own wire leaf, so the refusal cannot be applied to a retry.
+4. Anyone can cause refusals, so the newest replaces the oldest of `MAX_COPIES`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+
+import msgspec
+
+from fleettrio.core.model.actions import Action, RecordSetting
+from fleettrio.core.model.kinds import QUERYABLE_KINDS
+from fleettrio.core.model.rows import Key
+from fleettrio.ids import Gid, HostId, Leaf, Now, WallMs
+from fleettrio.wire.signing import Refusal
+
+__all__ = ("MAX_COPIES", "RefusedCopies", "RefusedCopy", "stored_copies")
+
+MAX_COPIES = 1_024
+_SETTING_PREFIX = "refused-copy."
+_FLEET_FILE_REASONS = ("unknown-host", "key-generation", "revoked", "not-authorised", "undecryptable")
+
+
+class RefusedCopy(msgspec.Struct, frozen=True):
+    """One refusal. Its fields are the keys of a stored JSON object."""
+
+    number: int
+    key: Key
+    leaf: Leaf
+    host: HostId
+    reason: str
+    detail: str
+    at: WallMs
+
+
+def stored_copies(settings: Mapping[str, str]) -> tuple[str, ...]:
+    """Select the records for `RefusedCopies` from the store's settings."""
+    return tuple(value for name, value in settings.items() if name.startswith(_SETTING_PREFIX))
+
+
+class RefusedCopies:
+    """The latest refused copy of each message, oldest first."""
+
+    def __init__(self, stored: tuple[str, ...]) -> None:
+        copies = []
+        for record in stored:
+            with contextlib.suppress(msgspec.DecodeError):
+                copies.append(msgspec.json.decode(record, type=RefusedCopy))
+        self._copies = {copy.key: copy for copy in sorted(copies, key=lambda copy: copy.number)}
+        self._number = max((copy.number for copy in copies), default=0)
+
+    def get(self, key: Key) -> RefusedCopy | None:
+        return self._copies.get(key)
+
+    def record(self, refusal: Refusal, gid: Gid, now: Now) -> list[Action]:
+        """Remember a refusal in the inbox of `gid`, if it is of this kind."""
+        envelope, leaf = refusal.envelope, refusal.leaf
+        if envelope is None or leaf is None or envelope.sealed is None:
+            return []
+        if envelope.kind not in QUERYABLE_KINDS or refusal.reason not in _FLEET_FILE_REASONS:
+            return []
+        self._number += 1
+        key = envelope.msg_id, gid
+        self._copies.pop(key, None)
+        copy = RefusedCopy(self._number, key, leaf, envelope.host, refusal.reason, refusal.detail, now.wall)
+        self._copies[key] = copy
+        if len(self._copies) > MAX_COPIES:
+            del self._copies[next(iter(self._copies))]
+        return [RecordSetting(f"{_SETTING_PREFIX}{self._number % MAX_COPIES}", msgspec.json.encode(copy).decode())]
