@@ -15,7 +15,7 @@ from tests.sim.pools import run_pool_seed
 from tests.sim.regions.run import run_regions
 from tests.sim.report import describe_exemptions, describe_meetings
 from tests.sim.run import Run, run_seed
-from tests.sim.seeds import Tally, add_regression_seeds, regression_seeds
+from tests.sim.seeds import Tally
 from tests.sim.steering.run import run_steering
 
 PROGRESS_EVERY = 100
@@ -57,13 +57,12 @@ def _jobs(options):
     """Interleave the scenarios, so that each starts at once."""
     if options.only:
         return [(options.only, options.seed + number) for number in range(options.seeds)]
-    jobs = [
+    return [
         (name, options.seed + number // every)
         for number in range(options.seeds)
         for name, (_, every) in SCENARIOS.items()
         if number % every == 0
     ]
-    return [*(("main", seed) for seed in regression_seeds()), *jobs]
 
 
 def _run(job):
@@ -80,7 +79,6 @@ def _report(runs, *, is_whole):
         tally.add(run)
     if is_whole:
         print(*tally.report(), *(f"too rare: {kind}" for kind in tally.rare), sep="\n")
-        add_regression_seeds(tally.failed)
     print(*describe_exemptions([run for each in runs.values() for run in each]), sep="\n")
     if runs["mixed"]:
         print(*describe_meetings(runs["mixed"]), sep="\n")

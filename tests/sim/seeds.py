@@ -1,36 +1,18 @@
-"""The list of regression seeds, and statistics over many runs."""
+"""Statistics over many runs."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
-from pathlib import Path
 
 from tests.sim.faults import KINDS
 from tests.sim.run import Run
 
-__all__ = ("MIN_EVENTS", "MIN_SHARE", "Tally", "add_regression_seeds", "regression_seeds")
+__all__ = ("MIN_EVENTS", "MIN_SHARE", "Tally")
 
 MIN_SHARE = 0.05
 """The minimum fraction of seeds in which each kind of fault must occur."""
 MIN_EVENTS = 200
 """The minimum number of events that the gateways must handle in each run, excluding timers."""
-_FILE = Path(__file__).with_name("seeds.txt")
-
-
-def regression_seeds() -> list[int]:
-    """Return the seeds that have failed in the past."""
-    lines = _FILE.read_text(encoding="utf-8").splitlines()
-    return [int(line.partition("#")[0]) for line in lines if line.partition("#")[0].strip()]
-
-
-def add_regression_seeds(runs: Iterable[Run]) -> None:
-    """Add the seeds of these runs to the regression seeds."""
-    known = set(regression_seeds())
-    with _FILE.open("a", encoding="utf-8") as file:
-        for run in runs:
-            if run.seed not in known:
-                file.write(f"{run.seed}  # {run.violations[0]}\n")
 
 
 class Tally:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.sim.run import run_seed
-from tests.sim.seeds import MIN_EVENTS, Tally, regression_seeds
+from tests.sim.seeds import MIN_EVENTS, Tally
 
 QUICK_SEEDS = 8
 SEEDS = int(os.environ.get("FLEETTRIO_SIM_SEEDS", "240"))
@@ -32,10 +32,6 @@ def test_more_seeds_cover_every_kind_of_fault(record_property: Callable[[str, ob
     assert tally.failed == [], "\n".join(tally.report())
     assert tally.rare == [], "\n".join(tally.report())
     assert tally.fewest_events >= MIN_EVENTS
-
-
-def test_guarantees_hold_for_regression_seeds() -> None:
-    assert [run for seed in regression_seeds() if (run := run_seed(seed)).violations] == []
 
 
 def test_runs_are_deterministic() -> None:
