@@ -6,15 +6,26 @@ resolved once.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Protocol, TypeVar
 
+import msgspec
 import trio
 
 from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.events import Event
+from fleettrio.core.model.requests import CallEnded, Request
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("CallFailed", "CallGroup", "PendingCalls")
+__all__ = ("NEW_CALL", "CallFailed", "CallGroup", "PendingCalls", "Requester")
+
+R = TypeVar("R")
+_ANY: Any = object
+
+NEW_CALL = -1
+"""The call of an event until `Requester.request` numbers it."""
 
 
 class CallFailed(FleetTrioError):
@@ -108,3 +119,36 @@ class PendingCalls:
         if isinstance(result, Fail):
             raise CallFailed(result)
         return result
+
+
+class Requester(Protocol):
+    """Makes requests to the core. The executor and the realms supply `calls` and `handle`."""
+
+    calls: PendingCalls
+
+    async def handle(self, *events: Event) -> None: ...
+
+    async def request(
+        self, event: Request, result_type: type[R] = _ANY, *, session: str = "", limit_s: float | None = None
+    ) -> R:
+        """Pass `event`, whose call is `NEW_CALL`, to the core and return its result.
+
+        Raises `CallFailed`, or `trio.TooSlowError` if there is no result `limit_s` after the commit. Given a client's
+        `session`, the core also forgets a call that times out or is cancelled.
+        """
+        call = self.calls.new()
+        await self.handle(msgspec.structs.replace(event, call=call))
+        with contextlib.nullcontext() if limit_s is None else trio.fail_after(limit_s):
+            try:
+                result = await self.calls.result(call)
+            except trio.Cancelled:
+                if session:
+                    await self.end_calls((call,), session)
+                raise
+        assert isinstance(result, result_type)
+        return result
+
+    async def end_calls(self, calls: Iterable[int], session: str) -> None:
+        """Tell the core that a client no longer awaits these calls, even if this task is cancelled."""
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
+            await self.handle(*(CallEnded(call, session, gone=False) for call in calls))

@@ -31,7 +31,7 @@ from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, FLEET_FILES_KEPT, fleet_file_key, fleet_file_queues
 from fleettrio.daemon.broker.port import BrokerSession, Lanes, QueueMismatch, RawDelivery
-from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import ConfigError, SessionLost
 from fleettrio.identity.host import update_fleet
@@ -54,11 +54,9 @@ async def send_fleet_file(executor: Executor, key: str, data: bytes, limit_s: fl
     """Publish a fleet file with routing key `key`. Return the result, or None if there is none in time."""
     if executor.link.send_error():
         return None
-    call = executor.calls.new()
-    with contextlib.suppress(CallFailed):  # the store is failing
-        await executor.handle(RepublishRequested(call, CONTROL, key, True, _NEVER_EXPIRES, {}, data, Lane.CONTROL))
-        with trio.move_on_after(limit_s):
-            return await executor.calls.result(call)
+    with contextlib.suppress(CallFailed, trio.TooSlowError):  # a call fails if the store does
+        event = RepublishRequested(NEW_CALL, CONTROL, key, True, _NEVER_EXPIRES, {}, data, Lane.CONTROL)
+        return await executor.request(event, object, limit_s=limit_s)
     return None
 
 

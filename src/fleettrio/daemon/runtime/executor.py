@@ -52,7 +52,7 @@ from fleettrio.core.model.rows import InboxState
 from fleettrio.core.model.unchecked import unchecked
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.clock import Clock, StallDetector
-from fleettrio.daemon.runtime.calls import PendingCalls
+from fleettrio.daemon.runtime.calls import PendingCalls, Requester
 from fleettrio.daemon.runtime.files.task import FileTask
 from fleettrio.daemon.runtime.outcomes import OutcomeStats
 from fleettrio.daemon.runtime.permissions import PermissionRequests
@@ -106,7 +106,7 @@ class DeliveryWorker(Sink[DeliveryAction], Protocol):
         """
 
 
-class Executor:
+class Executor(Requester):
     """The I/O layer around the gateway: passes events in and executes the resulting actions. One per daemon.
 
     Each sink feeds the task that executes its type of action. Without `drift_checks`, drift is not checked;

@@ -15,7 +15,7 @@ from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Event, FromCoordinator, StoreFailed
 from fleettrio.daemon.clock import Clock, StallDetector
-from fleettrio.daemon.runtime.calls import PendingCalls
+from fleettrio.daemon.runtime.calls import Requester
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.session_ports import SessionPorts
 from fleettrio.daemon.store.crash_guard import InFlightSlot
@@ -26,13 +26,12 @@ from fleettrio.wire.fleet import Fleet
 __all__ = ("CoordinatorRealm", "Realm")
 
 
-class Realm(Protocol):
+class Realm(Requester, Protocol):
     """The interface between a broker session and the core. `Executor` implements it for this host's own fleet."""
 
     gateway: Gateway
     store: Store
     clock: Clock
-    calls: PendingCalls
     stall_detector: StallDetector | None
 
     @property
@@ -70,12 +69,10 @@ class Realm(Protocol):
     def readiness_events(self, gids: Iterable[Gid]) -> list[Event]:
         """Return readiness events for these agents, to be handled in the same batch as their messages."""
 
-    async def handle(self, *events: Event) -> None: ...
-
     async def confirms_settled(self) -> None: ...
 
 
-class CoordinatorRealm:
+class CoordinatorRealm(Requester):
     """Adapts the executor for a session with the coordinator's broker."""
 
     def __init__(self, executor: Executor) -> None:

@@ -14,7 +14,7 @@ from fleettrio.config.paths import Paths
 from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.topology import CONTROL
 from fleettrio.daemon.broker.port import Lanes
-from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.owner_requests import serve_requests
 from fleettrio.errors import ConfigError
@@ -244,9 +244,8 @@ class KeyRotator:
         if request == self._sent and trio.current_time() < self._resend_at:
             return
         self._sent, self._resend_at = request, trio.current_time() + RESEND_S
-        executor, result = self._executor, None
-        call = executor.calls.new()
-        await executor.handle(RepublishRequested(call, CONTROL, ROTATE_KEY, False, REQUEST_LIFETIME_MS, {}, request))
-        with trio.move_on_after(PUBLISH_LIMIT_S), contextlib.suppress(CallFailed):
-            result = await executor.calls.result(call)
+        result = None
+        with contextlib.suppress(CallFailed, trio.TooSlowError):
+            event = RepublishRequested(NEW_CALL, CONTROL, ROTATE_KEY, False, REQUEST_LIFETIME_MS, {}, request)
+            result = await self._executor.request(event, object, limit_s=PUBLISH_LIMIT_S)
         self._is_owner_unreachable = result != "confirmed"

@@ -29,6 +29,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, QueueForbidden, RawDelivery
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.daemon.runtime.tasks.dead_letters import forwarding_headers
@@ -124,13 +125,12 @@ class DeadLetterMethods:
                 sender = self._sender(envelope, realm)
                 text = f"{short_id(envelope.msg_id)} has expired and can no longer be delivered"
                 raise CallError(EXPIRED, "expired", text, f"ask {sender} to send it again")
-            call = self._executor.calls.new()
             exchange, persistent = exchange_for(envelope.kind), is_persistent(envelope.kind)
             ttl_ms = envelope.expires_at - now + EXPIRY_SLACK_MS
-            await realm.handle(
-                RepublishRequested(call, exchange, envelope.to, persistent, ttl_ms, forwarding_headers(raw), raw.body)
+            event = RepublishRequested(
+                NEW_CALL, exchange, envelope.to, persistent, ttl_ms, forwarding_headers(raw), raw.body
             )
-            result = await self._executor.calls.result(call)
+            result = await realm.request(event, object)
             if result != CONFIRMED:
                 text = f"the broker did not accept {short_id(envelope.msg_id)}: {result}"
                 raise CallError(FAILED, str(result), text, "the message remains in the dead-letter queue")

@@ -13,7 +13,7 @@ from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.topology import CONTROL
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.broker.port import Lanes
-from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.owner_requests import serve_requests
 from fleettrio.deploy.broker.admin import find_broker
@@ -82,12 +82,9 @@ class Enrolment:
             log.warning("join refused", invitation=request.invitation, reason=reason, detail=str(error))
             detail = str(error) if isinstance(error, JoinRefused) else "the owner's host failed; see its daemon's log"
             response = JoinResponse(nonce=request.nonce, reason=reason, detail=detail)
-        body, call = sign_response(response, owner.seed_bytes), self._executor.calls.new()
-        await self._executor.handle(
-            RepublishRequested(call, CONTROL, request.reply_key, False, _RESPONSE_LIFE_MS, {}, body)
-        )
+        body, key = sign_response(response, owner.seed_bytes), request.reply_key
         try:
-            await self._executor.calls.result(call)
+            await self._executor.request(RepublishRequested(NEW_CALL, CONTROL, key, False, _RESPONSE_LIFE_MS, {}, body))
         except CallFailed as error:
             log.warning("join response not sent", invitation=request.invitation, problem=str(error))
 

@@ -11,6 +11,7 @@ from fleettrio.daemon.api.admin.logins import LoginReconciler
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.distribution import Distributor
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED
@@ -46,7 +47,7 @@ class HostMethods:
         require_operator(caller, "clear a clone alert")
         if not self._executor.gateway.clone_error:
             return schema.Done("no clone of this host was detected: nothing to do")
-        await self._request(ask.CloneCleared(call := self._executor.calls.new()), call)
+        await self._executor.request(ask.CloneCleared(NEW_CALL))
         return schema.Done("reconnecting to the broker")
 
     async def leave_safe(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
@@ -60,12 +61,8 @@ class HostMethods:
     async def forget_host(self, params: schema.ForgetHost, caller: Caller, _connection: Connection) -> schema.Done:
         require_operator(caller, "forget a host")
         host = HostId(params.host)
-        await self._request(ask.ForgetRequested(call := self._executor.calls.new(), host), call)
+        await self._executor.request(ask.ForgetRequested(NEW_CALL, host))
         return schema.Done(f"forgot {host}, its agents and whether it can decrypt; it reappears when it is next seen")
-
-    async def _request(self, request: ask.Request, call: int) -> None:
-        await self._executor.handle(request)
-        await self._executor.calls.result(call)
 
 
 def require_operator(caller: Caller, action: str) -> None:

@@ -7,6 +7,8 @@ with the conversation's next message (`core.inbound.budgets`).
 
 from __future__ import annotations
 
+import contextlib
+
 import trio
 
 from fleettrio.core.control.pause import ALL, NOTHING_TO_RESUME
@@ -20,7 +22,7 @@ from fleettrio.daemon.api.views import reasons
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR, hold_of
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.reasons import NOT_GRANTED, refusal_of, why_refused
-from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, TraceId, short_id
@@ -168,12 +170,10 @@ class PauseMethods:
 
         `remote` names the target if it is on a different host, and is otherwise empty.
         """
-        executor = self._executor
-        msg_id = executor.new_msg_id()
-        call = executor.calls.new()
-        await executor.handle(
-            PauseRequested(
-                call=call,
+        msg_id = self._executor.new_msg_id()
+        try:
+            event = PauseRequested(
+                call=NEW_CALL,
                 sender=sender,
                 host=host,
                 target=target,
@@ -182,14 +182,11 @@ class PauseMethods:
                 trace_id=trace_id,
                 budget=budget,
             )
-        )
-        try:
-            result = await executor.calls.result(call)
+            result = await self._executor.request(event, Accepted)
         except CallFailed as problem:
             if host == self._me:
                 raise
             return schema.PausedAt(host, "failed", str(problem))
-        assert isinstance(result, Accepted)
         row = await self._await_receipt(result.rows[0], sender, connection)
         is_fleet_wide = target == ALL or is_trace_id(target)
         done = "paused; new messages are held"
@@ -199,11 +196,9 @@ class PauseMethods:
 
     async def _await_receipt(self, row: SentRow, sender: Gid, connection: Connection) -> SentRow:
         """Wait a limited time for the host's receipt, then return the row's current version."""
-        executor = self._executor
-        call = executor.calls.new()
-        await executor.handle(WaitRequested(call, connection.session, sender, (row,), "delivered"))
-        with trio.move_on_after(RECEIPT_TIMEOUT_S):
-            await executor.calls.result(call)
+        with contextlib.suppress(trio.TooSlowError):
+            event = WaitRequested(NEW_CALL, connection.session, sender, (row,), "delivered")
+            await self._executor.request(event, limit_s=RECEIPT_TIMEOUT_S)
         return await self._lookup.refresh(row)
 
     def _host_result(self, row: SentRow, host: HostId, done: str, *, is_fleet_wide: bool) -> schema.PausedAt:

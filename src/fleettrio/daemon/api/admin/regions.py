@@ -17,8 +17,8 @@ from fleettrio.daemon.api.admin.hosts import require_operator
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
-from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of
-from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.api.server.results import abandon_on_cancel
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, NO_BROKER, ConfigError
 from fleettrio.ids import HostId
@@ -77,15 +77,14 @@ class RegionMethods:
         relay = self._member(given) if given else self._host if self._relay else await self._find_relay(connection)
         if relay != self._host:
             self._check_can_call(relay)
-        call = self._executor.calls.new()
-        await self._executor.handle(self._request(call, relay, procedure, **args))
         try:
-            result = _decode(await result_of(self._executor, call, connection), kind)
+            event = self._request(NEW_CALL, relay, procedure, **args)
+            response = await self._executor.request(event, object, session=connection.session)
         except CallFailed as error:
             if error.reason != "refused":
                 raise
             raise CallError(FAILED, "not-a-relay", f"{relay} did not answer as a relay ({error})", _SET_UP) from error
-        if result is None:
+        if (result := _decode(response, kind)) is None:
             hint = "run the same version of fleettrio on both hosts"
             raise CallError(FAILED, "malformed", f"the response from {relay} is invalid", hint)
         return result

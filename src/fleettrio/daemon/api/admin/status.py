@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Mapping
 
@@ -28,6 +29,7 @@ from fleettrio.daemon.api.views.files import stalled_transfers
 from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.times import clock
 from fleettrio.daemon.launch.launcher import attach_command
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport, program_problem
 from fleettrio.daemon.runtime.tasks.notify import Notifier
@@ -291,17 +293,10 @@ class StatusMethods:
         if host == me.host:
             return schema.Pong(host, 0.0, gateway.settings.version, 0, True, name, status)
         self._check_reachable(host)
-        call = self._executor.calls.new()
         msg_id = self._executor.new_msg_id()
-        await self._executor.handle(ask.PingRequested(call, host, msg_id))
-        with trio.move_on_after(PING_S):
-            try:
-                pong = await self._executor.calls.result(call)
-            except trio.Cancelled:
-                with trio.CancelScope(shield=True, deadline=trio.current_time() + 1):
-                    await self._executor.handle(ask.CallEnded(call, connection.session, gone=False))
-                raise
-            assert isinstance(pong, calls.PongReceived)
+        with contextlib.suppress(trio.TooSlowError):
+            event = ask.PingRequested(NEW_CALL, host, msg_id)
+            pong = await self._executor.request(event, calls.PongReceived, session=connection.session, limit_s=PING_S)
             if pong.refused:
                 raise _refused(host, pong.refused)
             return schema.Pong(host, pong.rtt_ms, pong.version, pong.offset_ms, True, name, status)

@@ -25,6 +25,7 @@ from fleettrio.daemon.api.auth.callers import Caller, TokenUse, hash_token
 from fleettrio.daemon.api.server import permissions
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree
 from fleettrio.errors import FAILED, USAGE
@@ -108,9 +109,7 @@ class AttachMethods:
             hint, tool_hint = f"fleettrio stop {entity.name}", f"fleet_stop with target {entity.name}"
             raise CallError(FAILED, "spawned", text, hint, tool_hint)
         waiting = self._gateway.ledger.queue(entity.gid).count
-        call = self._executor.calls.new()
-        await self._executor.handle(DetachRequested(call, entity.gid, params.forget))
-        await self._executor.calls.result(call)
+        await self._executor.request(DetachRequested(NEW_CALL, entity.gid, params.forget))
         self._executor.permissions.forget(entity.gid)
         self._environments.save(entity.gid, b"")
         if params.forget:
@@ -147,9 +146,7 @@ class AttachMethods:
         if known is not None and (known.target, known.pid) != (entity.target, entity.pid):
             self._executor.permissions.forget(entity.gid)
             self._executor.agent_states.forget(entity.gid)  # those reports came from its previous session
-        call = self._executor.calls.new()
-        await self._executor.handle(AttachRequested(call, entity))
-        await self._executor.calls.result(call)
+        await self._executor.request(AttachRequested(NEW_CALL, entity))
 
     def _as_pull_client(self, known: Entity) -> Entity | None:
         """Return an away agent as a pull client, or None if it is not away or may still return to its transport."""

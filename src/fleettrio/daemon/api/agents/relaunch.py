@@ -11,6 +11,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.inheritance import Inheritance
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.relaunch import is_spawned, process_of_agent
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner, describe_failure
@@ -67,9 +68,8 @@ class RelaunchMethods:
                 return self._inheritance.refusal(entity, restored)
             if not params.dry_run:
                 self._inheritance.record_command(entity, restored.env)
-                call = self._executor.calls.new()
-                await self._executor.handle(AttachRequested(call, msgspec.structs.replace(entity, session=session)))
-                await self._executor.calls.result(call)
+                event = AttachRequested(NEW_CALL, msgspec.structs.replace(entity, session=session))
+                await self._executor.request(event)
         except ConfigError as error:
             return self._inheritance.unreadable(entity, error)
         return restored.success(entity.name, is_resumed=bool(session))

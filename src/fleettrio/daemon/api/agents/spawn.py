@@ -12,8 +12,10 @@ from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, MsgId, TraceId
@@ -36,7 +38,7 @@ class SpawnMethods:
 
     async def spawn(self, params: schema.Spawn, caller: Caller, connection: Connection) -> schema.ControlResult:
         """Send a SPAWN request and return its publish result. Clients wait for the outcome as for any message."""
-        sender, host = _identity(caller), self._host(params.host)
+        sender, host = identity_of(caller), self._host(params.host)
         if params.name and not is_name(params.name):
             text = f"invalid agent name {params.name!r}: use at most 32 of a-z, 0-9 and -"
             hint, tool_hint = "omit --name to name it after its profile", "omit name to name it after its profile"
@@ -45,7 +47,7 @@ class SpawnMethods:
             raise CallError(USAGE, "usage", f"{params.cwd!r} is a relative path", f"use an absolute path on {host}")
         salt, brief_id = secrets.token_bytes(16), self._new_id()
         request = ask.SpawnRequested(
-            call=self._executor.calls.new(),
+            call=NEW_CALL,
             sender=sender,
             host=host,
             profile=params.profile,
@@ -65,10 +67,10 @@ class SpawnMethods:
         return result
 
     async def stop(self, params: schema.Stop, caller: Caller, connection: Connection) -> schema.ControlResult:
-        sender = _identity(caller)
+        sender = identity_of(caller)
         gid, host = await self._target(params.target, sender)
         request = ask.StopRequested(
-            call=self._executor.calls.new(),
+            call=NEW_CALL,
             sender=sender,
             host=host,
             gid=gid,
@@ -81,9 +83,7 @@ class SpawnMethods:
     async def _submit(
         self, request: ask.SpawnRequested | ask.StopRequested, gid: Gid, caller: Caller
     ) -> schema.ControlResult:
-        await self._executor.handle(request)
-        accepted = await self._executor.calls.result(request.call)
-        assert isinstance(accepted, calls.Accepted)
+        accepted = await self._executor.request(request, calls.Accepted)
         row = await self._lookup.refresh(accepted.rows[0])
         view = sent_view(row, self._gateway, self._executor.clock.now().wall, tools=caller.uses_tools)
         return schema.ControlResult(view, gid, request.host)
@@ -123,9 +123,3 @@ class SpawnMethods:
 
     def _new_id(self) -> MsgId:
         return self._executor.new_msg_id()
-
-
-def _identity(caller: Caller) -> Gid:
-    if caller.problem or not caller.gid:
-        raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
-    return Gid(caller.gid)

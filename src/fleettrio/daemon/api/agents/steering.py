@@ -17,7 +17,7 @@ from fleettrio.daemon.api.agents.seen import SeenRequests, Viewer, viewer_of
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
-from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
@@ -195,10 +195,8 @@ class SteeringMethods:
     async def _ask(self, host: HostId, body: SteerBody, result_type: type[R], **known: object) -> R:
         """Send a request and return its result. Raises `CallError` or `CallFailed`."""
         executor, address = self._executor, self._roster.address(body.agent, host)
-        call = executor.calls.new()
-        await executor.handle(SteerRequested(call, host, body, executor.new_msg_id(), executor.new_trace_id()))
-        response = await executor.calls.result(call)
-        assert isinstance(response, SteeredBody)
+        msg_id, trace_id = executor.new_msg_id(), executor.new_trace_id()
+        response = await executor.request(SteerRequested(NEW_CALL, host, body, msg_id, trace_id), SteeredBody)
         if response.reason:
             raise self._refusal(host, body, response.reason, response.detail)
         try:

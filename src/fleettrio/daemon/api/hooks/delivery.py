@@ -19,6 +19,7 @@ from fleettrio.core.model.requests import HookDeliveryRequested, ReplyReminderRe
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.api.server.results import abandon_on_cancel, result_within
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import framed, interface_of
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
@@ -112,11 +113,7 @@ class HookDeliverer:
 
     async def reply_reminder(self, gid: Gid) -> str:
         """Return a reminder of the agent's unanswered messages, or an empty string if its turn may end."""
-        executor = self._executor
-        call = executor.calls.new()
-        await executor.handle(ReplyReminderRequested(call, gid))
-        unanswered = await executor.calls.result(call)
-        assert isinstance(unanswered, Unanswered)
+        unanswered = await self._executor.request(ReplyReminderRequested(NEW_CALL, gid), Unanswered)
         return "\n".join(self._reminder(row) for row in unanswered.rows)
 
     def _reminder(self, row: InboxRow) -> str:

@@ -11,8 +11,8 @@ from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.send import lifetime_ms
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
-from fleettrio.daemon.api.server.results import result_of
 from fleettrio.daemon.api.views.lookup import Lookup
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED
 from fleettrio.ids import MsgId, TurnId
@@ -41,9 +41,8 @@ class AskMethods:
         sender = identity_of(caller)
         expires_in_ms = lifetime_ms(params.timeout_s, Kind.ASK)
         known = await self._messages.sending.rows_for_key(params.key, sender)
-        call = self._executor.calls.new()
         request = AskRequested(
-            call=call,
+            call=NEW_CALL,
             session=connection.session,
             sender=sender,
             to=params.to,
@@ -57,8 +56,7 @@ class AskMethods:
             key=params.key,
             known=known,
         )
-        await self._executor.handle(request)
-        result = await self._messages.sending.accepted(await result_of(self._executor, call, connection), caller)
+        result = await self._messages.sending.submit(request, caller, connection)
         is_done = not params.wait or any(view.state in _FAILED_STATES for view in result.messages)
         if is_done or not params.limit_s:
             return Waited(is_done, result.messages, [], 0)
@@ -72,9 +70,8 @@ class AskMethods:
             name = self._executor.gateway.roster.address(question.gid, self._executor.gateway.settings.me.host)
             raise CallError(FAILED, "not-yours", f"only {name} can answer this question", "")
         known = await self._messages.sending.rows_for_key(params.key, sender)
-        call = self._executor.calls.new()
         request = AnswerRequested(
-            call=call,
+            call=NEW_CALL,
             sender=sender,
             question=question,
             body=params.body,
@@ -82,8 +79,7 @@ class AskMethods:
             key=params.key,
             known=known,
         )
-        await self._executor.handle(request)
-        return await self._messages.sending.accepted(await result_of(self._executor, call, connection), caller)
+        return await self._messages.sending.submit(request, caller, connection)
 
     def _new_id(self) -> MsgId:
         return self._executor.new_msg_id()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import trio
 
 from fleettrio import schema
@@ -14,10 +16,10 @@ from fleettrio.daemon.api.messages.send import SendMethods
 from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
-from fleettrio.daemon.api.server.results import result_of
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext
 from fleettrio.daemon.api.views.lookup import FIND_RECEIVED_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_view
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import frame_for_display
 from fleettrio.errors import FAILED
@@ -72,15 +74,13 @@ class InspectMethods:
             hint, tool_hint = (template.format(id=short) for template in _UNDO_HINTS.get(kind, _SHOW_HINTS))
             raise CallError(FAILED, "not-called-back", text, hint, tool_hint)
         for row in rows:
-            call = self._executor.calls.new()
-            await self._executor.handle(ask.CancelRequested(call, row))
-            await result_of(self._executor, call, connection)
+            await self._executor.request(ask.CancelRequested(NEW_CALL, row), session=connection.session)
         rows = [await self._lookup.refresh(row) for row in rows]
         if any(row.recalling for row in rows):
-            waiting, sender = self._executor.calls.new(), rows[0].sender
-            await self._executor.handle(ask.WaitRequested(waiting, connection.session, sender, tuple(rows), "final"))
-            with trio.move_on_after(CANCEL_WAIT_S):
-                await result_of(self._executor, waiting, connection)
+            sender, session = rows[0].sender, connection.session
+            with contextlib.suppress(trio.TooSlowError):
+                event = ask.WaitRequested(NEW_CALL, session, sender, tuple(rows), "final")
+                await self._executor.request(event, session=session, limit_s=CANCEL_WAIT_S)
             rows = [await self._lookup.refresh(row) for row in rows]
         interrupted = await self.steering.interrupt_tasks(rows, identity_of(caller)) if params.interrupt else []
         rows = [await self._lookup.refresh(row) for row in rows]

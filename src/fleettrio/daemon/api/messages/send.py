@@ -28,11 +28,11 @@ from fleettrio.daemon.api.messages.causal import WorktreeSnapshots
 from fleettrio.daemon.api.server.jsonrpc import failure
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
-from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of
+from fleettrio.daemon.api.server.results import abandon_on_cancel
 from fleettrio.daemon.api.views.encryption import unencrypted_warning
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
-from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
@@ -133,7 +133,7 @@ class SendMethods:
             sent[number] = not_sent(result) if isinstance(result, FleetTrioError) else result
 
         items = [BatchItem(each, partial(keep, number)) for number, each in enumerate(params.messages)]
-        await self._submit(items, caller, connection, self._compact_result)
+        await self._submit_batch(items, caller, connection, self._compact_result)
         with_files = [result for result, each in zip(sent, params.messages, strict=True) if each.files]
         if with_files:
             await self._attachments.pushed(status.msg_id for result in with_files for status in result.messages)
@@ -142,9 +142,9 @@ class SendMethods:
         return schema.SentMany(sent)
 
     async def _send_batch(self, items: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
-        await self._submit(items, caller, connection, partial(self._full_result, caller))
+        await self._submit_batch(items, caller, connection, partial(self._full_result, caller))
 
-    async def _submit(
+    async def _submit_batch(
         self, items: Sequence[BatchItem], caller: Caller, connection: Connection, to_result: _Formatter
     ) -> None:
         """Submit the sends to the core as one batch, and answer each as its result arrives."""
@@ -250,65 +250,56 @@ class SendMethods:
         sender = identity_of(caller)
         expires_in_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.BROADCAST)
         known = await self.rows_for_key(params.key, sender)
-        call = self._executor.calls.new()
-        await self._executor.handle(
-            ask.BroadcastRequested(
-                call=call,
-                sender=sender,
-                group=params.group,
-                body=params.body,
-                msg_id=self._executor.new_msg_id(),
-                trace_id=self._executor.new_trace_id(),
-                when=params.when,
-                intent=params.intent,
-                priority=params.priority,
-                expires_in_ms=expires_in_ms,
-                wants_reply=params.wants_reply,
-                key=params.key,
-                known=known,
-            )
+        request = ask.BroadcastRequested(
+            call=NEW_CALL,
+            sender=sender,
+            group=params.group,
+            body=params.body,
+            msg_id=self._executor.new_msg_id(),
+            trace_id=self._executor.new_trace_id(),
+            when=params.when,
+            intent=params.intent,
+            priority=params.priority,
+            expires_in_ms=expires_in_ms,
+            wants_reply=params.wants_reply,
+            key=params.key,
+            known=known,
         )
-        return await self.accepted(await result_of(self._executor, call, connection), caller)
+        return await self.submit(request, caller, connection)
 
     async def coord(self, params: schema.Coord, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
         expires_in_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.COORD)
         known = await self.rows_for_key(params.key, sender)
-        call = self._executor.calls.new()
-        await self._executor.handle(
-            ask.CoordRequested(
-                call=call,
-                sender=sender,
-                coord_id=params.coord_id,
-                body=params.body,
-                msg_id=self._executor.new_msg_id(),
-                trace_id=self._executor.new_trace_id(),
-                expires_in_ms=expires_in_ms,
-                key=params.key,
-                known=known,
-            )
+        request = ask.CoordRequested(
+            call=NEW_CALL,
+            sender=sender,
+            coord_id=params.coord_id,
+            body=params.body,
+            msg_id=self._executor.new_msg_id(),
+            trace_id=self._executor.new_trace_id(),
+            expires_in_ms=expires_in_ms,
+            key=params.key,
+            known=known,
         )
-        return await self.accepted(await result_of(self._executor, call, connection), caller)
+        return await self.submit(request, caller, connection)
 
     async def reply(self, params: schema.Reply, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
         known = await self.rows_for_key(params.key, sender)
         original = await self._lookup.to_reply(params.re, sender)
         files = await self._attachments.field(params.files) if params.files else None
-        call = self._executor.calls.new()
-        await self._executor.handle(
-            ask.ReplyRequested(
-                call=call,
-                sender=sender,
-                original=original,
-                body=params.body if files is None else body_for(params.body),
-                files=files,
-                msg_id=self._executor.new_msg_id(),
-                key=params.key,
-                known=known,
-            )
+        request = ask.ReplyRequested(
+            call=NEW_CALL,
+            sender=sender,
+            original=original,
+            body=params.body if files is None else body_for(params.body),
+            files=files,
+            msg_id=self._executor.new_msg_id(),
+            key=params.key,
+            known=known,
         )
-        return await self.accepted(await result_of(self._executor, call, connection), caller)
+        return await self.submit(request, caller, connection)
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
         row, *members = await self._lookup.all_sent(params.id, identity_of(caller))
@@ -320,10 +311,8 @@ class SendMethods:
             text = f"cannot retry {short_id(row.msg_id)} with a different body"
             raise CallError(USAGE, "other-body", text, "pass the original body, or send a new message")
         row = self._under_current_ids(row, body)
-        call = self._executor.calls.new()
-        retry = ask.BroadcastRetryRequested(call, (row, *members), body)
-        await self._executor.handle(retry if row.is_head else ask.RetryRequested(call, row, body))
-        return await self.accepted(await result_of(self._executor, call, connection), caller)
+        retry = ask.BroadcastRetryRequested(NEW_CALL, (row, *members), body)
+        return await self.submit(retry if row.is_head else ask.RetryRequested(NEW_CALL, row, body), caller, connection)
 
     # --- helpers
 
@@ -377,14 +366,14 @@ class SendMethods:
         """Return the stored rows for one of the sender's idempotency keys."""
         return (await self._rows_by_key([key], sender)).get(key, _NO_ROWS)
 
-    async def accepted(self, result: object, caller: Caller) -> schema.SendResult:
-        """Convert the core's `Accepted` result to a response for `caller`."""
-        rows = self._rows(result)
+    async def submit(self, request: ask.Request, caller: Caller, connection: Connection) -> schema.SendResult:
+        """Pass a request that sends a message to the core, and convert the result to a response for `caller`."""
+        rows = self._rows(await self._executor.request(request, calls.Accepted, session=connection.session))
         warnings = await self._attachments.pushed(row.msg_id for row in rows) if rows and rows[0].files else []
         return schema.SendResult(_trace_of(rows), await self._viewer.sent(rows, tools=caller.uses_tools), warnings)
 
     def _full_result(self, caller: Caller, result: object, now: WallMs) -> schema.SendResult:
-        """Build the response to an immediate or scheduled `send`. Unlike `accepted`, this never reads the store."""
+        """Build the response to an immediate or scheduled `send`. Unlike `submit`, this never reads the store."""
         rows = self._rows(result)
         views = [sent_view(row, self._gateway, now, tools=caller.uses_tools) for row in rows]
         return schema.SendResult(_trace_of(rows), views)

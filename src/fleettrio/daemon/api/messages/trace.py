@@ -33,11 +33,11 @@ from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
-from fleettrio.daemon.api.server.results import result_of
 from fleettrio.daemon.api.views.broadcast import group_name
 from fleettrio.daemon.api.views.lookup import FIND_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, inbox_view, sent_view
 from fleettrio.daemon.api.views.status_text import remote_inbox_status_text
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
@@ -338,10 +338,8 @@ class TraceMethods:
 
     async def _add_remote(self, trace_id: TraceId, connection: Connection, trace: _Trace, tools: bool) -> None:
         """Add the rows of the other hosts, and record which hosts did not respond in time."""
-        call = self._executor.calls.new()
-        await self._executor.handle(ask.TraceRequested(call, trace_id))
-        collected = await result_of(self._executor, call, connection)
-        assert isinstance(collected, TraceCollected)
+        event = ask.TraceRequested(NEW_CALL, trace_id)
+        collected = await self._executor.request(event, TraceCollected, session=connection.session)
         trace.silent = [*collected.unresponsive]
         now = self._executor.clock.now().wall
         peers = self._gateway.roster.peers

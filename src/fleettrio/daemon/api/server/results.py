@@ -7,7 +7,7 @@ from collections.abc import Collection
 
 import trio
 
-from fleettrio.core.model.requests import CallEnded, CallTimedOut
+from fleettrio.core.model.requests import CallTimedOut
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.runtime.executor import Executor
 
@@ -47,5 +47,4 @@ class abandon_on_cancel:  # noqa: N801 - used like a function; a class is faster
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
         if isinstance(error, trio.Cancelled):
-            with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-                await self._executor.handle(*(CallEnded(call, self._session, gone=False) for call in self._calls))
+            await self._executor.end_calls(self._calls, self._session)

@@ -18,6 +18,7 @@ from fleettrio._util.observe import get_logger
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.rows import Entity
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
@@ -51,9 +52,7 @@ async def watch_program(
         current = executor.gateway.roster.entities.get(entity.gid)
         if current is not None and (current.program, current.started) == (program.pid, program.started):
             log.info("agent process exited", agent=entity.name, pid=program.pid)
-            call = executor.calls.new()
-            await executor.handle(DetachRequested(call, entity.gid, forget=False))
-            await executor.calls.result(call)
+            await executor.request(DetachRequested(NEW_CALL, entity.gid, forget=False))
             executor.permissions.forget(entity.gid)
     if not is_alive:
         task_status.started(False)

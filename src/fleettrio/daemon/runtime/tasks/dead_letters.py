@@ -21,6 +21,7 @@ from fleettrio.core.model.topology import DEAD_LETTERS, OPS, REPORTED_KEY
 from fleettrio.core.receipts.dead_letters import REPORTED, build_report
 from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, RawDelivery
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.outcomes import OTHER
 from fleettrio.daemon.runtime.realm import Realm
 from fleettrio.errors import MalformedEnvelope, QueueUnavailable
@@ -98,9 +99,7 @@ async def _process(
     if not unverified and isinstance(parsed, Parsed):
         report = build_report(parsed, death, realm.fleet)
     if report is not None and death is not None and not await _is_known(report, death, realm):
-        call = realm.calls.new()
-        await realm.handle(ReportRequested(call, report))
-        result = await realm.calls.result(call)
+        result = await realm.request(ReportRequested(NEW_CALL, report), object)
         ids = {"trace_id": report.trace_id, "msg_id": report.msg_id}
         if result in (CONFIRMED, UNROUTABLE):
             log.info("dead letter reported", **ids, host=report.host, reason=report.reason)
@@ -111,9 +110,9 @@ async def _process(
     failpoint("D1-reported")
     why = f"{unverified or (death.reason if death else 'unknown')} {death.queue if death else '-'}"
     headers = _archive_headers(letter, {"dead": f"{why} {realm.clock.now().wall} {realm.gateway.settings.me.host}"})
-    call = realm.calls.new()
-    await realm.handle(RepublishRequested(call, OPS, REPORTED_KEY, True, RETENTION_MS, headers, letter.body))
-    if await realm.calls.result(call) != CONFIRMED:
+    event = RepublishRequested(NEW_CALL, OPS, REPORTED_KEY, True, RETENTION_MS, headers, letter.body)
+    result = await realm.request(event, object)
+    if result != CONFIRMED:
         return False
     broker.ack(letter.tag)
     COUNTERS.count("dead", "unverified" if unverified else _cause(death))  # only now: the steps above may be repeated

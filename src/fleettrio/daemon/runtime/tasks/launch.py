@@ -24,6 +24,7 @@ from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity, SpawnRow, Spaw
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import LAST_LINES, Launched, Launcher, LaunchSpec
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.peek import last_lines
@@ -129,8 +130,7 @@ class LaunchRunner:
     async def _respawn(self, row: SpawnRow, entity: Entity, spec: LaunchSpec, session: str) -> None:
         """Keep the agent detached until it is ready, so that nothing is delivered to it earlier."""
         executor, launched, is_attached = self._executor, _recorded_launch(row, entity), False
-        await executor.handle(DetachRequested(call := executor.calls.new(), entity.gid, forget=False))
-        await executor.calls.result(call)
+        await executor.request(DetachRequested(NEW_CALL, entity.gid, forget=False))
         executor.permissions.forget(entity.gid)
         executor.agent_states.forget(entity.gid)
         try:

@@ -25,13 +25,10 @@ class Executor:
             roster=SimpleNamespace(resolve=lambda _: target, address=lambda *_: "worker@beta"),
             settings=SimpleNamespace(me=SimpleNamespace(host="alpha")),
         )
-        self.calls = SimpleNamespace(new=int, result=self._result)
         self.new_msg_id = self.new_trace_id = str
 
-    async def handle(self, event):
+    async def request(self, event, _result_type):
         self.requests.append((event.body.op, event.body.turn))
-
-    async def _result(self, _):
         return self._responses.pop(0) if len(self._responses) > 1 else self._responses[0]
 
     async def interrupt(self):
