@@ -54,7 +54,7 @@ class AttachApi:
 
     async def detach(self, processes: tuple[Process, ...], name: str, token: str = "") -> schema.Done:
         connection = Connection(pid=processes[0].pid, uid=os.getuid(), ancestors=processes)
-        return await self.agents.detach(schema.Detach(name), self.identify(processes, token), connection)
+        return await self.agents.methods()["detach"](schema.Detach(name), self.identify(processes, token), connection)
 
     async def refused(self, processes: tuple[Process, ...], token: str = "", **params: Any) -> CallError:
         with pytest.raises(CallError) as refused:

@@ -13,10 +13,9 @@ import trio
 from fleettrio import schema
 from fleettrio.daemon.api.activity.batches import Batch, Batches, stored_batches
 from fleettrio.daemon.api.activity.traffic import TrafficLog
-from fleettrio.daemon.api.admin.hosts import require_operator
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import Connection, Handler
-from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.server.permissions import identity_of, operator_only
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.history.progress import Count, count_messages, count_pool_tasks
 from fleettrio.ids import Gid, WallMs
@@ -54,7 +53,7 @@ class ActivityMethods:
         self._counting = trio.Lock()
 
     def methods(self) -> dict[str, Handler]:
-        return {"activity": self.activity}
+        return {"activity": operator_only(self.activity, "see the messages of all agents")}
 
     def noting_batches(self, send_many: Handler) -> Handler:
         """Wrap `send_many`. Each tool call is a batch of its own, because an MCP connection lasts a whole session."""
@@ -70,8 +69,7 @@ class ActivityMethods:
     def on_disconnect(self, connection: Connection) -> None:
         self._batches.close(connection.session)
 
-    async def activity(self, _params: ShowActivity, caller: Caller, _connection: Connection) -> Activity:
-        require_operator(caller, "see the messages of all agents")
+    async def activity(self, _params: ShowActivity, _caller: Caller, _connection: Connection) -> Activity:
         async with self._counting:
             now = self._executor.clock.now().wall
             pools, batches = await self._pools(now), await self._recent_batches(now)

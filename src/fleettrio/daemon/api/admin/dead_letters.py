@@ -27,7 +27,7 @@ from fleettrio.daemon.api.admin.doctor import reporter_permission_error
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
-from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.broker.port import BrokerSession, ConsumerLocked, QueueForbidden, RawDelivery
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
@@ -65,7 +65,7 @@ _Method = Callable[[Any, Realm], Awaitable[Any]]
 
 
 class DeadLetterMethods:
-    """Handlers for the dead-letter queue. Only the operator may call them."""
+    """Handlers for the dead-letter queue."""
 
     def __init__(self, executor: Executor, trust: TrustReloader) -> None:
         self._executor = executor
@@ -76,7 +76,8 @@ class DeadLetterMethods:
 
     def methods(self) -> dict[str, Handler]:
         methods: dict[str, _Method] = {"list": self.list, "show": self.show, "retry": self.retry, "drop": self.drop}
-        return {f"dlq_{name}": self._across_sessions(method) for name, method in methods.items()}
+        action = "access dead letters, because they contain other agents' messages"
+        return {f"dlq_{name}": operator_only(self._across_sessions(method), action) for name, method in methods.items()}
 
     async def list(self, params: schema.ListLetters, realm: Realm) -> schema.DeadLetters:
         async with self._session(realm) as broker:
@@ -160,8 +161,7 @@ class DeadLetterMethods:
     def _across_sessions(self, method: _Method) -> Handler:
         """Return a handler that repeats `method` on the next session if it loses its own."""
 
-        async def handle(params: Any, caller: Caller, _connection: Connection) -> Any:
-            _require_operator(caller)
+        async def handle(params: Any, _caller: Caller, _connection: Connection) -> Any:
             realm, deadline = self._realm(params.coordinator), trio.current_time() + FAILOVER_S
             while True:
                 session = realm.session
@@ -299,12 +299,6 @@ def _command(subcommand: str, realm: Realm) -> str:
 
 def _interrupted(lost: SessionLost) -> CallError:
     return CallError(NO_BROKER, "broker-unreachable", f"lost the broker connection: {lost}", "try again")
-
-
-def _require_operator(caller: Caller) -> None:
-    if not caller.is_operator:
-        text = "only the operator can access dead letters, because they contain other agents' messages"
-        raise CallError(FAILED, "not-a-person", text, ASK_OPERATOR)
 
 
 async def _fetch(broker: BrokerSession, queue: str, limit: int) -> AsyncIterator[RawDelivery]:

@@ -9,65 +9,55 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.events import FromCoordinator, TrustChanged
 from fleettrio.daemon.api.admin.logins import LoginReconciler
 from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
-from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
+from fleettrio.daemon.api.server.listener import Connection, Handler
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.distribution import Distributor
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.errors import FAILED
 from fleettrio.identity.host import Identity, load_fleet, load_identity, update_fleet
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private
 from fleettrio.ids import HostId
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Verifier
 
-__all__ = ("HostMethods", "TrustReloader", "require_operator")
+__all__ = ("HostMethods", "TrustReloader")
 
 
 class HostMethods:
-    """Handlers for `doctor --fix` and for forgetting a host. Only the operator may call them."""
+    """Handlers for `doctor --fix` and for forgetting a host."""
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
     def methods(self) -> dict[str, Handler]:
         return {
-            "accept_clock": self.accept_clock,
-            "copy_ended": self.copy_ended,
-            "leave_safe": self.leave_safe,
-            "forget_host": self.forget_host,
+            "accept_clock": operator_only(self.accept_clock, "accept a clock change"),
+            "copy_ended": operator_only(self.copy_ended, "clear a clone alert"),
+            "leave_safe": operator_only(self.leave_safe, "turn off safe mode"),
+            "forget_host": operator_only(self.forget_host, "forget a host"),
         }
 
-    async def accept_clock(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        require_operator(caller, "accept a clock change")
+    async def accept_clock(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Done:
         await self._executor.handle(ev.ClockAccepted())
         return schema.Done("accepted the current clock; delivery has resumed")
 
-    async def copy_ended(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        require_operator(caller, "clear a clone alert")
+    async def copy_ended(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Done:
         if not self._executor.gateway.clone_error:
             return schema.Done("no clone of this host was detected: nothing to do")
         await self._executor.request(ask.CloneCleared(NEW_CALL))
         return schema.Done("reconnecting to the broker")
 
-    async def leave_safe(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        require_operator(caller, "turn off safe mode")
+    async def leave_safe(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Done:
         if not self._executor.gateway.safe_mode_reason:
             return schema.Done("this host is not in safe mode: nothing to do")
         self._executor.store.crash_guard.leave_safe_mode()
         self._executor.gateway.set_safe_mode("")
         return schema.Done("reconnecting to the broker")
 
-    async def forget_host(self, params: schema.ForgetHost, caller: Caller, _connection: Connection) -> schema.Done:
-        require_operator(caller, "forget a host")
+    async def forget_host(self, params: schema.ForgetHost, _caller: Caller, _connection: Connection) -> schema.Done:
         host = HostId(params.host)
         await self._executor.request(ask.ForgetRequested(NEW_CALL, host))
         return schema.Done(f"forgot {host}, its agents and whether it can decrypt; it reappears when it is next seen")
-
-
-def require_operator(caller: Caller, action: str) -> None:
-    if not caller.is_operator:
-        raise CallError(FAILED, "not-a-person", f"only the operator can {action}", ASK_OPERATOR)
 
 
 class TrustReloader:

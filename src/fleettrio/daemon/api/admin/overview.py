@@ -6,9 +6,9 @@ import functools
 from collections.abc import Iterator
 
 from fleettrio.core.control.pause import ALL, Pause
-from fleettrio.daemon.api.admin.hosts import require_operator
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import Connection, Handler
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.api.views.addresses import agents_named
 from fleettrio.daemon.api.views.conversations import Conversations
 from fleettrio.daemon.runtime.executor import Executor
@@ -30,10 +30,9 @@ class OverviewMethods:
         self._conversations = Conversations(executor)
 
     def methods(self) -> dict[str, Handler]:
-        return {"overview": self.overview}
+        return {"overview": operator_only(self.overview, "see the messages of all agents")}
 
-    async def overview(self, params: ShowOverview, caller: Caller, _connection: Connection) -> Overview:
-        require_operator(caller, "see the messages of all agents")
+    async def overview(self, params: ShowOverview, _caller: Caller, _connection: Connection) -> Overview:
         agents = await agents_named(self._executor, params.agent)
         wanted = ConversationFilter(limit=params.conversations, agents=agents, outcome=params.outcome, fold=params.fold)
         found = await self._conversations.find(wanted, quick=params.quick)

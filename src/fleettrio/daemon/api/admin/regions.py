@@ -13,10 +13,10 @@ import msgspec
 from fleettrio.core.control.rpc import RpcResult
 from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.requests import RpcRequested
-from fleettrio.daemon.api.admin.hosts import require_operator
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.api.server.results import abandon_on_cancel
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
@@ -45,7 +45,11 @@ class RegionMethods:
         self._relay = relay
 
     def methods(self) -> dict[str, Handler]:
-        return {"regions": self.regions, "regions_route": self.route, "regions_reload": self.reload}
+        return {
+            "regions": self.regions,
+            "regions_route": self.route,
+            "regions_reload": operator_only(self.reload, "reload the relay"),
+        }
 
     async def regions(self, params: ShowRegions, _caller: Caller, connection: Connection) -> Regions:
         return await self._query(params.relay, connection, Regions, "regions")
@@ -57,8 +61,7 @@ class RegionMethods:
             raise CallError(FAILED, "bridged", text, "fleettrio-bridge status")
         return await self._query(params.relay, connection, RegionRoute, "route", host=host)
 
-    async def reload(self, _params: Empty, caller: Caller, _connection: Connection) -> RegionsReloaded:
-        require_operator(caller, "reload the relay")
+    async def reload(self, _params: Empty, _caller: Caller, _connection: Connection) -> RegionsReloaded:
         if self._relay is None:
             hint = "run it on the relay; after adding [regions], run `fleettrio restart`"
             raise CallError(FAILED, "not-a-relay", f"{self._host} is not running as a relay", hint)

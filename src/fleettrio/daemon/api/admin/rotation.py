@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from fleettrio.daemon.api.admin.hosts import require_operator
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import Connection, Handler
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.schema.rotation import Rotate, RotationStatus
 
@@ -18,8 +18,7 @@ class RotationMethods:
         self._rotator = rotator
 
     def methods(self) -> dict[str, Handler]:
-        return {"rotate": self.rotate}
+        return {"rotate": operator_only(self.rotate, "rotate this host's key")}
 
-    async def rotate(self, params: Rotate, caller: Caller, _connection: Connection) -> RotationStatus:
-        require_operator(caller, "rotate this host's key")
+    async def rotate(self, params: Rotate, _caller: Caller, _connection: Connection) -> RotationStatus:
         return await self._rotator.rotate(params)

@@ -24,7 +24,7 @@ from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
-from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.api.views.files import stalled_transfers
 from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.times import clock
@@ -222,8 +222,8 @@ class StatusMethods:
             "list": self.fleet,
             "ping": self.ping,
             "doctor": self.doctor,
-            "reload": self.reload,
-            "down": self.down,
+            "reload": operator_only(self.reload, "reload the fleet file"),
+            "down": operator_only(self.down, "stop the daemon"),
         }
 
     async def hello(self, _params: schema.Hello, caller: Caller, _connection: Connection) -> schema.Welcome:
@@ -330,15 +330,11 @@ class StatusMethods:
         stalled = stalled_transfers(self._gateway, self._executor.clock.now().wall)  # reads all queued messages
         return schema.DoctorReport([*self._diagnostics.passing(), *agents, *self._diagnostics.failing(), *stalled])
 
-    async def reload(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Reloaded:
-        if not caller.is_operator:
-            raise CallError(FAILED, "not-a-person", "only the operator can reload the fleet file", ASK_OPERATOR)
+    async def reload(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Reloaded:
         fleet = await self._trust.reload()
         return schema.Reloaded(fleet.fleet_id, fleet.rev, sorted(fleet.hosts), self._diagnostics.out_of_date())
 
-    async def down(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        if not caller.is_operator:
-            raise CallError(FAILED, "not-a-person", "only the operator can stop the daemon", ASK_OPERATOR)
+    async def down(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Done:
         self._stop()
         host = self._gateway.settings.me.host
         return schema.Done(f"stopping the daemon on {host}; agents keep running and messages stay queued")

@@ -24,7 +24,7 @@ from fleettrio.daemon.api.agents.panes import PaneAgent, check_free, inspect_her
 from fleettrio.daemon.api.auth.callers import Caller, TokenUse, hash_token
 from fleettrio.daemon.api.server import permissions
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
-from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree
@@ -57,8 +57,9 @@ class AttachMethods:
     def methods(self) -> dict[str, Handler]:
         return {
             "attach": self.attach,
-            "detach": self.detach,
-            "token": self.token,
+            # An agent that detached itself from its terminal would be mistaken for the operator.
+            "detach": operator_only(self.detach, "detach an agent", lambda caller: caller.hint),
+            "token": operator_only(self.token, "create tokens"),
         }
 
     async def attach(self, params: schema.Attach, caller: Caller, connection: Connection) -> schema.Attached:
@@ -96,10 +97,7 @@ class AttachMethods:
             entity.gid, name, self._gateway.settings.me.host, token, existing is None, location.description
         )
 
-    async def detach(self, params: schema.Detach, caller: Caller, connection: Connection) -> schema.Done:
-        if not caller.is_operator:  # an agent that detached itself from its terminal would be mistaken for the operator
-            hint = caller.hint or ASK_OPERATOR
-            raise CallError(FAILED, "not-a-person", "only the operator can detach an agent", hint)
+    async def detach(self, params: schema.Detach, _caller: Caller, connection: Connection) -> schema.Done:
         entity = self._named(params.name)
         if entity.gid == self._gateway.settings.me.human:
             raise CallError(USAGE, "bad-name", "the operator cannot be detached")
@@ -119,8 +117,6 @@ class AttachMethods:
         return schema.Done(f"{entity.name} is away; {waiting} messages are queued for it")
 
     async def token(self, params: schema.Token, caller: Caller, connection: Connection) -> schema.Attached:
-        if not caller.is_operator:
-            raise CallError(FAILED, "not-a-person", "only the operator can create tokens", ASK_OPERATOR)
         existing = self._gateway.roster.by_name(params.name)
         if existing is None:
             return await self.attach(schema.Attach(name=params.name), caller, connection)

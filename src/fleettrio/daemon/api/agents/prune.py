@@ -13,13 +13,13 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model.rows import SpawnState
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
-from fleettrio.daemon.api.server.permissions import ASK_OPERATOR
+from fleettrio.daemon.api.server.listener import Connection, Handler
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.launch.launcher import Launcher
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.session_ports import SessionPorts
 from fleettrio.daemon.runtime.tasks.launch import describe_removal
-from fleettrio.errors import FAILED, FleetTrioError
+from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
 
 __all__ = ("PruneMethods",)
@@ -29,7 +29,7 @@ POLL_S = 0.1
 
 
 class PruneMethods:
-    """The handler for `prune`. Only the operator may call it."""
+    """The handler for `prune`."""
 
     def __init__(self, executor: Executor, launcher: Launcher) -> None:
         self._executor = executor
@@ -38,11 +38,9 @@ class PruneMethods:
         self._former_gids = executor.store.former_gids
 
     def methods(self) -> dict[str, Handler]:
-        return {"prune": self.prune}
+        return {"prune": operator_only(self.prune, "prune")}
 
-    async def prune(self, params: schema.Prune, caller: Caller, _connection: Connection) -> schema.Pruned:
-        if not caller.is_operator:
-            raise CallError(FAILED, "not-a-person", "only the operator can prune", ASK_OPERATOR)
+    async def prune(self, params: schema.Prune, _caller: Caller, _connection: Connection) -> schema.Pruned:
         orphans = [*await self._panes(params.take), *await self._worktrees(params.take)]
         if session := self._executor.session:
             orphans += await self._inboxes(session, params.take)

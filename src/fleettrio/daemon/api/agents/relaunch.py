@@ -9,6 +9,7 @@ from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.runtime.calls import NEW_CALL
@@ -22,7 +23,7 @@ __all__ = ("RelaunchMethods",)
 
 
 class RelaunchMethods:
-    """The handlers for `relaunch.*`. Only the operator may call them."""
+    """The handlers for `relaunch.*`."""
 
     def __init__(self, executor: Executor, launches: LaunchRunner, inheritance: Inheritance) -> None:
         self._executor = executor
@@ -32,16 +33,16 @@ class RelaunchMethods:
         self._records = inheritance.records
 
     def methods(self) -> dict[str, Handler]:
-        return {"relaunch.candidates": self.candidates, "relaunch.respawn": self.respawn}
+        hint = "ask the operator, who needs a terminal outside any agent; over ssh, that takes `ssh -t`"
+        methods: dict[str, Handler] = {"relaunch.candidates": self.candidates, "relaunch.respawn": self.respawn}
+        return {name: operator_only(each, "relaunch agents: {why}", lambda _: hint) for name, each in methods.items()}
 
-    async def candidates(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> Candidates:
-        _require_operator(caller)
+    async def candidates(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> Candidates:
         roster, human = self._gateway.roster, self._gateway.settings.me.human
         entities = (entity for entity in (*roster.entities.values(), *roster.starting.values()) if entity.gid != human)
         return Candidates([self._candidate(entity) for entity in sorted(entities, key=lambda entity: entity.name)])
 
-    async def respawn(self, params: Respawn, caller: Caller, _connection: Connection) -> Relaunched:
-        _require_operator(caller)
+    async def respawn(self, params: Respawn, _caller: Caller, _connection: Connection) -> Relaunched:
         entity = self._gateway.roster.by_name(params.name)
         if entity is not None and self._inheritance.is_held(entity):
             return await self._release(entity, params)
@@ -108,10 +109,3 @@ class RelaunchMethods:
         if process.is_alive if process else entity.status != "away":
             return "running" if entity.shown else "starting"
         return "lost" if self._records.should_run(entity.gid) else "away"
-
-
-def _require_operator(caller: Caller) -> None:
-    if not caller.is_operator:
-        reason = caller.problem or f"you are {caller.name}"
-        hint = "ask the operator, who needs a terminal outside any agent; over ssh, that takes `ssh -t`"
-        raise CallError(FAILED, "not-a-person", f"only the operator can relaunch agents: {reason}", hint)

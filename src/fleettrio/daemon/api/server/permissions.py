@@ -1,4 +1,6 @@
-"""Permission checks for `attach`. The operator may attach any agent; an agent may only attach itself.
+"""Permission checks for socket methods.
+
+The operator may attach any agent; an agent may only attach itself:
 
 1. The operator may attach any pane, command, process or existing name.
 2. An unattached agent (one started by a harness, or calling from an away agent's terminal) may register itself with its
@@ -12,16 +14,18 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
+from typing import Any
 
 from fleettrio import schema
 from fleettrio._util.processes import user_of
 from fleettrio.daemon.api.auth.callers import Caller, Process, is_terminal, lineage
 from fleettrio.daemon.api.auth.processes import read_process
-from fleettrio.daemon.api.server.listener import CallError, Connection
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
 
-__all__ = ("ASK_OPERATOR", "check_caller", "check_pane", "check_process", "identity_of")
+__all__ = ("ASK_OPERATOR", "check_caller", "check_pane", "check_process", "identity_of", "operator_only")
 
 ASK_OPERATOR = "ask the operator"
 
@@ -31,6 +35,21 @@ def identity_of(caller: Caller) -> Gid:
     if caller.problem or not caller.gid:
         raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
     return Gid(caller.gid)
+
+
+def operator_only(handler: Handler, action: str, hint: Callable[[Caller], str] | None = None) -> Handler:
+    """Mark an entry of a method table as the operator's. Any other caller is refused before `handler` runs.
+
+    `action` completes "only the operator can …". In it, `{why}` is the reason why the caller is not the operator.
+    """
+
+    async def checked(params: Any, caller: Caller, connection: Connection) -> Any:
+        if not caller.is_operator:
+            text = f"only the operator can {action}".format(why=caller.problem or f"you are {caller.name}")
+            raise CallError(FAILED, "not-a-person", text, (hint and hint(caller)) or ASK_OPERATOR)
+        return await handler(params, caller, connection)
+
+    return checked
 
 
 def check_caller(params: schema.Attach, caller: Caller, connection: Connection) -> None:

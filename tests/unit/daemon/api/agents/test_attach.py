@@ -147,12 +147,12 @@ async def test_only_the_operator_can_reload_the_fleet_file(tmp_path: Path, name:
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         trust = TrustReloader(config, load_identity(config.paths, config), shell.verifier, shell.executor)
         notifier = Notifier(config.notify, shell.executor, {})
-        methods = StatusMethods(shell.executor, config, WallMs(0), trust, lambda: None, notifier, {})
+        methods = StatusMethods(shell.executor, config, WallMs(0), trust, lambda: None, notifier, {}).methods()
         connection = Connection(pid=1, uid=os.getuid())
         with pytest.raises(CallError) as refused:
-            await methods.reload(schema.Empty(), Caller(gid=name, name=name), connection)
+            await methods["reload"](schema.Empty(), Caller(gid=name, name=name), connection)
         assert refused.value.reason == "not-a-person"
-        reloaded = await methods.reload(schema.Empty(), Caller("gid", "human", True), connection)
+        reloaded = await methods["reload"](schema.Empty(), Caller("gid", "human", True), connection)
         assert reloaded.fleet_id == shell.gateway.fleet.fleet_id
 
 
