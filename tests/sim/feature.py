@@ -5,6 +5,7 @@ import functools
 
 import msgspec
 
+from tests.sim.sender import LIFETIMES_S
 from tests.support.core.builders import fleet_of
 
 BUSY_S = 40.0
@@ -21,6 +22,8 @@ class Feature:
     """The names of the features that its model cannot be combined with."""
     is_route = False
     """Whether it is a way to send a message, so that it may never share one with another such feature."""
+    send = None
+    """Sends one message its own way, given the sender, the recipient and the lifetime."""
     hosts_needed = 2
     discovery_s, busy_s = DISCOVERY_S, BUSY_S
     grace_s = 0.0
@@ -78,6 +81,18 @@ class Stage:
     def at_random(self, step, *arguments):
         """Run `step` at a random time of the workload."""
         self.world.after(self.world.rng.uniform(0.0, self.busy_s), functools.partial(step, *arguments))
+
+    def send_soon(self, to, within_s):
+        """Send a message to `to` from a random agent, in any of the ways that the run's features have."""
+        rng = self.world.rng
+        send = rng.choice([self.sender.send, *(one.send for one in self.features.values() if one.send)])
+        sender = rng.choice([party for party in self.agents if party != to])
+
+        async def step():
+            if not self.world.faults.is_healed:
+                await send(sender, to, rng.choice(LIFETIMES_S))
+
+        self.world.after(rng.uniform(0.0, within_s), step)
 
     @property
     def agents(self):

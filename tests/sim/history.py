@@ -291,9 +291,11 @@ class History:
 
     def _move(self, task: Message, gid: Gid) -> None:
         """Address a task to a member or, while it is queued, to its sender's gateway."""
-        members = (party for host in self._world.hosts for party in host.parties if party.gid == gid)
+        members = (one.party for host in self._world.hosts for one in (*host.agents.values(), *host.clients))
         del self.messages[task.key]
-        task.to = next(members, Party(gid, "pool", task.sender.host, is_push=True))
+        task.to = next(
+            (party for party in members if party.gid == gid), Party(gid, "pool", task.sender.host, is_push=True)
+        )
         self.messages[task.key] = task
 
     def record_injection(self, text: str, agent: Party, store: int, is_polled: bool = False) -> None:

@@ -33,7 +33,8 @@ class Pauses(Feature):
             stage.grants[name].add("pause")
 
     def schedule(self):
-        for agent in self.world.rng.sample([party for party in self.stage.agents if party.is_push], 3):
+        agents = [agent.party for host in self.world.hosts for agent in host.agents.values()]
+        for agent in self.world.rng.sample(agents, 3):
             self._pauses.append(_Pause(agent))
             self.stage.at_random(self._pause, self._pauses[-1])
 
@@ -46,7 +47,9 @@ class Pauses(Feature):
 
         pause.store = host.store_number
         pause.msg_id = await self._request(rng.choice(self.world.hosts), host, pause.agent.gid, on=True)
-        self.world.after(rng.uniform(3.0, 30.0), resume)
+        self.world.after(seconds := rng.uniform(3.0, 30.0), resume)
+        for _ in range(2):
+            self.stage.send_soon(pause.agent, seconds)
 
     async def _request(self, source, host, target, *, on):
         if (process := source.process) is None:

@@ -57,6 +57,9 @@ class Pools(_Waiting):
         for sender in self._senders():
             self._repeat(self._send, sender, rng.sample(self.stage.agents, rng.randint(2, 5)))
 
+    async def send(self, sender, to, lifetime_s):
+        await self._send(sender, list(dict.fromkeys((to, self._remote_agent(sender)))), lifetime_s)
+
     async def _send(self, sender, members, lifetime_s):
         is_scheduled = ScheduledSends.name in self.stage.features and self.world.rng.random() < 0.25
         await self.stage.sender.send_task(sender, members, lifetime_s, is_scheduled=is_scheduled)
@@ -81,7 +84,10 @@ class QueuedSends(_Waiting):
 
     def schedule(self):
         for sender in self._senders():
-            self._repeat(self.stage.sender.send_queued, sender, self._remote_agent(sender))
+            self._repeat(self.send, sender, self._remote_agent(sender))
+
+    async def send(self, sender, to, lifetime_s):
+        await self.stage.sender.send_queued(sender, to, lifetime_s)
 
     def check_expired(self):
         self.world.faults.fault_counts["sent-offline"] += sum(map(self.touches, self.world.history.messages.values()))
@@ -97,7 +103,10 @@ class ScheduledSends(_Waiting):
 
     def schedule(self):
         for sender in self._senders():
-            self._repeat(self.stage.sender.send_scheduled, sender, self._remote_agent(sender))
+            self._repeat(self.send, sender, self._remote_agent(sender))
+
+    async def send(self, sender, to, lifetime_s):
+        await self.stage.sender.send_scheduled(sender, to, lifetime_s)
 
     def touches(self, message):
         return message.is_scheduled and self.world.history.was_delivered(message)

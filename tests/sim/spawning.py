@@ -25,7 +25,6 @@ from tests.sim.feature import Feature
 from tests.sim.history import Message, Party
 from tests.sim.host import Host
 from tests.sim.process import Process
-from tests.sim.sender import LIFETIMES_S
 from tests.sim.sessions import Port
 from tests.sim.steering.agent import COMMAND
 from tests.support.core.builders import TRACE, gid_of, salt_of
@@ -34,6 +33,8 @@ PROFILES = tuple(Spawnable(name=name, max_agents=3, transport=name, reply="manua
 GROUP = "crew"
 """The agents that broadcasts address. A sender cannot know which spawned agents `all` would reach."""
 START_S = (0.05, 1.0, 4.0, 12.0)
+LIFE_S = 20.0
+"""The time after a spawn within which the agent gets its messages and may be stopped."""
 
 
 @dataclasses.dataclass(eq=False)
@@ -115,7 +116,7 @@ def _has_row(host, msg_id):
 
 
 class Spawns(Feature):
-    name, is_route = "spawns", True
+    name = "spawns"
     excluded_faults = frozenset({"cloned-state"})  # both copies of a store would start and stop its agents
 
     def __init__(self, stage):
@@ -153,19 +154,13 @@ class Spawns(Feature):
         fields = {"profile": "process" if is_command else "tmux", "name": party.name, "salt": salt_of(party.name)}
         await self._request(process, program, SpawnRequested, brief=prompt.body, brief_id=prompt.msg_id, **fields)
         for _ in range(rng.randint(0, 3)):
-            self._later(sender.send, rng.choice(self.stage.agents), party, rng.choice(LIFETIMES_S))
+            self.stage.send_soon(party, LIFE_S)
         if rng.random() < 0.4:
-            self._later(self._stop, program)
-
-    def _later(self, step, *arguments):
-        async def run():
-            if not self.world.faults.is_healed:
-                await step(*arguments)
-
-        self.world.after(self.world.rng.uniform(0.0, 20.0), run)
+            self.world.after(rng.uniform(0.0, LIFE_S), lambda: self._stop(program))
 
     async def _stop(self, program):
-        if process := self.stage.hosts[program.requester.host].process:
+        process = self.stage.hosts[program.requester.host].process
+        if process and not self.world.faults.is_healed:
             program.is_stop_requested = True
             await self._request(process, program, StopRequested, gid=program.party.gid)
 

@@ -45,13 +45,7 @@ KEY_REFUSALS = ("refused: revoked", "refused: key-generation")
 
 
 def run_membership(seed):
-    return run_features(World(seed), (_Sends, KeyChanges))
-
-
-class _Sends(Feature):
-    def schedule(self):
-        for _ in range(30):
-            self.stage.at_random(self.stage.sender.send_random)
+    return run_features(World(seed), (_Membership,))
 
 
 class KeyChanges(Feature):
@@ -60,6 +54,8 @@ class KeyChanges(Feature):
     name = "key changes"
     excluded_faults = frozenset(SELECTABLE) - FAULTS
     hosts_needed, busy_s, grace_s = 4, 60.0, 10.0
+    changes, revocable = (*CHANGES, "rotation", "rotation", "rotation"), ("delta",)
+    """A revocation exempts its host's messages, and would leave other features little to check if it were common."""
 
     def __init__(self, stage):
         super().__init__(stage)
@@ -117,7 +113,9 @@ class KeyChanges(Feature):
         for broker in dict.fromkeys(host.broker for host in self.world.hosts):
             forward_rotation_requests(self.world, broker, self.hosts[OWNER])
         for _ in range(rng.randint(5, 12)):
-            self.world.after(rng.uniform(0, self.stage.busy_s), functools.partial(self.change, rng.choice(CHANGES)))
+            self.world.after(
+                rng.uniform(0, self.stage.busy_s), functools.partial(self.change, rng.choice(self.changes))
+            )
 
     async def check_settled(self):
         self.check_agreement()
@@ -157,7 +155,7 @@ class KeyChanges(Feature):
             case "grant":
                 await self._command(owner.change_grants, host.name, {f"spawn:p{rng.randrange(1000)}"})
             case "revocation":
-                name = rng.choice(names[2:])
+                name = rng.choice(self.revocable)
                 await self._command(rng.choice((owner.revoke_host, owner.remove_host)), name, revokes=name)
             case "rotation" if process := host.process:
                 params = Rotate(start=True, force=rng.random() < 0.5, retire=rng.random() < 0.5)
@@ -256,3 +254,14 @@ class KeyChanges(Feature):
                 history.exempt[key] = "key refused"
         history.exempt_revoked()
         history.questions = {key: one for key, one in history.questions.items() if key not in self.lost_questions}
+
+
+class _Membership(KeyChanges):
+    """More revocations, under traffic of its own."""
+
+    changes, revocable = CHANGES, ("gamma", "delta")
+
+    def schedule(self):
+        for _ in range(30):
+            self.stage.at_random(self.stage.sender.send_random)
+        super().schedule()

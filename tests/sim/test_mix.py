@@ -1,0 +1,112 @@
+"""The guarantees hold when a seed combines features (`tests.sim.mix`). `make sim` runs more seeds."""
+
+import itertools
+import types
+
+import pytest
+
+from fleettrio.core.agents.stop import Stops
+from fleettrio.core.control.pause import Pauses
+from fleettrio.core.fleet.peer_records import PeerRecords
+from fleettrio.core.model.rows import InboxState
+from tests.sim.__main__ import main
+from tests.sim.checker import find_violations
+from tests.sim.history import Message, Party
+from tests.sim.meetings import find_meetings
+from tests.sim.mix import FEATURES, select_features, simulate
+from tests.sim.report import can_meet, count_meetings
+from tests.sim.run import Run
+from tests.sim.world import World
+
+FIVE = frozenset({"pools", "steering", "key changes", "files", "relays"})
+SENDER, FIRST, SECOND = (Party(name, name, "alpha", is_push=True) for name in ("human", "w1", "w2"))
+
+
+@pytest.mark.slow
+def test_one_task_meets_pools_steering_key_changes_files_and_relays():
+    """A task with files crosses a relay under a new key, and is steered. Any change may move the seed."""
+    for seed in range(100):
+        run = simulate(seed, FIVE)
+        assert run.violations == [], seed
+        if FIVE in run.meetings:
+            return
+    pytest.fail("the five features never acted on one message")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+def test_guarantees_hold_for_the_features_that_a_seed_selects(seed):
+    assert simulate(seed).violations == []
+
+
+@pytest.mark.slow
+def test_a_run_with_most_features_is_deterministic():
+    features = FEATURES.keys() - {"leads", "forgery"}
+    assert simulate(1, features) == simulate(1, features)
+
+
+def test_seeds_select_every_pair_that_can_be_combined_and_no_other():
+    selected = {pair for seed in range(200) for pair in itertools.combinations(select_features(seed), 2)}
+    assert selected == {pair for pair in itertools.combinations(FEATURES, 2) if can_meet(*pair)}
+
+
+def stop_without_ending(self, message, row, now):
+    return self._control_server.finish(row, now, InboxState.DONE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("feature", "patch", "code"),
+    [
+        ("spawns", (Stops, "_on_request", stop_without_ending), "L2"),
+        ("pauses", (Pauses, "for_message", lambda *_: None), "pause"),
+    ],
+)
+def test_a_feature_detects_a_deliberate_bug(feature, patch, code, monkeypatch):
+    monkeypatch.setattr(*patch)
+    assert any(one.startswith(code) for seed in range(20) for one in simulate(seed, [feature]).violations)
+
+
+def deliver(world, number, to, sent_at, at):
+    world.history.record_send(message := Message(number, f"m{number}", SENDER, to, "SEND", "idle", sent_at, 99.0))
+    world.now = at
+    world.history.record_injection(message.body.decode(), to, 1)
+    return message
+
+
+def feature(name, *numbers, is_route=False):
+    return types.SimpleNamespace(name=name, is_route=is_route, touches=lambda message: message.number in numbers)
+
+
+def test_features_meet_on_one_message_and_routes_also_at_one_agent():
+    world = World(0)
+    for number, to, sent_at in ((1, FIRST, 0.0), (2, FIRST, 1.0), (3, SECOND, 1.0), (4, FIRST, 9.0)):
+        deliver(world, number, to, sent_at, sent_at + 2.0)
+    routes = [feature(name, number, is_route=True) for number, name in enumerate(("a", "b", "elsewhere", "later"), 1)]
+    meetings = find_meetings(world.history, [*routes, feature("files", 1), feature("only selected")])
+    assert meetings == {frozenset({"a", "b"}), frozenset({"a", "files"})}
+
+
+def test_each_pair_within_a_meeting_counts_as_met():
+    run = Run(0, [], {}, 0, "", meetings=frozenset({frozenset({"files", "pools", "relays"})}))
+    met = [pair for pair, count in count_meetings([run]).items() if count]
+    assert met == [("files", "pools"), ("files", "relays"), ("pools", "relays")]
+
+
+def test_an_exempt_message_must_still_not_reach_anyone_else():
+    world = World(0)
+    message = deliver(world, 1, FIRST, 0.0, 1.0)
+    world.history.record_injection(message.body.decode(), SECOND, 1)
+    world.history.exempt[message.key] = "revoked host"
+    assert world.history.remove_exempt() == ["revoked host"]
+    assert [violation.split()[0] for violation in find_violations(world.history)] == ["P4"]
+
+
+@pytest.mark.slow
+def test_a_failure_is_printed_with_arguments_that_repeat_it(monkeypatch, capsys):
+    monkeypatch.setattr(PeerRecords, "flush", lambda *_: [])
+    assert main(["6", "--only", "peer-records", "--processes", "1"]) == 1
+    arguments = capsys.readouterr().out.partition(" -m tests.sim ")[2].splitlines()[0].split()
+    assert main(arguments) == 1
+    monkeypatch.undo()
+    assert main(arguments) == 0
