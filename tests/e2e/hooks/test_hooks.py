@@ -38,9 +38,11 @@ def replies(host: Host, lead: str, short: str) -> list[MessageView]:
 # --- delivery with a prompt
 
 
-def test_queued_message_is_added_to_prompt_and_confirmed_by_transcript(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = HookedAgent.start(room, host, "prompted", "--draft", "half a thought", "--hold", wake_hooks=False)
-    short = send(host, "prompted", "please look at it", token=lead).short
+@pytest.mark.parametrize("kind", ["claude", "codex"])
+def test_queued_message_is_added_to_prompt_and_confirmed_by_transcript(host, room, lead, kind):
+    name = f"prompted-{kind}"
+    agent = HookedAgent.start(room, host, name, "--draft", "half a thought", "--hold", kind=kind, wake_hooks=False)
+    short = send(host, name, "please look at it", token=lead).short
     wait_status_text(host, short, "draft")
 
     agent.key("Enter")
