@@ -353,7 +353,7 @@ class Coordination:
             reason, detail = "malformed", str(error)
         except Refused as refused:
             reason, detail = refused.reason, refused.detail
-        refusal = Refusal(reason, detail, envelope, event.message.leaf, True, envelope.host, envelope.trace_id)
+        refusal = Refusal.of(envelope, event.message.leaf, reason, detail, signature_good=True)
         return self._refuse(event.tag, refusal, now)
 
     def _route(self, event: Arrived, now: Now) -> list[Action]:

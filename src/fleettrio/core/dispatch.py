@@ -164,7 +164,7 @@ class Dispatcher:
 
     def _refuse(self, event: Arrived, reason: str, detail: str, now: Now) -> list[Action]:
         envelope = event.message.envelope
-        refusal = Refusal(reason, detail, envelope, event.message.leaf, True, envelope.host, envelope.trace_id)
+        refusal = Refusal.of(envelope, event.message.leaf, reason, detail, signature_good=True)
         return self._refusals.refuse(event.tag, event.owner, refusal, now)
 
 

@@ -53,6 +53,11 @@ class Refusal(msgspec.Struct, frozen=True):
     """The claimed sending host, or empty if it could not be decoded."""
     trace_id: str = ""
 
+    @classmethod
+    def of(cls, envelope: Envelope, leaf: Leaf, reason: str, detail: str, *, signature_good: bool) -> Refusal:
+        """Refuse a delivery whose envelope could be decoded."""
+        return cls(reason, detail, envelope, leaf, signature_good, envelope.host, envelope.trace_id)
+
 
 def parse_delivery(headers: RawHeaders, body: bytes, *, body_limit: int) -> Parsed | Refusal:
     """Parse a delivery without verifying its signature. `body_limit` is in bytes, before encryption.

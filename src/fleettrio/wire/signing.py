@@ -269,7 +269,7 @@ class Verifier:
             else:
                 return VerifiedEnvelope(inner, header, body, b"", b"", item.message_leaf, _TOKEN)
         reason, detail = problem
-        return Refusal(reason, detail, envelope, item.leaf, signed, envelope.host, envelope.trace_id)
+        return Refusal.of(envelope, item.leaf, reason, detail, signature_good=signed)
 
     def _signature_problem(self, item: Parsed) -> tuple[str, str]:
         """Return the refusal reason and detail for a message that has no trusted signature."""

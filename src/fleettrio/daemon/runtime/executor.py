@@ -288,7 +288,7 @@ class Executor(Requester):
             envelope = arrived.message.envelope
             log.exception("internal error", msg_id=envelope.msg_id, trace_id=envelope.trace_id, kind=envelope.kind)
             error_type, leaf = type(error).__name__, arrived.message.leaf
-            refusal = Refusal(INTERNAL_ERROR, error_type, envelope, leaf, True, envelope.host, envelope.trace_id)
+            refusal = Refusal.of(envelope, leaf, INTERNAL_ERROR, error_type, signature_good=True)
             refused = RefusedArrival(arrived.tag, arrived.owner, refusal)
             return self.gateway.decide(refused if arrived is event else FromCoordinator(refused), now)
 

@@ -103,9 +103,7 @@ class _PoisonFilter:
                     await self._realm.handle(DuplicateArrived(raw.tag))
                     return
                 envelope = parsed.envelope
-                refusal = Refusal(
-                    CRASH_SUSPECT, _CRASH_DETAIL, envelope, parsed.leaf, False, envelope.host, envelope.trace_id
-                )
+                refusal = Refusal.of(envelope, parsed.leaf, CRASH_SUSPECT, _CRASH_DETAIL, signature_good=False)
         log.error(
             "crash suspect dead-lettered", reason=CRASH_SUSPECT, queue=raw.queue, times=crashes, msg_id=_msg_id(refusal)
         )
@@ -265,7 +263,7 @@ class Consumer:
                 case _ if len(result.body) > self._body_limit and item.envelope.kind not in FILE_KINDS:
                     # The exact size is not for an unencrypted refusal.
                     detail, outer = f"body: over the limit of {self._body_limit} bytes", item.envelope
-                    refusal = Refusal("malformed", detail, outer, item.leaf, True, outer.host, outer.trace_id)
+                    refusal = Refusal.of(outer, item.leaf, "malformed", detail, signature_good=True)
                     events.append(RefusedArrival(raw.tag, owner, refusal))
                 case _:
                     if FAILPOINT_ARMED:
@@ -307,7 +305,7 @@ def _internal_error(parsed: Parsed | Refusal, error: Exception) -> Refusal:
         return parsed
     envelope = parsed.envelope
     detail = f"{type(error).__name__} while handling the message; see the log on the host that refused it"
-    return Refusal(INTERNAL_ERROR, detail, envelope, parsed.leaf, False, envelope.host, envelope.trace_id)
+    return Refusal.of(envelope, parsed.leaf, INTERNAL_ERROR, detail, signature_good=False)
 
 
 def log_refusal(event: RefusedArrival) -> None:
