@@ -30,6 +30,7 @@ __all__ = (
     "Sink",
     "backlog_full",
     "publish",
+    "session_ended",
     "settle",
     "to_broker",
 )
@@ -99,7 +100,7 @@ def settle(action: do.Ack | do.Reject, session: SessionPorts) -> None:
 
 def publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink) -> Event | None:
     if session is None:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
+        return session_ended(action.id)
     if link.purpose(action.id) is None:
         return None  # The session ended during the commit, and the core has already failed this publish.
     lane = session.data if lane_of(action.envelope.kind) is Lane.DATA else session.control
@@ -108,14 +109,14 @@ def publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink) 
     except trio.WouldBlock:
         return backlog_full(action.id)
     except trio.BrokenResourceError:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
+        return session_ended(action.id)
     return None
 
 
 def _republish(action: do.Republish, session: SessionPorts | None) -> Event | None:
     """Publish an already signed message directly. It needs no commit, so it bypasses the publisher task."""
     if session is None:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
+        return session_ended(action.id)
     raw = RawPublish(
         id=action.id,
         exchange=action.exchange,
@@ -130,6 +131,10 @@ def _republish(action: do.Republish, session: SessionPorts | None) -> Event | No
     lane, tier = (session.data, Tier.BULK) if action.lane is Lane.DATA else (session.control, Tier.CONTROL)
     refused = lane.window.publish([(tier, raw)], Seconds(trio.current_time()))
     return backlog_full(action.id) if refused else PublishWritten((action.id,))
+
+
+def session_ended(publish_id: int) -> PublishNotWritten:
+    return PublishNotWritten(publish_id, "broker-unreachable", "the session ended")
 
 
 def backlog_full(publish_id: int) -> PublishNotWritten:

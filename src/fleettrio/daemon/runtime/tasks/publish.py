@@ -23,7 +23,7 @@ from fleettrio.core.model.kinds import tier_of
 from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
 from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
 from fleettrio.daemon.runtime.realm import Realm
-from fleettrio.daemon.runtime.session_ports import backlog_full
+from fleettrio.daemon.runtime.session_ports import backlog_full, session_ended
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
@@ -124,7 +124,7 @@ async def run_publish(
 async def report_unwritten(unsigned: list[Publish], window: PublishWindow, realm: Realm) -> None:
     """Fail the publishes that are still queued when their session ends."""
     if ids := [*window.withdraw(), *(publish.id for publish in unsigned)]:
-        await realm.handle(*(PublishNotWritten(each, "broker-unreachable", "the session ended") for each in ids))
+        await realm.handle(*map(session_ended, ids))
 
 
 async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Realm, signer: Signer) -> None:
