@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Generic, TypeVar
 
-from fleettrio.core.model.rows import Key
-
 __all__ = ("Recent",)
 
+Key = tuple[str, str]
 Row = TypeVar("Row")
 
 DEFAULT_CAPACITY = 2_048

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections import OrderedDict
 from typing import NamedTuple
 
 from fleettrio._util.processes import arguments_of
+from fleettrio.core.state.recent import Recent
 from fleettrio.daemon.api.auth.callers import Process
 from fleettrio.ids import Gid
 
@@ -52,16 +52,13 @@ class SeenRequests:
     """The id of the request that each job and terminal last saw of each agent. The oldest entries are dropped."""
 
     def __init__(self) -> None:
-        self._requests: OrderedDict[tuple[Gid, str], str] = OrderedDict()
+        self._requests = Recent[str](MAX_ENTRIES)
 
     def record(self, gid: Gid, viewer: Viewer, request: str, *, is_displayed: bool) -> None:
         for place in (*viewer.jobs, viewer.terminal) if is_displayed and viewer.terminal else viewer.jobs:
-            self._requests[gid, place] = request
-            self._requests.move_to_end((gid, place))
-        while len(self._requests) > MAX_ENTRIES:
-            self._requests.popitem(last=False)
+            self._requests.put((gid, place), request)
 
     def get(self, gid: Gid, viewer: Viewer) -> str:
         """Return the request that the job has seen, or else its terminal. Empty if there is none."""
-        keys = ((gid, place) for place in (*viewer.jobs, viewer.terminal))
-        return next((self._requests[key] for key in keys if key in self._requests), "")
+        seen = (self._requests.get((gid, place)) for place in (*viewer.jobs, viewer.terminal))
+        return next(filter(None, seen), "")
