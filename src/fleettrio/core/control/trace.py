@@ -19,6 +19,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.answers import shorten
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
@@ -204,7 +205,7 @@ def describe_journal_entry(step: JournalRow, roster: Roster) -> TraceRow:
         name=roster.entities[step.gid].name if step.gid and known else "",
         peer=step.peer,
         reason=step.reason,
-        detail=step.detail[: MAX_ROUTE_LENGTH if step.what == "relayed" else _MAX_DETAIL_LENGTH],
+        detail=shorten(step.detail, MAX_ROUTE_LENGTH if step.what == "relayed" else _MAX_DETAIL_LENGTH),
         ms=step.ms,
     )
 
@@ -219,7 +220,7 @@ def _describe_message(row: InboxRow | SentRow, side: str, name: str, **extra: st
         kind=str(row.kind),
         state=str(row.state),
         reason=row.reason,
-        detail=row.detail[:_MAX_DETAIL_LENGTH],
+        detail=shorten(row.detail, _MAX_DETAIL_LENGTH),
         via=row.via,
         ts=row.ts,
         at=row.at,

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator, Mapping
 import msgspec
 import trio
 
+from fleettrio._util.answers import shorten
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.config.profiles import Profile
 from fleettrio.core.agents.spawn import CRASHED
@@ -303,7 +304,7 @@ def describe_failure(error: LaunchError, note: str) -> str:
     screen = [one_line(clean(line.encode()).encode(), 120) for line in error.screen]
     parts = [_printable(str(error)), *(["screen output: " + " / ".join(screen)] if screen else [])]
     ending = f"; {describe_removal(note, MAX_DETAIL // 2)}" if note else ""
-    return "; ".join(parts)[: MAX_DETAIL - len(ending)] + ending
+    return shorten("; ".join(parts), MAX_DETAIL - len(ending)) + ending
 
 
 def describe_removal(note: str, limit: int = MAX_DETAIL) -> str:
