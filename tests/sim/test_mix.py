@@ -1,5 +1,6 @@
 """The guarantees hold when a seed combines features (`tests.sim.mix`). `make sim` runs more seeds."""
 
+import functools
 import itertools
 import types
 
@@ -9,13 +10,15 @@ from fleettrio.core.agents.stop import Stops
 from fleettrio.core.control.pause import Pauses
 from fleettrio.core.fleet.peer_records import PeerRecords
 from fleettrio.core.model.rows import InboxState
+from fleettrio.schema.rotation import Rotate
 from tests.sim.__main__ import main
 from tests.sim.checker import find_violations
+from tests.sim.feature import Feature
 from tests.sim.history import Message, Party
 from tests.sim.meetings import find_meetings
 from tests.sim.mix import FEATURES, select_features, simulate
 from tests.sim.report import can_meet, count_meetings
-from tests.sim.run import Run
+from tests.sim.run import Run, run_features
 from tests.sim.world import World
 
 FIVE = frozenset({"pools", "steering", "key changes", "files", "relays"})
@@ -23,10 +26,33 @@ SENDER, FIRST, SECOND = (Party(name, name, "alpha", is_push=True) for name in ("
 
 
 @pytest.mark.slow
-def test_one_task_meets_pools_steering_key_changes_files_and_relays():
-    """A task with files crosses a relay under a new key, and is steered. Any change may move the seed."""
+def test_pools_steering_key_changes_files_and_relays_all_meet_in_one_seed():
+    """A change to the product alters every schedule, so the test searches for the seed."""
     for seed in range(100):
         run = simulate(seed, FIVE)
+        assert run.violations == [], seed
+        if all(count for pair, count in count_meetings([run]).items() if FIVE.issuperset(pair)):
+            return
+    pytest.fail("in no seed did each of the five features meet each other")
+
+
+class TasksAfterARotation(Feature):
+    """One relay's host rotates its key, and then sends tasks to the workers of the other."""
+
+    def schedule(self):
+        alpha, beta = self.world.hosts[:2]
+        send = functools.partial(self.stage.sender.send_task, alpha.parties[0], beta.parties[2:], 300)
+        self.world.after(0.0, lambda: alpha.process.rotate(Rotate(start=True, force=True)))
+        for seconds in range(5, 50, 3):
+            self.world.after(seconds, send)
+
+
+@pytest.mark.slow
+def test_one_task_with_files_crosses_a_relay_under_a_new_key_and_is_steered():
+    for seed in range(20):
+        world = World(seed, has_files=True)
+        world.faults.enabled.clear()
+        run = run_features(world, [*(one for name, one in FEATURES.items() if name in FIVE), TasksAfterARotation])
         assert run.violations == [], seed
         if FIVE in run.meetings:
             return
