@@ -15,6 +15,7 @@ import msgspec
 
 from fleettrio.config.decoding import decode_section
 from fleettrio.config.tilde import expand_command, expand_variable
+from fleettrio.limits import DEFAULT_APPROVAL_S, MAX_APPROVAL_S
 from fleettrio.wire.gids import OPERATOR_RULE, is_name, is_operator_address
 
 __all__ = ("MOUNTS", "PROFILES", "Profile", "read_profiles")
@@ -80,7 +81,7 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     """With `runtime = "acp"`: the authentication method to use if the program requires one."""
     approver: str = "human"
     """With `runtime = "acp"`: the operator who gets the agent's permission requests, `human` or `human@HOST`."""
-    approval_s: Annotated[float, msgspec.Meta(gt=0, le=86_400)] = 3_600.0
+    approval_s: Annotated[float, msgspec.Meta(gt=0, le=MAX_APPROVAL_S)] = DEFAULT_APPROVAL_S
     """With `runtime = "acp"`: a permission request is refused if it is not decided within this many seconds."""
 
     @property

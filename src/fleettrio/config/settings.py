@@ -29,6 +29,7 @@ from fleettrio.config.tilde import expand_command, path_problems
 from fleettrio.config.uris import standard_uri
 from fleettrio.errors import ConfigError
 from fleettrio.ids import HostId
+from fleettrio.limits import MAX_BUDGET
 from fleettrio.wire.gids import NAME_RULE, RESERVED_NAMES, is_name
 
 if TYPE_CHECKING:
@@ -156,7 +157,7 @@ class LoopsSection(msgspec.Struct, frozen=True):
     The rates do not apply to calls, to replies, or to recipients that pull or run a command.
     """
 
-    budget: Annotated[int, msgspec.Meta(ge=1, le=100_000)] = 50
+    budget: Annotated[int, msgspec.Meta(ge=1, le=MAX_BUDGET)] = 50
     """The number of direction changes without operator input at which a conversation between two agents is held.
 
     A completed call does not count. `send --budget` and `resume --budget` override this for one conversation.

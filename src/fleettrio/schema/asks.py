@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema.base import Depth, Line, Methods, Seconds
 from fleettrio.schema.messages import Waited
 from fleettrio.schema.sends import SendResult
@@ -22,7 +23,7 @@ class Ask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_onl
     """Seconds until the question expires; at most one hour."""
     wait: bool = True
     """If false, return immediately. The answer is then injected into the caller's current turn."""
-    limit_s: Seconds = 50.0
+    limit_s: Seconds = MAX_POLL_S
     """Seconds that this call blocks; at most 50. If `done` is false, continue with `wait` on the question's id."""
     key: Line = ""
     """Idempotency key, as for `send`."""

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import msgspec
 
+from fleettrio.limits import MAX_BUDGET
 from fleettrio.schema.base import Line, Methods
 
 __all__ = ("Pause", "Paused", "PausedAt")
@@ -22,7 +23,7 @@ class Pause(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """An agent (`name` or `name@host`), a host (`host` or `@host`), a trace id, or a message id for its trace."""
     all: bool = False
     """Apply to all delivery on every host, instead of to `target`."""
-    budget: Annotated[int, msgspec.Meta(ge=1, le=100_000)] | msgspec.UnsetType = msgspec.UNSET
+    budget: Annotated[int, msgspec.Meta(ge=1, le=MAX_BUDGET)] | msgspec.UnsetType = msgspec.UNSET
     """For `resume` with a trace or message id: how often the conversation may change direction from now on."""
 
 

@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
+from fleettrio.limits import MAX_BUDGET
 from fleettrio.schema.base import Depth, Line, Methods, Path
 from fleettrio.schema.files import Attachments
 from fleettrio.schema.messages import MessageView
@@ -74,7 +75,7 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """If the broker is unreachable, store the message and send it after reconnecting, instead of failing."""
     call: bool | msgspec.UnsetType = msgspec.UNSET
     """The sender will wait for the reply, so the loop guard does not count the message as part of an exchange."""
-    budget: Annotated[int, Meta(ge=1, le=100_000)] | msgspec.UnsetType = msgspec.UNSET
+    budget: Annotated[int, Meta(ge=1, le=MAX_BUDGET)] | msgspec.UnsetType = msgspec.UNSET
     """How often the conversation may change direction before it is held. Operator only."""
     files: Attachments | msgspec.UnsetType = msgspec.UNSET
     """Up to 16 files from `upload`. With files, the body may be empty."""

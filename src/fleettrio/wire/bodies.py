@@ -14,7 +14,7 @@ import msgspec
 
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, WallMs
-from fleettrio.wire.envelope import MAX_BUDGET
+from fleettrio.limits import MAX_BUDGET
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.records import (
     Body,

@@ -17,6 +17,7 @@ import msgspec
 
 from fleettrio._accel import MAX_HEADER, Field, Form, KindRule, Layout, Value
 from fleettrio.ids import Gid, HostId, MsgId, SpawnId, TraceId, TurnId, WallMs
+from fleettrio.limits import MAX_BUDGET
 from fleettrio.wire.gids import GATEWAY_SALT
 from fleettrio.wire.kinds import (
     CONTROL_KINDS,
@@ -29,7 +30,6 @@ from fleettrio.wire.kinds import (
 
 __all__ = (
     "CONTROL_KINDS",
-    "MAX_BUDGET",
     "MAX_KEY_GEN",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
@@ -45,7 +45,6 @@ __all__ = (
 
 VERSION = 1
 """Schema major version."""
-MAX_BUDGET = 100_000
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):

@@ -15,7 +15,8 @@ from fleettrio.cli.common.output import note, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import Client
 from fleettrio.errors import FleetTrioError
-from fleettrio.integrations.acp.command import ACP, MAX_APPROVAL_S, AcpCommand
+from fleettrio.integrations.acp.command import ACP, AcpCommand
+from fleettrio.limits import DEFAULT_APPROVAL_S, MAX_APPROVAL_S
 from fleettrio.schema import AgentView, Attach, Detach, Empty, Fleet
 from fleettrio.schema.steering import Peek
 from fleettrio.wire.gids import NAME_RULE, OPERATOR_RULE, is_name, is_operator_address
@@ -43,7 +44,7 @@ _LAST_LINES = 12
     "--approval-timeout",
     "approval_s",
     type=DURATION,
-    default="1h",
+    default=f"{DEFAULT_APPROVAL_S / 3_600:g}h",
     show_default=True,
     help="Refuse a permission request that is not decided within this time.",
 )

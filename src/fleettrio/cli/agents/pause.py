@@ -9,6 +9,7 @@ from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
 from fleettrio.errors import FAILED, WAITING
+from fleettrio.limits import MAX_BUDGET
 from fleettrio.schema.pauses import Pause, Paused
 from fleettrio.transports.text.sanitise import one_line
 
@@ -49,7 +50,7 @@ def pause(target: str, all_hosts: bool, as_json: bool) -> int:
 @click.option("--all", "all_hosts", is_flag=True, help="Resume all delivery on every host.")
 @click.option(
     "--budget",
-    type=click.IntRange(1, 100_000),
+    type=click.IntRange(1, MAX_BUDGET),
     metavar="N",
     help="Let the conversation change direction N times from now on before it is held again.",
 )

@@ -34,6 +34,7 @@ from fleettrio.cli.messages.sending import (
     submit,
 )
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.limits import MAX_BUDGET
 from fleettrio.schema import Coord, Retry, SendResult
 
 __all__ = ("reply", "send")
@@ -73,7 +74,7 @@ _INPUT_WAIT_S = 3.0
 @click.option("--queue", is_flag=True, help="If the broker is unreachable, send after reconnecting instead of failing.")
 @click.option(
     "--budget",
-    type=click.IntRange(1, 100_000),
+    type=click.IntRange(1, MAX_BUDGET),
     metavar="N",
     help="Let the conversation change direction N times before it is held (operator only).",
 )

@@ -10,6 +10,7 @@ from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, p
 from fleettrio.cli.common.wait import reconnect
 from fleettrio.client.errors import DaemonEnded
 from fleettrio.errors import WAITING
+from fleettrio.limits import MAX_POLL_S
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
 __all__ = ("MAX_TAKE", "take_messages")
 
 MAX_TAKE = 200
-_MAX_CALL_S = 50.0
 
 
 def take_messages(
@@ -30,7 +30,7 @@ def take_messages(
     with ProgressLine() as line:
         while True:
             remaining = max(0.0, deadline - time.monotonic())
-            call_s = min(_MAX_CALL_S, remaining)
+            call_s = min(MAX_POLL_S, remaining)
             if remaining:
                 line.show("waiting for a message (Ctrl-C to stop)")
             request = {"sender": sender, "limit": limit or 20, "wait_s": call_s}
@@ -41,7 +41,7 @@ def take_messages(
                     raise
                 reconnect(client, line, deadline)
                 continue
-            if pulled.messages or pulled.failed or remaining <= _MAX_CALL_S:
+            if pulled.messages or pulled.failed or remaining <= MAX_POLL_S:
                 break
     if as_json:
         print_json({"messages": with_text(pulled.messages), "cursor": pulled.cursor, "failed": pulled.failed})

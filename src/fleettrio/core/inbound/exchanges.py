@@ -22,7 +22,7 @@ import msgspec
 
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, HostId, TraceId
-from fleettrio.wire.envelope import MAX_BUDGET
+from fleettrio.limits import MAX_BUDGET
 
 __all__ = ("SIDES_PER_HOST", "Exchanges")
 

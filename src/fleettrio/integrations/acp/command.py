@@ -7,15 +7,15 @@ from collections.abc import Sequence
 import msgspec
 
 from fleettrio.errors import ConfigError
+from fleettrio.limits import DEFAULT_APPROVAL_S
 from fleettrio.wire.gids import OPERATOR_RULE, is_operator_address
 
-__all__ = ("ACP", "MAX_APPROVAL_S", "SESSION_VARIABLE", "AcpCommand")
+__all__ = ("ACP", "SESSION_VARIABLE", "AcpCommand")
 
 ACP = "acp"
 """The name of the harness, and of the runtime in a profile."""
 SESSION_VARIABLE = "FLEETTRIO_ACP_SESSION"
 """Tells the adapter which conversation to continue."""
-MAX_APPROVAL_S = 86_400.0
 
 
 class AcpCommand(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -25,7 +25,7 @@ class AcpCommand(msgspec.Struct, frozen=True, omit_defaults=True):
     mode: str = ""
     auth: str = ""
     approver: str = "human"
-    approval_s: float = 3_600.0
+    approval_s: float = DEFAULT_APPROVAL_S
     env: dict[str, str] = {}
 
     def words(self) -> list[str]:

@@ -7,6 +7,8 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta, field
 
+from fleettrio.limits import MAX_POLL_S
+
 __all__ = (
     "MAXIMA",
     "AnswerArgs",
@@ -25,10 +27,11 @@ __all__ = (
     "TraceArgs",
 )
 
-MAXIMA = {"wait_s": 50.0, "timeout_s": 3600.0, "limit": 200}
+_WAIT_S = int(MAX_POLL_S)
+MAXIMA = {"wait_s": MAX_POLL_S, "timeout_s": 3600.0, "limit": 200}
 """Larger values are clamped. Descriptions repeat limits and defaults, because Codex strips them from schemas."""
 
-WaitS = Annotated[float, Meta(ge=0, description="seconds; default and max 50")]
+WaitS = Annotated[float, Meta(ge=0, description=f"seconds; default and max {_WAIT_S}")]
 Limit = Annotated[int, Meta(ge=1, description="default 20, max 200")]
 When = Annotated[
     Literal["idle", "turn", "now"], Meta(description="deliver when idle (default), at the end of the turn, or mid-turn")
@@ -52,7 +55,7 @@ class SendArgs(_Args, kw_only=True):
     texts: Annotated[list[str], Meta(max_length=50, description="instead of text: a batch of up to 50 tasks")] = []
     any: Annotated[bool, Meta(description="deliver only to the first free agent of `to`")] = False
     wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="what to wait for; default no")] = "no"
-    wait_s: WaitS = 50
+    wait_s: WaitS = _WAIT_S
     when: When = "idle"
     expires_s: ExpiresS = 0
     wants_reply: Annotated[bool, Meta(description="default true")] = True
@@ -73,7 +76,7 @@ class PollArgs(_Args):
     sender: Annotated[str, Meta(description="filter by sender")] = field(default="", name="from")
     re: Annotated[list[str], Meta(description="wait for replies to these sent message ids")] = []
     all: Annotated[bool, Meta(description="with re: collect all replies, not just the first")] = False
-    wait_s: WaitS = 50
+    wait_s: WaitS = _WAIT_S
     limit: Limit = 20
     cursor: Annotated[int, Meta(ge=0, description="omit, unless a result after this cursor was lost")] = 0
 
@@ -118,7 +121,7 @@ class AskArgs(_Args):
 
     to: str
     text: Text
-    wait_s: WaitS = 50
+    wait_s: WaitS = _WAIT_S
     timeout_s: Annotated[float, Meta(gt=0, description="seconds it stays open; default 600, max 3600")] = 600
 
 
@@ -149,7 +152,7 @@ class SpawnArgs(_Args):
     worktree: Annotated[bool, Meta(description="give it its own git worktree and branch")] = False
     groups: list[str] = []
     brief: Annotated[str, Meta(description="its first task")] = ""
-    wait_s: WaitS = 50
+    wait_s: WaitS = _WAIT_S
 
 
 class StopArgs(_Args):
@@ -157,7 +160,7 @@ class StopArgs(_Args):
 
     target: Annotated[str, Meta(description="name, name@host, or the spawn's id")]
     reason: str = ""
-    wait_s: WaitS = 50
+    wait_s: WaitS = _WAIT_S
 
 
 class BroadcastArgs(_Args):

@@ -14,6 +14,7 @@ from fleettrio.daemon.api.mcp.arguments import ExpiresS, Limit, Text, When
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import report, with_warnings
 from fleettrio.daemon.api.mcp.message_tools import fetch
+from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxRows
 from fleettrio.transports.text.sanitise import one_line
 
@@ -46,7 +47,7 @@ class MsgSendArgs(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 class InboxReadArgs(msgspec.Struct, forbid_unknown_fields=True):
     """Arguments of `inbox_read`."""
 
-    wait_s: Annotated[float, Meta(ge=0, description="seconds; default 0, max 50")] = 0
+    wait_s: Annotated[float, Meta(ge=0, description=f"seconds; default 0, max {MAX_POLL_S:g}")] = 0
     limit: Limit = 20
 
 

@@ -1,0 +1,11 @@
+"""Limits that several layers must agree on. `cli.quick` loads this module, so it has no imports."""
+
+__all__ = ("DEFAULT_APPROVAL_S", "MAX_APPROVAL_S", "MAX_BUDGET", "MAX_POLL_S")
+
+MAX_BUDGET = 100_000
+"""The largest budget of direction changes that a trace can have."""
+MAX_POLL_S = 50.0
+"""The longest time for which the daemon lets one socket call block."""
+DEFAULT_APPROVAL_S = 3_600.0
+"""How long an ACP agent's permission request waits for a decision."""
+MAX_APPROVAL_S = 86_400.0
