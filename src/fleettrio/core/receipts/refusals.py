@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 
+from fleettrio._util.answers import shorten
 from fleettrio.core.fleet.epochs import STALE_EPOCH
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -176,7 +177,7 @@ class Refusals:
             return []
         if not is_proven:
             self._hold_back(host, [], now)
-        detail = refusal.detail[:MAX_SINGLE_DETAIL]
+        detail = shorten(refusal.detail, MAX_SINGLE_DETAIL)
         body = Failed(gid=gid, leaf=leaf, reason=self._reason(refusal), detail=detail, at=now.wall)
         receipt = report(self._me, Kind.FAILED, host, trace_id=envelope.trace_id, now=now, re=envelope.msg_id)
         return [self._links.publish(ForControl(), receipt, body.to_bytes())]
@@ -185,7 +186,7 @@ class Refusals:
         return f"{REFUSED}{refusal.reason} at {self._me.host}"[:64]
 
     def _entry(self, msg_id: MsgId, gid: Gid, refusal: Refusal | RefusedCopy, leaf: Leaf, at: WallMs) -> OutcomeEntry:
-        reason, detail = self._reason(refusal), refusal.detail[:MAX_BATCH_DETAIL]
+        reason, detail = self._reason(refusal), shorten(refusal.detail, MAX_BATCH_DETAIL)
         return OutcomeEntry(msg_id=msg_id, gid=gid, leaf=leaf, state="failed", reason=reason, detail=detail, at=at)
 
     def _hold_back(self, host: HostId, backlog: list[OutcomeEntry], now: Now) -> None:
