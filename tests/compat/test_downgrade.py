@@ -1,4 +1,4 @@
-"""Going back to release 0.1.0 with the pre-migration copy of the store delivers nothing twice."""
+"""Going back to a release with the pre-migration copy of the store delivers nothing twice."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from fleettrio.daemon.store.schema import backup_path
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import BODY
+from tests.compat.releases import BODY, SCHEMAS
 from tests.support.e2e.calls import attach, send, take_ids, wait_state
 from tests.support.e2e.workers import attach_fake_agent
 
@@ -20,10 +20,14 @@ def run(host, installation, hours):
     host.up()
 
 
-@pytest.mark.parametrize("way", ["rename", "rename a copy that 0.2.0 wrote", "restore after a crash"])
-def test_downgrade_repeats_no_task_and_no_scheduled_send(release_0_1, current, way, request):
+@pytest.mark.parametrize(
+    ("release", "way"),
+    [("0.1", "rename"), ("0.1", "rename a copy that 0.2.0 wrote"), ("0.1", "restore after a crash"), ("0.3", "rename")],
+)
+def test_downgrade_repeats_no_task_and_no_scheduled_send(current, release, way, request):
+    older = request.getfixturevalue(f"release_{release.replace('.', '_')}")
     upgrade = request.getfixturevalue("release_0_2") if "0.2.0" in way else current
-    with TmuxRoom() as room, Fleet(None, "solo", env={**room.env, "PYTHONPATH": str(release_0_1)}) as fleet:
+    with TmuxRoom() as room, Fleet(None, "solo", env={**room.env, "PYTHONPATH": str(older)}) as fleet:
         host = fleet["solo"]
         worker, reader = attach_fake_agent(room, host, "worker"), attach(host, "reader")
         host.ok("pause", "worker")
@@ -40,14 +44,14 @@ def test_downgrade_repeats_no_task_and_no_scheduled_send(release_0_1, current, w
             host.stop()
             run(host, current, hours=1)
 
-        copy = backup_path(host.paths.store, 6)
+        copy = backup_path(host.paths.store, SCHEMAS[release])
         if "restore" in way:
             host.kill()
             host.ok("restore", str(copy))
         else:
             host.stop()
             copy.replace(host.paths.store)
-        run(host, release_0_1, hours=2)
+        run(host, older, hours=2)
         host.ok("resume", "worker")
         send(host, "worker", "third task")
         wait_until("a new task is injected", lambda: any("third task" in turn for turn in worker.turns()))
@@ -55,4 +59,5 @@ def test_downgrade_repeats_no_task_and_no_scheduled_send(release_0_1, current, w
         assert len(worker.turns()) == 3
         for task in tasks:
             wait_state(host, task, "unconfirmed")
-        assert take_ids(host, reader, 0) == ([] if "restore" in way else [late])
+        is_doubted = "restore" in way or release == "0.3"  # which detects an older copy itself, when it starts
+        assert take_ids(host, reader, 0) == ([] if is_doubted else [late])

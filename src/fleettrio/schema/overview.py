@@ -80,7 +80,7 @@ class Overview(msgspec.Struct, kw_only=True):
     folded: list[str] = []
     """The requesters whose conversations `fold` left out."""
     scheduled: list[MessageView] = []
-    """The matching scheduled sends, earliest first. They have no trace yet."""
+    """The matching scheduled sends, earliest first."""
 
 
 METHODS: Methods = {

@@ -284,6 +284,7 @@ class Scheduler:
         for action in self.send(restore_send(job, request, now), now, self._rows(job)):
             if isinstance(action, Fail) and action.call == NO_CALL:
                 text = f"scheduled message {short_id(job.id)} could not be sent: {action.message}"
+                actions += [RecordSent(row, row, body=request["body"]) for row in self._rows(job)]
                 actions += self._end(job, SentState.FAILED, now, action.reason, action.message)
                 actions += self._warn_sender(job, text, step, now)
             else:

@@ -303,7 +303,7 @@ class SendMethods:
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
         row, *members = await self._lookup.all_sent(params.id, identity_of(caller))
-        body = await self._executor.store.sent_body(row) if params.body is msgspec.UNSET else params.body
+        body = await self._lookup.kept_body(row) if params.body is msgspec.UNSET else params.body
         if body is None:
             text = f"the body of {short_id(row.msg_id)} was not kept"
             raise CallError(USAGE, "no-body", text, "pass the original body, or send a new message")

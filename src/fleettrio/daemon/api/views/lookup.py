@@ -89,9 +89,12 @@ class Lookup:
             return in_order(own)[0]
         raise CallError(FAILED, "not-yours", f"you did not send or receive {message_id}", *FIND_RECEIVED_ID)
 
+    async def kept_body(self, row: SentRow) -> bytes | None:
+        return self._gateway.scheduler.body(row) or await self._store.sent_body(row)
+
     async def sent_body(self, row: SentRow) -> bytes:
         """Return the body of a sent message. Raises `CallError` if it is not stored."""
-        body = self._gateway.scheduler.body(row) or await self._store.sent_body(row)
+        body = await self.kept_body(row)
         if body is not None:
             return body
         text = f"the body of the sent message {short_id(row.msg_id)} is not stored"

@@ -18,6 +18,7 @@ from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.runtime.calls import CallFailed
+from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.nonces import nonces_in
@@ -71,6 +72,32 @@ async def test_send_scheduled_for_another_day_shows_its_date(tmp_path: Path) -> 
         assert re.search(r"worker@alpha .* \d{4}-\d\d-\d\d \d\d:\d\d;", scheduled.sentence), scheduled.sentence
 
 
+async def test_scheduled_send_is_its_senders_until_it_is_due(tmp_path: Path) -> None:
+    async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
+        messages, lead, worker = InspectMethods(shell.executor), caller_of(shell, "lead"), caller_of(shell, "worker")
+        request = schema.Send(to=["worker", "human"], body=b"later", after_s=600, key="k")
+        first, second = (await messages.sending.send(request, lead, CONNECTION)).messages
+        assert (first.state, first.recipient, first.gid) == ("scheduled", "worker@alpha", shell.gid("worker"))
+        assert (first.at - first.ts, first.expires_at, first.size) == (600_000, 0, 5)
+        again = (await messages.sending.send(request, lead, CONNECTION)).messages
+        assert {view.msg_id for view in again} == {first.msg_id, second.msg_id}
+        assert (await messages.body(schema.BodyOf(second.msg_id), lead, CONNECTION)).body == b"later"
+        for caller in (lead, caller_of(shell, "human")):
+            listed = await messages.inbox(schema.Inbox(sent=True), caller, CONNECTION)
+            assert (listed.messages, listed.total) == ([first, second], 2)
+        for method, params, caller, reason in [
+            (messages.show, schema.Show(first.msg_id), worker, "not-yours"),
+            (messages.body, schema.BodyOf(first.msg_id), worker, "not-yours"),
+            (messages.sending.retry, schema.Retry(first.msg_id), lead, "not-retryable"),
+            (messages.sending.send, schema.Send(to=["worker"], body=b"x", supersedes=first.msg_id), lead, "usage"),
+        ]:
+            with pytest.raises(FleetTrioError) as raised:
+                await method(params, caller, CONNECTION)
+            assert raised.value.reason == reason
+        cancelled = await messages.cancel(schema.Cancel(second.msg_id), lead, CONNECTION)
+        assert [view.state for view in cancelled.messages] == ["recalled", "recalled"]
+
+
 async def test_last_includes_scheduled_sends(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, lead, human = InspectMethods(shell.executor), caller_of(shell, "lead"), caller_of(shell, "human")
@@ -87,11 +114,12 @@ async def test_last_includes_scheduled_sends(tmp_path: Path) -> None:
         await send(human, after_s=600)
         shown = await messages.show(schema.Show("@last"), lead, CONNECTION)
         assert shown.messages[0].msg_id == scheduled
-        assert re.fullmatch(TIMESTAMP, shown.journal[0].detail), shown.journal
+        assert [line.what for line in shown.journal] == ["scheduled", "due send"]
+        assert re.fullmatch(TIMESTAMP, shown.journal[1].detail), shown.journal
         cancelled = (await messages.cancel(last, lead, CONNECTION)).messages[0]
         assert (cancelled.msg_id, cancelled.state) == (scheduled, "recalled")
         assert await shell.is_state(MsgId(now), "worker", "waiting")
-        assert (await messages.cancel(last, lead, CONNECTION)).messages[0].msg_id == now
+        assert (await messages.cancel(last, lead, CONNECTION)).messages[0].msg_id == scheduled
 
         await send(lead, after_s=600)
         newest = await send(lead)

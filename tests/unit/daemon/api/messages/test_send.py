@@ -87,7 +87,7 @@ async def test_invalid_message_fails_without_affecting_the_rest(tmp_path: Path) 
             schema.Send(to=["wroker"], body=b"no such name"),
             schema.Send(to=[], body=b"for nobody"),
             schema.Send(to=["worker"], body=b"x", expires_s=-1.0),
-            schema.Send(to=["worker"], body=b"x", key="k", after_s=60),
+            schema.Send(to=["worker"], body=b"x", any=True, live=True),
             schema.Send(to=["worker"], body=b"x" * 300_000),
             schema.Send(to=["worker", "lead"], body=b"for two"),
         )
