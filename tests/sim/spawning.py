@@ -4,6 +4,7 @@ Invariants:
 L1. An agent is launched at most once.
 L2. Each request ends with a true outcome: `ready` only if the agent became ready, `failed` only if it never did, and a
     stop is `done` only if the program has ended. One that was lost stays `unknown`, because it cannot be recalled.
+L3. A prompt does not fail on account of a spawn that is reported as ready, even if its sender's daemon restarts.
 
 The prompt is a message like any other for `tests.sim.checker`.
 """
@@ -213,6 +214,10 @@ class Spawns(Feature):
                 yield "L2", "was reported as ready before it was"
             if state == "done" and program.is_running:
                 yield "L2", "was reported as stopped but still runs"
+            if state == "ready" and not program.is_stop_requested:
+                prompt = last[program.prompt.msg_id]
+                if prompt.reason.startswith("spawn-"):
+                    yield "L3", f"is ready, but its prompt failed with {prompt.reason}"
             if is_cut_off:
                 continue
             may_be_lost = history.has_lost_control or history.has_large_skew or not _has_row(hosts[1], status.msg_id)
