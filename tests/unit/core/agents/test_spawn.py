@@ -149,6 +149,20 @@ def test_deferred_prompt_survives_a_restart() -> None:
     assert not alpha.jobs
 
 
+def test_prompt_survives_a_crash_before_the_broker_has_it() -> None:
+    world, alpha, beta = hosts()
+    spawn(alpha, brief=b"count the tests")
+    world.settle()
+    ready(beta)
+    for publish in beta.pop_publishes():
+        world.route(beta, publish)
+    assert Kind.SEND in [publish.envelope.kind for publish in alpha.pop_publishes()]
+    alpha.start()
+    alpha.open()
+    world.settle()
+    assert [beta.bodies[one.row.key] for one in beta.deliveries] == [b"count the tests"]
+
+
 def test_prompt_fails_if_a_restart_lost_the_request() -> None:
     world, alpha, beta = hosts()
     request = spawn(alpha, brief=b"count the tests")
