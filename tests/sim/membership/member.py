@@ -11,7 +11,7 @@ from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.daemon.runtime.tasks.consume import MAX_BATCH, Consumer
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_identity
-from fleettrio.identity.keys import Rotation, write_host_key, write_rotation
+from fleettrio.identity.keys import Rotation, read_host_key, write_host_key, write_rotation
 from fleettrio.wire.rotation import ROTATE_KEY
 from tests.sim.disk import SyncStore, new_disk
 from tests.sim.host import Host
@@ -20,6 +20,8 @@ from tests.sim.sessions import BODY_LIMIT, Sessions, _drain
 from tests.support.core.builders import FLEET
 
 OWNER = "alpha"
+KEY_REFUSALS = ("refused: revoked", "refused: key-generation")
+"""The key was retired, or a restore or `--force` left the recipient without it."""
 
 
 def config_of(folder, name):
@@ -104,6 +106,10 @@ class Member(Host):
         self.config, self.paths, self.on_fleet = config, config.paths, on_fleet
         self.identity = load_identity(self.paths, config)
         super().__init__(world, name, fleet, **others)
+
+    @property
+    def has_rotated(self):
+        return read_host_key(self.paths).gen > 1
 
     def new_process(self, number):
         self.identity = load_identity(self.paths, self.config)

@@ -31,7 +31,7 @@ from fleettrio.wire.fleet import DEFAULT_GRANTS, series_of
 from tests.sim.checker import ACCEPTED, UNDECRYPTABLE
 from tests.sim.faults import SELECTABLE
 from tests.sim.feature import Feature
-from tests.sim.membership.member import OWNER, Member, config_of, forward_rotation_requests
+from tests.sim.membership.member import KEY_REFUSALS, OWNER, Member, config_of, forward_rotation_requests
 from tests.sim.run import run_features
 from tests.sim.world import START, World
 from tests.support.core.builders import FLEET
@@ -40,8 +40,6 @@ FAULTS = {"crash", "crash-at-a-commit", "link-loss", "delay", "reorder", "duplic
 CHANGES = ("grant", "grant", "revocation", "rotation", "replacement", "backup", "restore", "switch-off")
 CASES = (*CHANGES, "conflict")
 """The situations that the seeds must cover."""
-KEY_REFUSALS = ("refused: revoked", "refused: key-generation")
-"""The key was retired, or a restore or `--force` left the recipient without it."""
 
 
 def run_membership(seed):
@@ -237,7 +235,6 @@ class KeyChanges(Feature):
             if message.kind == "SEND" and len(parties) == 2 and sender_knew and message.send_state in ACCEPTED:
                 self.violations.append(f"R3 {message.name} was accepted despite a revocation")
             is_refused = (message.msg_id, message.to.gid) in refused
-            has_rotated = read_host_key(self.hosts[message.sender.host].paths).gen > 1
             is_forgotten = any(
                 name == message.sender.host and message.sent_at <= at for name, _, at in self.replacements
             )
@@ -250,7 +247,7 @@ class KeyChanges(Feature):
                 self.violations.append(f"R4 {message.name} was refused after it was reported as possibly delivered")
             if is_forgotten:
                 history.exempt[key] = "sender replaced"
-            elif is_refused and has_rotated and key not in delivered:
+            elif is_refused and self.hosts[message.sender.host].has_rotated and key not in delivered:
                 history.exempt[key] = "key refused"
         history.exempt_revoked()
         history.questions = {key: one for key, one in history.questions.items() if key not in self.lost_questions}

@@ -13,6 +13,7 @@ from fleettrio.wire.fleetfile import read_fleet
 from fleettrio.wire.relay import Hop
 from tests.sim.broker import Broker
 from tests.sim.host import Host
+from tests.sim.membership.member import KEY_REFUSALS
 from tests.sim.regions.member import Member, signed
 from tests.sim.regions.relay import RelayProcess, Wire
 from tests.support.core.builders import FLEET, fleet_of
@@ -61,6 +62,9 @@ class RelayHost(Host):
     def fetch_fleet_file(self, then):
         """Install the files that wait on the broker, and then call `then`."""
         then()
+
+    def on_journal(self, entry):
+        """Observe what the relay records of a message."""
 
     @property
     def relay(self):
@@ -131,6 +135,12 @@ class DaemonRelay(RelayHost):
                     then()
 
         process.schedule(0, fetch)
+
+    def on_journal(self, entry):
+        """A message under a retired key fails in transit, and a relay may not report that. Its outcome must be true."""
+        history, hosts = self.world.history, {host.name: host for host in self.world.hosts}
+        if entry.reason.startswith(KEY_REFUSALS) and hosts[entry.peer].has_rotated:
+            history.dropped |= {one.number for one in history.messages.values() if one.msg_id == entry.msg_id}
 
     async def reinstall(self, key, fleet_file):
         self.stored = {}

@@ -224,5 +224,7 @@ class RelayProcess:
                 self.home[lane].consumers.pop(topology.outbound_queue(region, lane).name).close()
             case model.FetchFleetFile():
                 self.region.fetch_fleet_file(functools.partial(self._read_fleet_file, is_fetched=True))
+            case do.AppendJournal():
+                self.region.on_journal(action)
             case do.RecordSetting(key, value):
                 self.region.stored[key] = value
