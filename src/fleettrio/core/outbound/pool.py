@@ -160,10 +160,8 @@ class Pools:
         hosts = sorted({member.host for member in members})
         if problem := self.members.revocation_error(hosts):
             return send_failure(event.call, problem, "")
-        for host in hosts if event.budget or event.files else ():
-            if event.budget and (text := self._roster.unsupported_budget_error(host)):
-                return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
-            if event.files and (error := self._outbound.recipients.check_files(event.call, host)):
+        for host in hosts:
+            if error := self._outbound.recipients.check_host(event, host):
                 return error
         if len(self._tasks) >= MAX_TASKS or self._bytes + len(event.body) > MAX_BYTES:
             text = f"this host has queued its limit of {MAX_TASKS} pool tasks or {MAX_BYTES >> 20} MiB"

@@ -87,15 +87,19 @@ class Recipients:
             target = self._roster.resolve(address)
             if isinstance(target, UnknownRecipient):
                 return Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint, target.tool_hint)
-            text = self._roster.unsupported_kind_error(target.host, event.kind)
-            if event.budget and not text:
-                text = self._roster.unsupported_budget_error(target.host)
-            if text:
-                return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {target.host}")
-            if event.files and (error := self.check_files(event.call, target.host)):
+            if error := self.check_host(event, target.host):
                 return error
             targets.append(target)
         return self._check_lifetime(event, targets[0].name) or targets
+
+    def check_host(self, event: SendRequested, host: HostId) -> Fail | None:
+        """Return an error if the release that `host` runs lacks something that the send needs."""
+        text = self._roster.unsupported_kind_error(host, event.kind)
+        if event.budget and not text:
+            text = self._roster.unsupported_budget_error(host)
+        if text:
+            return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
+        return self.check_files(event.call, host) if event.files else None
 
     def check_request(self, event: SendRequested) -> Fail | None:
         """Return the error that rejects a pool task whatever its addresses are."""
