@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) -
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev test-tools demo test test-all test-promises test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
+.PHONY: help dev test-tools demo test test-all test-promises test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 17
@@ -54,6 +54,9 @@ FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/e2e/client/test_resta
 MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/client/test_examples.py
 test-promises: test-tools ## run the slow tests of compatibility, fail points, the simulation and the manual's commands
 	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat tests/sim $(FAIL_POINT_TESTS) $(MANUAL_TESTS)
+
+test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
+	$(BIN)/python -m pytest -p tests.support.plugins.reverse -n $(WORKERS) --maxprocesses 4 --dist loadfile -m 'not timing' $(ARGS)
 
 test-pure: dev ## test an installation built without a compiler
 	@bash scripts/test-pure.sh $(PURE)
