@@ -339,7 +339,7 @@ class History:
 
 def is_warning(text: str) -> bool:
     """Return whether a gateway sent this: a warning or an automatic reply, which start with the agent's address."""
-    return "@" in text.partition(" ")[0] or text.startswith("[shared reply")
+    return "@" in text.partition(" ")[0] or text.startswith(("[shared reply", "scheduled message "))
 
 
 def message_number(text: str) -> int:
