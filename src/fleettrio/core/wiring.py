@@ -154,7 +154,7 @@ class Components:
         self.coordinator_link = BrokerLink(self.timers, standalone=not self.leads.is_configured, is_coordinator=True)
         self._build_encryption(settings, restored)
         self.links = Links(
-            self.link, self.coordinator_link, settings.bridged, (self.encryption, self.coordinator_encryption)
+            self.link, self.coordinator_link, settings.bridged, self.encryption, self.coordinator_encryption
         )
         self.outbox = Outbox(restored.sent, self.roster, self.calls, self.timers, callbacks=self)
         self.coordinator_receipts = CoordinatorReceiptQueue(

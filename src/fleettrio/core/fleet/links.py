@@ -7,7 +7,7 @@ carries a message to a host that may get no plaintext and cannot decrypt (`core.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Protocol
 
 import msgspec
@@ -152,6 +152,15 @@ class _ClosedRoute(msgspec.Struct, frozen=True):
         raise ProtocolMisuse(f"a {envelope.kind} was published although {self.error[1]}")
 
 
+class _Realm(msgspec.Struct):
+    """What the fleet and the coordinator each have of their own."""
+
+    broker: BrokerLink
+    encryption: Encryption | None
+    revoked: dict[HostId, tuple[str, str]] = {}
+    """The send error for each host that a revocation cuts off."""
+
+
 class Links:
     """The links of one realm. Every message for a single host gets its link from `link_for`."""
 
@@ -160,36 +169,36 @@ class Links:
         broker: BrokerLink,
         coordinator: BrokerLink | None = None,
         bridged: frozenset[HostId] = frozenset(),
-        encryption: Sequence[Encryption] = (),
+        encryption: Encryption | None = None,
+        coordinator_encryption: Encryption | None = None,
     ) -> None:
-        """`encryption` is that of the fleet and of the coordinator. Links for receipts alone need none."""
-        self._encryption = encryption
+        """Links for receipts alone need no encryption."""
         self.broker = broker
         self.bridge = BridgeLink(bridged)
-        self._coordinator = coordinator or broker
-        self._revoked: dict[tuple[HostId, bool], tuple[str, str]] = {}
-        """The send error for each host that a revocation cuts off, in the fleet (False) or the coordinator's (True)."""
+        self._fleet = _Realm(broker, encryption)
+        self._coordinator = _Realm(coordinator or broker, coordinator_encryption)
 
     def set_fleet(self, fleet: Fleet, me: HostId, *, is_coordinator: bool = False) -> None:
         """Apply the revocations of a fleet file."""
         own = "revoked", f"the fleet's owner revoked {me}, which can rejoin only under a new host id"
         errors = dict.fromkeys(fleet.hosts, own) if fleet.is_revoked(me) else {}
         errors |= {host: (HOST_REVOKED, f"the fleet's owner revoked {host}") for host in fleet.revoked_hosts() - {me}}
-        self._revoked = {key: error for key, error in self._revoked.items() if key[1] is not is_coordinator}
-        self._revoked |= {(host, is_coordinator): error for host, error in errors.items() if host != me}
+        errors.pop(me, None)
+        (self._coordinator if is_coordinator else self._fleet).revoked = errors
 
     def barrier(self, host: HostId, kind: str) -> tuple[str, str] | None:
         """Return the reason code and error text if `kind` cannot be sent to `host` even when its link is up."""
         if kind in OUTLASTS_TRUST:
             return None
-        is_coordinator = kind == Kind.COORD
-        if self._revoked and (error := self._revoked.get((host, is_coordinator))):
+        realm = self._coordinator if kind == Kind.COORD else self._fleet
+        if error := realm.revoked.get(host):
             return error
-        return self._encryption[is_coordinator].send_error(host) if kind in SEALED_KINDS and self._encryption else None
+        return realm.encryption.send_error(host) if kind in SEALED_KINDS and realm.encryption else None
 
     def barred_from_broadcast(self, hosts: set[HostId]) -> set[HostId]:
         """Return those of the members' hosts that cannot be given a broadcast. Any trusted one can read plaintext."""
-        encryption, _ = self._encryption
+        encryption = self._fleet.encryption
+        assert encryption is not None
         is_plain = encryption.is_plain_broadcast(hosts - self.bridge.hosts)
         barriers = {host: self.barrier(host, Kind.BROADCAST) for host in hosts}
         return {host for host, error in barriers.items() if error and not (is_plain and error[0] == NOT_ENCRYPTED)}
@@ -198,7 +207,7 @@ class Links:
         """Return the link that carries messages of `kind` to `host`."""
         link: Link = self.broker
         if kind == Kind.COORD:
-            link = self._coordinator
+            link = self._coordinator.broker
         elif host in self.bridge.hosts:
             link = _BridgeRoute(self.bridge, host, kind)
             if host in self.bridge.untrusted:
