@@ -101,10 +101,10 @@ class Router:
             state = SentState.CONFIRMED if target.host == self._me.host else SentState.ACCEPTED
             row = msgspec.structs.replace(row, state=state, pool=unsent.pool, ts=unsent.ts)
         moved = self._outbox.move(unsent, row, now, body=body if unsent.state is SentState.SCHEDULED else b"")
-        if unsent.state is SentState.DEFERRED and self._backlog.covers(row):  # no caller would learn of a crash
+        if is_durable and self._backlog.covers(row):  # stored at once, since no caller would learn of a crash
             sent, actions = self._backlog.add(row, body, now)
         else:
-            sent, actions = self._route(row, envelope, body, None, now, is_durable=is_durable)
+            sent, actions = self._route(row, envelope, body, None, now, is_durable=False)
         if sent.state is SentState.FAILED:
             actions = self._outbox.end_queued(row, SentState.FAILED, now, sent.reason, sent.detail)
         return [*moved, *actions]

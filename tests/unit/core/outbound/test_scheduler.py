@@ -90,7 +90,7 @@ def test_snapshot_names_the_head_that_the_recipient_had_when_it_was_taken() -> N
 
 
 def test_overdue_message_is_sent_once_across_restarts() -> None:
-    _, alpha, _ = pair()
+    world, alpha, beta = pair()
     msg_id = schedule(alpha, "worker@beta", 600)
     alpha.start()
     alpha.clock.advance(1_000)
@@ -101,8 +101,12 @@ def test_overdue_message_is_sent_once_across_restarts() -> None:
     alpha.start()
     alpha.open()
     alpha.expire()
+    world.settle()  # the previous process ended before the broker had it
+    assert [row.msg_id for row in beta.ledger.values()] == [msg_id]
+    alpha.start()
+    alpha.open()
+    alpha.expire()
     assert not [publish for publish in alpha.out if publish.sent]
-    assert alpha.sent_state(msg_id).startswith("outcome-unknown")  # the previous process may have published it
 
 
 def test_overdue_message_waits_for_first_broker_session() -> None:
