@@ -25,7 +25,7 @@ from __future__ import annotations
 
 TYPE_CHECKING = False  # `cli.quick` imports this module, and `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
 __all__ = (
     "EXPIRED",
@@ -61,6 +61,7 @@ __all__ = (
     "WireError",
     "first_of",
     "is_failure",
+    "worst_code",
 )
 
 USAGE, FAILED, EXPIRED, UNKNOWN, WAITING, NO_DAEMON, NO_BROKER = 2, 3, 4, 5, 6, 7, 8
@@ -205,6 +206,11 @@ class ProtocolMisuse(FleetTrioError):
 def is_failure(exit_code: int) -> bool:
     """Return whether a message's exit code ends the wait for it. An unknown outcome may still be resolved."""
     return exit_code not in (0, UNKNOWN, WAITING)
+
+
+def worst_code(codes: Collection[int]) -> int:
+    """Return the most severe failure among the exit codes, or 0."""
+    return next((code for code in (FAILED, NO_BROKER, USAGE, EXPIRED, UNKNOWN) if code in codes), 0)
 
 
 def first_of(error: BaseException) -> BaseException:

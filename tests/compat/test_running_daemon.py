@@ -11,6 +11,7 @@ from fleettrio._util.build_id import build_id
 from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
+from fleettrio.transports.text.frame import unframe
 from tests.compat.releases import before_0_3
 from tests.support.e2e.calls import call, take
 from tests.support.e2e.responders import new_agent, responding
@@ -92,8 +93,19 @@ def test_send_waits_for_its_reply_and_a_batch_sends_nothing(host):
     assert take(host, worker, 0) == []
 
 
+def test_repeated_key_prints_the_stored_reply(host):
+    (name, worker), (_, lead) = new_agent(host), new_agent(host)
+    for token, read in ((None, str), (lead, unframe)):
+        arguments = ("send", name, "one", "--key", "k", "--wait", "--timeout", "60")
+        with host.popen(*arguments, token=token) as waiting:
+            call(host, "reply", worker, re=take(host, worker)[0].msg_id, body=b"done")
+            assert (read(waiting.stdout.read().decode()), waiting.wait()) == ("done", 0)
+        assert read(host.ok(*arguments, token=token).text) == "done"
+
+
 @pytest.mark.parametrize("released", ["0.2", "0.3"], indirect=True)
 def test_python_request_waits_for_its_reply(host):
     (name, worker), (_, lead) = new_agent(host), new_agent(host)
     with responding(host, worker), fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=lead) as client:
-        assert client.request(name, "one", timeout_s=BOUND_S).text == "ONE"
+        reply = client.request(name, "one", timeout_s=BOUND_S)
+        assert (reply.text, client.wait(reply.re, timeout_s=BOUND_S).text) == ("ONE", "ONE")

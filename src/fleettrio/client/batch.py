@@ -19,7 +19,7 @@ import dataclasses
 import itertools
 import math
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -29,12 +29,12 @@ from fleettrio.client.effects import Operation
 from fleettrio.client.errors import CallFailed
 from fleettrio.client.link import ATTACH_HINT, REQUEST_LIMIT
 from fleettrio.client.pool import Channel, Pool, Use
-from fleettrio.client.rivals import ViewKey, view_key, without_losers
+from fleettrio.client.tracker import Tracker
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema import InboxMessage, MessageView, NotSent
 from fleettrio.schema.messages import Ack, Watch, Watched
 
-__all__ = ("MAX_BYTES", "MAX_MESSAGES", "WINDOW", "Batch", "Task", "not_sent")
+__all__ = ("MAX_BYTES", "MAX_MESSAGES", "WINDOW", "Batch", "Task", "not_sent", "status_request")
 
 WINDOW = 500
 _WINDOW_BYTES = 32 * 1024 * 1024
@@ -50,41 +50,27 @@ class Task:
     """One item of a batch: a request, or a message that was sent earlier. It may have several recipients."""
 
     number: int
-    until: str = "answer"
+    tracker: Tracker
     request: schema.Send | None = None
     """Set until the daemon has responded to it."""
     size: int = 0
     attempts: int = 0
     """How often the request may have reached the daemon."""
     sent: schema.Sent = dataclasses.field(default_factory=schema.Sent)
-    views: dict[ViewKey, MessageView] = dataclasses.field(default_factory=dict)
-    """The last known status of each message that has been reported."""
-    open: set[ViewKey] = dataclasses.field(default_factory=set)
-    replies: list[InboxMessage] = dataclasses.field(default_factory=list)
 
     @property
     def is_finished(self) -> bool:
-        return self.request is None and not self.open
-
-    @property
-    def outcomes(self) -> list[MessageView]:
-        """The statuses, without those of the copies that lost a claim."""
-        return without_losers(self.views.values())
-
-    @property
-    def missing_replies(self) -> list[MessageView]:
-        """The answered messages whose reply the daemon could not supply."""
-        received = {reply.msg_id for reply in self.replies}
-        answered = [view for view in self.outcomes if view.answered_by and not self.awaits(view)]
-        return [view for view in answered if self.until == "answer" and view.answered_by not in received]
-
-    def awaits(self, view: MessageView) -> bool:
-        return view_key(view) in self.open
+        return self.request is None and not self.tracker.open
 
 
 def not_sent(problem: FleetTrioError, reason: str) -> schema.Sent:
     """Return the result of a request that failed with `problem`."""
     return schema.Sent(error=NotSent(reason, str(problem), problem.hint, problem.exit_code))
+
+
+def status_request(ids: list[str]) -> schema.Wait:
+    """Return the parameters with which `wait` only reports the current status of sent messages."""
+    return schema.Wait(ids, "delivered", 0.0, questions=False)
 
 
 class Batch:
@@ -122,7 +108,7 @@ class Batch:
     def add(self, number: int, request: schema.Send, until: str = "answer") -> Task:
         """Add a request, which a later step sends."""
         request.key = request.key or f"{self.key}-{number}"
-        task = Task(number, until, request, len(msgspec.json.encode(request)) + len(',"queue":true,'))
+        task = Task(number, Tracker(until), request, len(msgspec.json.encode(request)) + len(',"queue":true,'))
         if task.size > MAX_BYTES:
             text = f"the request is too large: {task.size} bytes (maximum {MAX_BYTES})"
             return self.refuse(number, schema.Sent(error=NotSent("too-large", text, ATTACH_HINT, USAGE)))
@@ -132,13 +118,12 @@ class Batch:
 
     def refuse(self, number: int, error: schema.Sent) -> Task:
         """Add a task that has already failed."""
-        self.finished.append(task := Task(number, sent=error))
+        self.finished.append(task := Task(number, Tracker("answer"), sent=error))
         return task
 
     def follow(self, number: int, views: Sequence[MessageView], until: str) -> None:
         """Add a message that was sent earlier."""
-        task = Task(number, until, views={view_key(view): view for view in views if not view.is_head})
-        self._track(task, task.views)
+        self._track(Task(number, Tracker(until, [view for view in views if not view.is_head])))
 
     def step(self, limit_s: float, deadline: float = math.inf, *, sends: bool = True) -> Operation[bool]:
         """Send what the window allows, then wait up to `limit_s` for progress. Return whether more may be ready.
@@ -150,7 +135,7 @@ class Batch:
             if channel is not self._channel:
                 yield from channel.call("watch", Watch(limit_s=0))  # an older daemon fails before anything is sent
                 self._channel = channel
-                self._unwatched = {msg_id: tasks[0].until for msg_id, tasks in self._tasks.items()}
+                self._unwatched = {msg_id: tasks[0].tracker.until for msg_id, tasks in self._tasks.items()}
             while sends and (tasks := self._sendable()):
                 yield from self._send(channel, tasks)
             return (yield from self._watch(channel, 0.0 if self.finished else limit_s))
@@ -166,11 +151,10 @@ class Batch:
         """Read the current status of the unfinished messages, without waiting for a stopped daemon."""
         ids = list(self._tasks)
         for start in range(0, len(ids), _MAX_IDS):
-            params = schema.Wait(ids[start : start + _MAX_IDS], "delivered", 0.0, questions=False)
-            for view in (yield from self._call("wait", params, 0.0)).messages:
+            for view in (yield from self._call("wait", status_request(ids[start : start + _MAX_IDS]), 0.0)).messages:
                 for task in self._tasks[view.msg_id]:
-                    if view_key(view) in task.open:
-                        task.views[view_key(view)] = view
+                    if not view.is_head:
+                        task.tracker.update(view)
 
     def _call(self, method: str, params: msgspec.Struct, deadline: float) -> Operation[Any]:
         return (yield from self._pool.run(Use.CALL, lambda channel: channel.call(method, params), deadline))
@@ -209,17 +193,17 @@ class Batch:
                         yield from channel.call("retry", schema.Retry(status.msg_id, request.body))
             task.request, task.sent = None, sent
             self.unsent_bytes -= self.unsent.popleft().size
-            self._track(task, [(status.msg_id, "") for status in sent.messages])
+            task.tracker.open = {(status.msg_id, "") for status in sent.messages}
+            self._track(task)
 
     # --- watching
 
-    def _track(self, task: Task, keys: Collection[ViewKey]) -> None:
-        task.open = set(keys)
-        for msg_id in dict.fromkeys(msg_id for msg_id, _ in keys):
+    def _track(self, task: Task) -> None:
+        for msg_id in task.tracker.ids:
             if msg_id not in self._tasks:
-                self._unwatched[msg_id] = task.until
+                self._unwatched[msg_id] = task.tracker.until
             self._tasks.setdefault(msg_id, []).append(task)
-        if task.open:
+        if task.tracker.open:
             self._sent_bytes += task.size
         else:
             self.finished.append(task)
@@ -242,17 +226,13 @@ class Batch:
         return bool(self._unwatched or watched.outcomes)
 
     def _record(self, task: Task, view: MessageView, reply: InboxMessage | None) -> None:
-        if view_key(view) not in task.open:
-            return
-        task.views[view_key(view)] = view
-        task.replies += [reply] if reply and task.until == "answer" else []
-        closed = set(task.open) if view.claim and view.answered_by else {view_key(view)}  # the other copies have lost
-        task.open -= closed
-        for msg_id in {msg_id for msg_id, _ in closed} - {msg_id for msg_id, _ in task.open}:
+        before = task.tracker.ids
+        task.tracker.add_outcome(view, reply)
+        for msg_id in set(before).difference(task.tracker.ids):
             self._tasks[msg_id].remove(task)
             if not self._tasks[msg_id]:
                 del self._tasks[msg_id]
                 self._unwatched.pop(msg_id, None)
-        if not task.open:
+        if not task.tracker.open:
             self._sent_bytes -= task.size
             self.finished.append(task)

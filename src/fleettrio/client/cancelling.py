@@ -23,7 +23,11 @@ def why_too_late(shown: Shown) -> tuple[str, bool]:
     """Explain a `FAILED` result, and return whether a turn may still be working on the message."""
     late = [view for view in _remaining(shown) if view.state in _TOO_LATE]
     view = min(late, key=lambda view: (view.is_head, view.state not in _MAY_BE_RUNNING))
-    outcomes = {"failed": "had already failed", "answered": f"was already answered by {view.recipient}"}
+    outcomes = {
+        "failed": "had already failed",
+        "answered": f"was already answered by {view.recipient}",
+        "unconfirmed": f"may already have been delivered to {view.recipient}",
+    }
     outcome = outcomes.get(view.state, f"was already delivered to {view.recipient}")
     return f"too late to cancel {view.short}: it {outcome}", view.state in _MAY_BE_RUNNING
 

@@ -26,6 +26,7 @@ __all__ = (
     "OutcomeUnknown",
     "ReplyTimeout",
     "SocketDenied",
+    "TimeoutInDoubt",
     "UnknownRecipient",
     "error_type",
 )
@@ -152,6 +153,12 @@ class ReplyTimeout(MessageError, TimeoutError):
 
     reason = "timeout"
     exit_code = WAITING
+
+
+class TimeoutInDoubt(ReplyTimeout, OutcomeUnknown):
+    """No reply arrived in time, and the message may or may not have been delivered."""
+
+    exit_code = UNKNOWN
 
 
 def error_type(reason: str) -> type[CallFailed]:

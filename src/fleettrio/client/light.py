@@ -22,7 +22,7 @@ RESULTS = {
     "hello": "host version caller gid is_person caller_problem pid is_nobody",
     "send": "trace_id messages",
     "reply": "trace_id messages",
-    "wait": "done messages answers cursor questions",
+    "wait": "done messages answers cursor questions stored finished",
     "pull": "messages cursor failed notes",
     "confirm": "detail",
 }

@@ -6,7 +6,6 @@ import collections
 import time
 import weakref
 from collections.abc import Callable, Iterator
-from typing import Any
 
 from fleettrio import schema
 from fleettrio.client.batch import WINDOW, Batch, Task, not_sent
@@ -18,11 +17,10 @@ from fleettrio.client.errors import (
     DaemonMissing,
     MessageFailed,
     OutcomeUnknown,
-    ReplyTimeout,
     error_type,
 )
 from fleettrio.client.pool import Pool
-from fleettrio.client.results import outcome_error
+from fleettrio.client.results import wait_error
 from fleettrio.errors import NO_BROKER
 from fleettrio.schema import InboxMessage, MessageView
 
@@ -74,7 +72,7 @@ class Mapping:
         try:
             while not task.is_finished and not self._has_timed_out:
                 yield from self._step()
-            yield from self._batch.ack([reply.msg_id for reply in task.replies])
+            yield from self._batch.ack([reply.msg_id for reply in task.tracker.replies])
         except (ConnectionLost, DaemonMissing) as problem:
             hint = (
                 "when the daemon is running again, continue the iteration, or repeat the call with this error's `key`"
@@ -82,7 +80,7 @@ class Mapping:
             text = f"the outcome of the batch is unknown: {problem}"
             raise OutcomeUnknown(text, hint=hint, reason=problem.reason, key=self._batch.key) from problem
         self._tasks.popleft()
-        return task.replies[0] if task.replies else self._error(task)
+        return task.tracker.replies[0] if task.tracker.replies else self._error(task)
 
     def _fill(self) -> None:
         for number, body in self._bodies:
@@ -108,19 +106,14 @@ class Mapping:
             self._has_timed_out = True
 
     def _error(self, task: Task) -> ClientError:
-        views = task.outcomes
-        known: dict[str, Any] = {"deliveries": views, "key": f"{self._batch.key}-{task.number}"}
+        key = f"{self._batch.key}-{task.number}"
         if error := task.sent.error:
             if error.exit_code == NO_BROKER:
-                return MessageFailed(error.message, hint=error.hint, reason=error.reason, **known)
+                return MessageFailed(error.message, hint=error.hint, reason=error.reason, key=key)
             kind = error_type(error.reason)
             return kind(error.message, hint=error.hint, reason=error.reason, exit_code=error.exit_code)
         if task.request is not None:
             if task.attempts:
-                return OutcomeUnknown("the time ran out while the message was being sent", **known)
-            return MessageFailed("the time ran out before the message was sent", reason="not-sent", **known)
-        if task.open:
-            text = f"no reply to message {views[0].short} from {views[0].recipient} yet: {views[0].sentence}"
-            return ReplyTimeout(text, hint="pass this error's `id` to wait() or cancel()", **known)
-        text = f"the reply to {views[0].short} was pruned or not delivered"
-        return outcome_error(views, known["key"]) or MessageFailed(text, reason="no-body", **known)
+                return OutcomeUnknown("the time ran out while the message was being sent", key=key)
+            return MessageFailed("the time ran out before the message was sent", reason="not-sent", key=key)
+        return wait_error(task.tracker, key)

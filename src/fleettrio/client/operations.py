@@ -4,7 +4,7 @@ Invariants:
 1. Every call that creates a message has an idempotency key, so the pool can repeat it after a daemon restart.
 2. Messages are fetched one at a time and acknowledged by id, so an acknowledgement never covers another message.
 3. The daemon may give an awaited reply to an inbox poll instead of the waiting call. The poll then passes it on, or the
-   waiting call reads it from the store.
+   waiting call gets the stored copy.
 4. A request or question starts its own trace, one hop deeper than the last message from the inbox. A series of them is
    therefore not a loop, but programs that keep triggering each other reach the daemon's limit on depth.
 """
@@ -27,6 +27,8 @@ from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack
 import msgspec
 
 from fleettrio import schema
+from fleettrio.client import earlier_wait
+from fleettrio.client.batch import status_request
 from fleettrio.client.effects import Invoke, Operation, Semaphore
 from fleettrio.client.errors import (
     CallFailed,
@@ -38,12 +40,12 @@ from fleettrio.client.errors import (
     MessageExpired,
     MessageFailed,
     OutcomeUnknown,
-    ReplyTimeout,
 )
 from fleettrio.client.files import AttachOptions, Files, split_options
 from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
-from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error
+from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
+from fleettrio.client.tracker import Tracker
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
 from fleettrio.schema import AgentView, HistoryMessage, InboxMessage, MessageView
@@ -108,9 +110,7 @@ class _Awaited:
         self.deadline = deadline
         self.on_question = on_question
         self.on_hold = on_hold or _log_hold
-        self.hold = ""
-        """The reason of the hold that was last reported, while it lasts."""
-        self.views: list[MessageView] = []
+        self.tracker = Tracker("answer")
         self.from_inbox: InboxMessage | None = None
 
 
@@ -252,13 +252,13 @@ class Operations(Generic[M, K]):
         yield from self._files.attach(params, attach)
         params.call = timeout_s != 0
         try:
-            awaited.views = (yield from self._submit("send", params, awaited.deadline)).messages
+            views = (yield from self._submit("send", params, awaited.deadline)).messages
         except CallFailed as problem:
             if problem.reason != "bad-request":
                 raise
             params.call = msgspec.UNSET  # a daemon that was started before an upgrade does not know it
-            awaited.views = (yield from self._submit("send", params, awaited.deadline)).messages
-        return (yield from self._await_reply(awaited))
+            views = (yield from self._submit("send", params, awaited.deadline)).messages
+        return (yield from self._await_reply(awaited, views))
 
     def wait(
         self,
@@ -270,9 +270,8 @@ class Operations(Generic[M, K]):
     ) -> Operation[M]:
         """Return the reply to a message that the caller sent earlier, like `request`."""
         awaited = _Awaited("", _deadline(timeout_s), on_question, on_hold)
-        shown: schema.Shown = yield from self.pool.call("show", schema.Show(msg_id))
-        awaited.views = shown.messages
-        return (yield from self._await_reply(awaited))
+        views = (yield from self.pool.call("wait", status_request([msg_id]))).messages
+        return (yield from self._await_reply(awaited, views))
 
     def map(
         self,
@@ -327,14 +326,14 @@ class Operations(Generic[M, K]):
 
         def ask(channel: Channel) -> Operation[M]:
             # The question is withdrawn when its connection closes, so the same one must wait for the answer.
-            awaited.views = (yield from channel.call("ask", params)).messages
+            awaited.tracker = Tracker("answer", (yield from channel.call("ask", params)).messages)
             return (yield from self._poll_reply(channel, awaited))
 
         with _message_errors(awaited.key, awaited):
             return (yield from self.pool.run(Use.WAIT, ask))
 
-    def _await_reply(self, awaited: _Awaited) -> Operation[M]:
-        msg_id = awaited.views[0].msg_id
+    def _await_reply(self, awaited: _Awaited, views: list[MessageView]) -> Operation[M]:
+        msg_id, awaited.tracker = views[0].msg_id, Tracker("answer", views)
         self._awaited[msg_id] = awaited
         poll, deadline = functools.partial(self._poll_reply, awaited=awaited), awaited.deadline
         try:
@@ -343,7 +342,7 @@ class Operations(Generic[M, K]):
                     return (yield from self.pool.run(Use.WAIT, poll, deadline, queue_until=deadline))
                 except (NoChannel, DaemonMissing, DaemonEnded) as problem:
                     if isinstance(problem, NoChannel) or time.monotonic() >= awaited.deadline:
-                        raise _timeout(awaited) from None
+                        raise wait_error(awaited.tracker, awaited.key) from None
                     raise
         finally:
             self._awaited.pop(msg_id, None)
@@ -351,66 +350,31 @@ class Operations(Generic[M, K]):
                 self._unclaimed.append(awaited.from_inbox)
 
     def _poll_reply(self, channel: Channel, awaited: _Awaited) -> Operation[M]:
-        ids, on_question = [awaited.views[0].msg_id], awaited.on_question
-        while (reply := awaited.from_inbox) is None:
-            params = schema.Wait(ids, limit_s=_poll_s(awaited.deadline), questions=bool(on_question), max_answers=1)
+        tracker, on_question, has_time = awaited.tracker, awaited.on_question, True
+        while (reply := awaited.from_inbox or next(iter(tracker.replies), None)) is None:
+            if not (tracker.open and has_time):
+                raise wait_error(tracker, awaited.key)
+            limit_s = _poll_s(awaited.deadline)
+            params = schema.Wait(tracker.ids, limit_s=limit_s, questions=bool(on_question), max_answers=1)
             waited: schema.Waited = yield from channel.call("wait", params)
-            awaited.views = waited.messages
-            if waited.answers:
+            if waited.finished is None:
+                yield from earlier_wait.complete(waited, tracker.until, channel.call)
+            tracker.add_waited(waited)
+            if waited.answers:  # it is leased to this connection, so it must not give way to one from the inbox
                 (reply,) = waited.answers
                 break
             for question in waited.questions:
                 assert on_question is not None
                 yield Invoke(on_question, self._message(question))
                 self.pool.check_process()
-            held = next((view for view in waited.messages if view.state == "held" and view.reason), None)
-            reported, awaited.hold = awaited.hold, held.reason if held else ""
-            if held and held.reason != reported:
+            for held in tracker.changes(lambda view: view.reason if view.state == "held" else ""):
                 yield Invoke(awaited.on_hold, held)
                 self.pool.check_process()
-            if awaited.from_inbox is not None:
-                continue
-            if waited.done:
-                return self._take_reply(channel, (yield from self._stored_reply(channel, awaited)))
-            if time.monotonic() >= awaited.deadline:
-                raise _timeout(awaited)
-        return self._take_reply(channel, self._message(reply))
-
-    def _take_reply(self, channel: Channel, reply: M) -> M:
-        self._returned.append(reply.id)
-        channel.post_ack(reply.id)
-        self.pool.settle(reply.id)
-        return reply
-
-    def _stored_reply(self, channel: Channel, awaited: _Awaited) -> Operation[M]:
-        """Read the reply that ended a wait but was delivered elsewhere, or raise the error that rules one out."""
-        reply_id = next((view.answered_by for view in awaited.views if view.answered_by), None)
-        if reply_id is None:
-            raise outcome_error(awaited.views, awaited.key) or MessageFailed(
-                f"message {awaited.views[0].short} has no recipient that could reply",
-                hint="check the group's members with `fleettrio list`",
-                reason="no-recipients",
-                deliveries=awaited.views,
-                key=awaited.key,
-            )
-        shown: schema.Shown = yield from channel.call("show", schema.Show(reply_id))
-        view = next(view for view in shown.messages if view.direction == "in")
-        if view.state == "failed":  # its sender has been notified of the failure, so it must not be used
-            text = f"the reply to {awaited.views[0].short} was not delivered: {view.sentence}"
-            hint = f"fleettrio show {view.short}"
-            raise MessageFailed(text, hint=hint, reason=view.reason, deliveries=awaited.views, key=awaited.key)
-        stored: schema.Body = yield from channel.call("body", schema.BodyOf(reply_id))
-        return self._message_type(
-            id=reply_id,
-            kind=view.kind,
-            sender=view.sender,
-            body=stored.body,
-            trace_id=view.trace_id,
-            re=view.re,
-            redelivered=True,
-            files=tuple(view.files),
-            _client=self._owner,
-        )
+            has_time = time.monotonic() < awaited.deadline
+        self._returned.append(reply.msg_id)
+        channel.post_ack(reply.msg_id)
+        self.pool.settle(reply.msg_id)
+        return self._message(reply)
 
     # --- receiving
 
@@ -608,7 +572,7 @@ def _message_errors(key: str, awaited: _Awaited | None = None) -> Iterator[None]
     try:
         yield
     except (ConnectionLost, DaemonMissing) as problem:
-        views = awaited.views if awaited else []
+        views = awaited.tracker.outcomes if awaited else []
         if isinstance(problem, DaemonMissing) and not views:
             raise
         hint = "when the daemon is running again, repeat the call with this error's `key`, or wait for its `id`"
@@ -619,13 +583,6 @@ def _message_errors(key: str, awaited: _Awaited | None = None) -> Iterator[None]
             raise
         kind = MessageExpired if problem.exit_code == EXPIRED else MessageFailed
         raise kind(str(problem), hint=problem.hint, reason=problem.reason, key=key) from None
-
-
-def _timeout(awaited: _Awaited) -> ReplyTimeout:
-    view = awaited.views[0]
-    text = f"no reply to message {view.short} from {view.recipient} yet: {view.sentence}"
-    hint = "pass this error's `id` to wait() or cancel()"
-    return ReplyTimeout(text, hint=hint, deliveries=awaited.views, key=awaited.key)
 
 
 def _decision(agent: str, request: str, *, incomplete: bool = False) -> Decide:

@@ -6,11 +6,19 @@ import dataclasses
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from fleettrio.client.errors import MessageError, MessageExpired, MessageFailed, OutcomeUnknown
+from fleettrio.client.errors import (
+    MessageError,
+    MessageExpired,
+    MessageFailed,
+    OutcomeUnknown,
+    ReplyTimeout,
+    TimeoutInDoubt,
+)
+from fleettrio.client.tracker import NO_BODY, Tracker
 from fleettrio.errors import EXPIRED, UNKNOWN
 from fleettrio.schema import FileView, MessageView
 
-__all__ = ("BaseClaim", "BaseMessage", "Sent", "outcome_error")
+__all__ = ("BaseClaim", "BaseMessage", "Sent", "outcome_error", "wait_error")
 
 C = TypeVar("C")
 
@@ -88,7 +96,7 @@ class BaseClaim(Generic[C]):
 
 def outcome_error(views: Sequence[MessageView], key: str = "") -> MessageError | None:
     """Return the error for the worst status of a message, or None if it is delivered or on its way to everyone."""
-    bad = [view for view in views if view.exit_code and view.state != "answered"]
+    bad = [view for view in views if view.exit_code and (view.state != "answered" or view.reason == NO_BODY)]
     if not bad:
         return None
     worst = min(bad, key=lambda view: (view.exit_code == UNKNOWN, view.exit_code == EXPIRED))
@@ -96,3 +104,20 @@ def outcome_error(views: Sequence[MessageView], key: str = "") -> MessageError |
     text = f"message {worst.short} to {worst.recipient}: {worst.sentence}"
     hint = f"fleettrio show {worst.short}"
     return kind(text, hint=hint, reason=worst.reason or worst.state, deliveries=views, key=key)
+
+
+def wait_error(tracker: Tracker, key: str) -> MessageError:
+    """Return the error for a wait that has ended without a reply."""
+    views = tracker.outcomes
+    first = views[0]
+    if tracker.open:
+        kind = TimeoutInDoubt if tracker.exit_code == UNKNOWN else ReplyTimeout
+        text = f"no reply to message {first.short} from {first.recipient} yet: {first.sentence}"
+        return kind(text, hint="pass this error's `id` to wait() or cancel()", deliveries=views, key=key)
+    return outcome_error(views, key) or MessageFailed(
+        f"message {first.short} has no recipient that could reply",
+        hint="check the group's members with `fleettrio list`",
+        reason="no-recipients",
+        deliveries=views,
+        key=key,
+    )

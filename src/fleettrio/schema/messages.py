@@ -170,6 +170,10 @@ class Waited(msgspec.Struct):
     """Pass this to `confirm` to acknowledge `answers` and `questions`."""
     questions: list[InboxMessage] = []
     """Questions that the caller received while waiting. Display, confirm and answer them, then wait again."""
+    stored: list[InboxMessage] = []
+    """Replies that went to another call, marked `repeat`. `cursor` does not cover them."""
+    finished: list[int] | None = None
+    """The positions in `messages` of those that need no further call. Null if `ask` returns without waiting."""
 
 
 class Watch(msgspec.Struct, forbid_unknown_fields=True):

@@ -74,7 +74,7 @@ def test_results_are_printed_as_they_arrive_while_the_input_is_open(fleet, alpha
         one, two = take(fleet["beta"], worker, 2)
         reply(fleet["beta"], worker, two, "二\x07")
         result = json.loads(batch.stdout.readline())
-        assert (result["line"], result["replies"]) == (2, [{"from": f"{name}@beta", "text": "二"}])
+        assert (result["line"], result["replies"]) == (2, [{"from": f"{name}@beta", "text": "二", "body": "5LqMBw=="}])
         assert [(each["msg_id"], each["state"]) for each in result["messages"]] == [(two.msg_id, "answered")]
         batch.stdin.write(ndjson({"to": name, "text": "three"}))
         batch.stdin.close()
@@ -92,7 +92,7 @@ def test_each_line_has_its_own_outcome_and_the_worst_decides(alpha, lead):
         {"to": "nobody", "text": "x"},
         {"to": name},
         {"to": absent, "text": "x", "expires_s": 0.2},
-        {"to": name, "text": "x", "after_s": 5},
+        {"to": name, "text": "later", "after_s": 0.2},
         {"to": name, "text": "twice", "key": "k"},
         {"to": name, "text": "twice", "key": "k"},
         {"to": absent, "text": "a note", "wants_reply": False},
@@ -101,10 +101,10 @@ def test_each_line_has_its_own_outcome_and_the_worst_decides(alpha, lead):
         done = alpha.cli("send", "--lines", "--wait", token=lead, given=lines)
     results = by_line(done.out)
     assert done.code == 3
-    assert texts(results) == {1: ["BOTH"] * 2, 2: [], 3: [], 4: [], 5: [], 6: ["TWICE"], 7: ["TWICE"], 8: []}
-    assert [results[line]["error"]["reason"] for line in (2, 3, 5)] == ["no-such-recipient", "bad-line", "bad-line"]
+    assert texts(results) == {1: ["BOTH"] * 2, 2: [], 3: [], 4: [], 5: ["LATER"], 6: ["TWICE"], 7: ["TWICE"], 8: []}
+    assert [results[line]["error"]["reason"] for line in (2, 3)] == ["no-such-recipient", "bad-line"]
     assert [results[line]["messages"][0].get("exit_code", 0) for line in (4, 8)] == [4, 0]
-    assert sorted(received.values()) == ["both", "twice"]
+    assert sorted(received.values()) == ["both", "later", "twice"]
 
 
 def test_batch_larger_than_an_inbox(alpha, lead):
@@ -146,14 +146,12 @@ def test_wait_continues_a_batch_that_ended_early(alpha, lead, ending):
 
 def test_wait_reports_ids_that_it_cannot_wait_for(alpha, lead):
     name, worker = new_agent(alpha)
-    foreign, scheduled = send(alpha, name, "from the operator"), send(alpha, name, token=lead, after_s=600)
+    foreign = send(alpha, name, "from the operator")
     with responding(alpha, worker):
-        done = alpha.cli(
-            "wait", "0" * 8, foreign.short, scheduled.short, send(alpha, name, token=lead).short, token=lead
-        )
+        done = alpha.cli("wait", "0" * 8, foreign.short, send(alpha, name, token=lead).short, token=lead)
     results = by_line(done.out)
-    assert [results[line]["error"]["reason"] for line in (1, 2, 3)] == ["no-such-message", "not-yours", "scheduled"]
-    assert (done.code, texts(results)[4]) == (3, ["HELLO"])
+    assert [results[line]["error"]["reason"] for line in (1, 2)] == ["no-such-message", "not-yours"]
+    assert (done.code, texts(results)[3]) == (3, ["HELLO"])
 
 
 def test_wait_on_a_terminal_shows_progress_and_framed_replies(alpha, lead):

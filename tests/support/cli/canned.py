@@ -80,11 +80,11 @@ def sent(*views: MessageView) -> SendResult:
 
 def answered(body: bytes = b"all done", cursor: int = 5) -> Waited:
     done = view(state="injected", sentence="answered", exit_code=0, answered_by="0190a000-0000-7000-8000-0000aaaa1111")
-    return Waited(True, [done], [message(body)], cursor)
+    return Waited(True, [done], [message(body)], cursor, finished=[0])
 
 
 def not_yet() -> Waited:
-    return Waited(False, [view()], [], 0)
+    return Waited(False, [view()], [], 0, finished=[])
 
 
 def journal(**changes: Any) -> JournalLine:

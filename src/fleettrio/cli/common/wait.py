@@ -16,14 +16,16 @@ from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_if_inc
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json, warn
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
-from fleettrio.client.rivals import ViewKey, losers, view_key, without_losers
-from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
+from fleettrio.client.tracker import Tracker, view_key
+from fleettrio.errors import worst_code
 from fleettrio.states import state_label, state_word
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Sequence
+    from collections.abc import Iterable, Sequence
+    from typing import Any
 
+    from fleettrio.client.effects import Operation
     from fleettrio.client.link import Link
     from fleettrio.schema import InboxMessage, MessageView, Waited
 
@@ -35,7 +37,6 @@ __all__ = (
     "reconnect",
     "wait_for",
     "warn_unencrypted",
-    "worst_code",
     "worst_exit",
 )
 
@@ -43,9 +44,8 @@ _MAX_CALL_S = 50.0
 """The maximum duration of one `wait` call in the socket API."""
 _REFRESH_S = 2.0
 """Interval between status updates on a terminal, and anywhere while a message is queued."""
-_QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown", "queued"})
+_QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown", "queued", "scheduled"})
 _INBOX_FULL = frozenset({"partly", "inbox-full"})
-_WORST_FIRST = (FAILED, NO_BROKER, USAGE, EXPIRED, UNKNOWN)
 _CONTROL_KINDS = frozenset({"SPAWN", "STOP"})
 """Requests addressed to a host. They get no reply, and their outcome is shown as full status text."""
 
@@ -53,11 +53,6 @@ _CONTROL_KINDS = frozenset({"SPAWN", "STOP"})
 def worst_exit(messages: Iterable[MessageView]) -> int:
     """Return the exit code of the worst outcome among `messages`. Pending messages count as success."""
     return worst_code({message.exit_code for message in messages})
-
-
-def worst_code(codes: Collection[int]) -> int:
-    """Return the most severe failure among the exit codes, or 0."""
-    return next((code for code in _WORST_FIRST if code in codes), 0)
 
 
 def describe(message: MessageView) -> str:
@@ -133,23 +128,22 @@ def reconnect(client: Link, line: ProgressLine, deadline: float) -> None:
     note("reconnected")
 
 
+def _why_queued(view: MessageView) -> str:
+    """Return the status of a queued message without its digits, because a longer elapsed time is not a new reason."""
+    is_queued = view.state in _QUEUED and view.kind not in (*_CONTROL_KINDS, "ASK")
+    return "".join(char for char in view.sentence if not char.isdigit()) if is_queued else ""
+
+
 class Waiter:
-    """Tracks the messages that a command is waiting for. Call `run`, then `finish` to report the outcome."""
+    """Prints the progress of a wait. Call `run`, then `finish` to report the outcome."""
 
     def __init__(self, client: Link, sent: Sequence[MessageView], until: str, *, as_json: bool) -> None:
         self.line = ProgressLine()
         self._client = client
-        self._until = until
+        self._tracker = Tracker(until, sent)
         self._as_json = as_json
-        self._views = {view_key(view): view for view in sent}
-        self._pending = {view_key(view) for view in sent if not view.is_head and not is_failure(view.exit_code)}
         self._initial_status = {view_key(view): describe(view) for view in sent}
         """Initial status lines, kept to avoid printing them twice."""
-        self._answered: set[ViewKey] = set()
-        self._received: set[ViewKey] = set()
-        """Messages whose reply was delivered to this command."""
-        self._answers: list[InboxMessage] = []
-        self._reasons: dict[ViewKey, str] = {}
         self._warnings: set[str] = set()
         self._has_one_reply = len(sent) == 1 or all(view.claim for view in sent)
         self._cursor = 0
@@ -157,75 +151,58 @@ class Waiter:
 
     def run(self, deadline: float) -> None:
         """Call `wait` repeatedly until no message is pending or the monotonic `deadline` passes."""
-        warn_unencrypted(self._views.values(), self._warnings)
-        while self._pending and (remaining := deadline - time.monotonic()) > 0:
+        tracker = self._tracker
+        has_time = time.monotonic() < deadline or any(view.answered_by for view in tracker.pending)  # a repeated key
+        warn_unencrypted(tracker.views.values(), self._warnings)
+        while tracker.open and has_time:
             self._show_state()
-            limit = min(_REFRESH_S if self.line.is_enabled or self._queued() else _MAX_CALL_S, remaining)
-            ids = sorted({msg_id for msg_id, _ in self._pending})
-            request = {"ids": ids, "until": self._until, "limit_s": limit, "framed": not self._as_json}
+            is_shown = self.line.is_enabled or any(map(_why_queued, tracker.pending))
             try:
-                waited: Waited = self._client.call("wait", request, limit + 25.0)
+                waited = self._call(max(0.0, min(_REFRESH_S if is_shown else _MAX_CALL_S, deadline - time.monotonic())))
             except DaemonEnded:
-                if any(view.kind == "ASK" for view in self._views.values()):
+                if any(view.kind == "ASK" for view in tracker.pending):
                     raise  # questions do not survive a daemon restart
                 reconnect(self._client, self.line, deadline)
                 continue
-            before = len(self._pending)
-            self._handle_result(waited)
-            if waited.done and (self._until == "delivered" or len(self._pending) == before):
-                self._pending.clear()
-            self._report_reasons()
-
-    def _queued(self) -> list[MessageView]:
-        views = (self._views[key] for key in sorted(self._pending))
-        return [view for view in views if view.state in _QUEUED and view.kind not in (*_CONTROL_KINDS, "ASK")]
-
-    def _report_reasons(self) -> None:
-        """Print why each message is still queued, whenever the reason changes."""
-        for view in self._queued():
-            # Status text can include an elapsed time, so a change in digits alone is not a new reason.
-            reason = "".join(char for char in view.sentence if not char.isdigit())
-            if self._reasons.get(view_key(view)) != reason:
-                self._reasons[view_key(view)] = reason
-                self.line.clear()
-                note(f"{view.short}: {one_line(view.sentence, 600)}")
-
-    def _handle_result(self, waited: Waited) -> None:
-        if waited.questions:
-            self._show_questions(waited)
-        for view in waited.messages:
-            if view.pool and view.gid and view.gid != self._views[view_key(view)].gid:
-                self.line.clear()
-                note(f"{view.short} to {view.recipient}")
-            self._views[view_key(view)] = view
-            if view.encryption_warning:  # a queued message is sent during the wait
-                self.line.clear()
-                warn_unencrypted([view], self._warnings)
-        if waited.answers:
             self.line.clear()
-            self._cursor = waited.cursor
-            self._answers.extend(waited.answers)
-            warn_if_incomplete(waited.answers)
-            if not self._as_json:
-                for answer in waited.answers:
-                    self._print_answer(answer)
-                self._confirm(self._cursor)
-        self._received |= {key for answer in waited.answers for key in self._views if self._is_answer(answer, key)}
-        self._answered |= self._received | {view_key(view) for view in waited.messages if view.answered_by}
-        self._pending -= self._answered
-        self._pending -= {view_key(view) for view in waited.messages if is_failure(view.exit_code)}
-        lost = losers(self._views.values())
-        self._pending = {key for key in self._pending if key[0] not in lost}
+            self._print_progress(waited)
+            has_time = time.monotonic() < deadline
 
-    def _show_questions(self, waited: Waited) -> None:
-        self.line.clear()
+    def _call(self, limit_s: float) -> Waited:
+        until, is_framed = self._tracker.until, not self._as_json
+        request = {"ids": self._tracker.ids, "until": until, "limit_s": limit_s, "framed": is_framed}
+        waited: Waited = self._client.call("wait", request, limit_s + 25.0)
+        if waited.finished is None:
+            from fleettrio.client import earlier_wait, effects
+
+            def call(method: str, params: Any) -> Operation[Any]:
+                yield from ()
+                return self._client.call(method, params)
+
+            effects.run(
+                earlier_wait.complete(waited, until, call, framed=is_framed and not self._client.welcome.is_person)
+            )
+        return waited
+
+    def _print_progress(self, waited: Waited) -> None:
         for question in waited.questions:
             print_question(question)
-        self._confirm(waited.cursor)
-
-    def _is_answer(self, answer: InboxMessage, key: ViewKey) -> bool:
-        """Return whether `answer` replies to this message and recipient. A broadcast's recipients share one id."""
-        return answer.re == key[0] and (not self._views[key].to or answer.sender_gid == key[1])
+        if waited.questions:
+            self._confirm(waited.cursor)
+        for view in waited.messages:
+            if view.pool and view.gid and view.gid != self._tracker.views[view_key(view)].gid:
+                note(f"{view.short} to {view.recipient}")
+        warn_unencrypted(waited.messages, self._warnings)  # a queued message is sent during the wait
+        replies = self._tracker.add_waited(waited)
+        warn_if_incomplete(replies)
+        for reply in () if self._as_json else replies:
+            self._print_answer(reply)
+        if waited.answers:
+            self._cursor = waited.cursor
+            if not self._as_json:
+                self._confirm(self._cursor)
+        for view in self._tracker.changes(_why_queued):
+            note(f"{view.short}: {one_line(view.sentence, 600)}")
 
     def _print_answer(self, answer: InboxMessage) -> None:
         elapsed = _duration(time.monotonic() - self._started)
@@ -255,56 +232,50 @@ class Waiter:
             pass  # already printed; they also stay in the inbox, marked `repeat`
 
     def _show_state(self) -> None:
-        view = self._views[min(self._pending)]
-        more = f" (and {len(self._pending) - 1} more)" if len(self._pending) > 1 else ""
+        view, *others = self._tracker.pending
+        more = f" (and {len(others)} more)" if others else ""
         subject = f"{view.recipient}{more}: " if more or not view.sentence.startswith(view.recipient) else ""
         self.line.show(f"{_duration(time.monotonic() - self._started)}  {subject}{view.sentence}")
 
     def finish(self) -> int:
         """Print the final status of the messages and return the exit code."""
-        views = list(self._views.values())
+        tracker = self._tracker
         if self._as_json:
-            progress = {"done": not self._pending, "messages": views, "answers": with_text(self._answers)}
-            print_json({**progress, "cursor": self._cursor, "questions": []})
-            if self._answers:
+            progress = {"done": not tracker.open, "messages": list(tracker.views.values())}
+            print_json({**progress, "answers": with_text(tracker.replies), "cursor": self._cursor, "questions": []})
+            if self._cursor:
                 self._confirm(self._cursor)
-        views = without_losers(views)
-        failed = [view for view in views if view_key(view) not in self._answered and worst_exit([view])]
-        for view in views:
+        failed = [view for view in tracker.outcomes if worst_exit([view])]
+        for view in tracker.outcomes:
             if view.to and not view.is_head:
                 self._print_recipient(view)
             elif view in failed:
                 print_error(f"{view.short} to {view.recipient}: {view.sentence}", f"fleettrio show {view.short}")
-            elif view_key(view) in self._pending:
-                is_explained = state_word(view.state, view.reason) == "held" and view_key(view) in self._reasons
+            elif tracker.awaits(view):
+                is_explained = state_word(view.state, view.reason) == "held" and _why_queued(view)
                 status = state_label(view.state, view.reason) if is_explained else view.sentence
                 note(f"still waiting: {view.short} to {view.recipient}: {status}")
-            elif view.answered_by and self._until == "answer" and view_key(view) not in self._received:
-                from fleettrio.ids import short_id
-
-                note(f"{view.recipient} replied, but not to this command: fleettrio show {short_id(view.answered_by)}")
-            elif self._until == "delivered" and not self._as_json:
+            elif tracker.until == "delivered" and not self._as_json:
                 echo(f"{view.short}  {describe(view)}", indent=" " * 10)
             elif view.is_head and not self._as_json and self._initial_status[view_key(view)] != describe(view):
                 note(f"{view.short}  {describe(view)}")
         print_retry_hints(failed)
-        if self._pending:
-            self.print_follow_up_hints()
-        return worst_exit(failed) or (WAITING if self._pending else 0)
+        self.print_follow_up_hints()
+        return tracker.exit_code
 
     def _print_recipient(self, view: MessageView) -> None:
         """Print the status of one broadcast recipient, including the reason for any failure."""
         if self._as_json:
             return
         line = f"  {describe(view)}"
-        if self._until == "delivered":
+        if self._tracker.until == "delivered":
             echo(line, indent=" " * 10)
-        elif view_key(view) not in self._answered:
+        elif view.exit_code or not view.answered_by:
             note(line)
 
     def print_follow_up_hints(self) -> None:
         """Print the commands for checking on pending messages and reading their replies later."""
-        for view in {view.msg_id: view for key, view in self._views.items() if key in self._pending}.values():
+        for view in {view.msg_id: view for view in self._tracker.pending}.values():
             hint = f"hint: fleettrio show {view.short}"
             if view.kind not in _CONTROL_KINDS:
                 sender = "" if view.to else f" --from {view.recipient}"

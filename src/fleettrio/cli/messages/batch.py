@@ -24,17 +24,18 @@ from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.output import ProgressLine, note, print_error, write_json
-from fleettrio.cli.common.wait import print_question, worst_code
+from fleettrio.cli.common.wait import print_question
 from fleettrio.cli.messages.send_lines import FAILURE_HINT, LineResult, bad_line, parse_line, read_batches
-from fleettrio.client.batch import Batch, Task, not_sent
-from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonMissing
+from fleettrio.client.batch import Batch, Task, not_sent, status_request
+from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
 from fleettrio.client.effects import run
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.client.pool import Pool
+from fleettrio.client.tracker import NO_BODY, contest_of
 from fleettrio.config.paths import resolve_paths
-from fleettrio.errors import FAILED, UNKNOWN, USAGE, WAITING, is_failure
+from fleettrio.errors import FAILED, UNKNOWN, WAITING, is_failure, worst_code
 from fleettrio.ids import MsgId, short_id
-from fleettrio.schema import InboxMessage, MessageView, NotSent, SentStatus, Show, Wait
+from fleettrio.schema import InboxMessage, MessageView, NotSent, SentStatus
 
 __all__ = ("send_and_wait", "wait")
 
@@ -75,27 +76,20 @@ def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
     """
     with connect() as client:
         runner = _Runner(timeout, as_json=as_json or not sys.stdout.isatty())
+        contests: dict[object, list[MessageView]] = {}
+        lines: dict[int, list[MessageView]] = {}
         for number, message_id in enumerate(ids, 1):
             try:
-                runner.batch.follow(number, _sent_views(client, message_id), "answer")
+                views = client.call("wait", status_request([message_id])).messages
             except CallFailed as problem:
                 runner.batch.refuse(number, not_sent(problem, problem.reason))
+            else:  # the copies that compete for one claim share their result
+                lines[number] = contests.setdefault(contest_of(views[0]), [])
+                lines[number] += views
+    for number, views in lines.items():
+        runner.batch.follow(number, views, "answer")
     runner.total = len(ids)
     return runner.run()
-
-
-def _sent_views(client: Client, message_id: str) -> list[MessageView]:
-    """Return the statuses of a message that the caller can wait for, or raise `CallFailed`."""
-    try:
-        return list(client.call("wait", Wait([message_id], "delivered", 0.0, questions=False)).messages)
-    except CallFailed as problem:
-        if problem.reason != "no-such-message":
-            raise
-        view: MessageView = client.call("show", Show(message_id)).messages[0]
-        if view.state != "scheduled":
-            raise
-    text = f"{view.short} has not been sent yet: {view.sentence}"
-    raise CallFailed(text, hint="wait for it once it is due", reason="scheduled", exit_code=USAGE)
 
 
 def send_and_wait(stream: BinaryIO, until: str, timeout_s: float) -> int:
@@ -180,8 +174,6 @@ class _Runner:
     def _add(self, number: int, line: bytes) -> None:
         try:
             request, _ = parse_line(line)
-            if request.after_s:
-                raise ValueError("after_s: cannot be combined with --wait")
         except ValueError as problem:
             self.batch.refuse(number, bad_line(str(problem)))
             return
@@ -219,24 +211,22 @@ class _Runner:
         self._line.show(f"[{bar:-<{_BAR_WIDTH}}] {count}  {format_duration(int(time.monotonic() - self._started))}")
 
     def _print_result(self, task: Task) -> None:
-        sent = task.sent
+        sent, tracker = task.sent, task.tracker
         error = sent.error if task.request is None else _MAYBE_SENT if task.attempts else _NOT_SENT
-        codes = {error.exit_code} if error else set()
-        codes |= {view.exit_code for view in task.outcomes if not view.answered_by and not task.awaits(view)}
         if self._as_json:
-            replies = [_reply_fields(reply) for reply in task.replies]
+            replies = [_reply_fields(reply) for reply in tracker.replies]
             write_json(msgspec.json.encode(LineResult(task.number, _statuses(task), error, sent.warnings, replies)))
         else:
             _print_for_terminal(task, error)
-        for reply in task.replies:
+        for reply in tracker.replies:
             for line in file_lines(reply.files, reply.short) if self._as_json or not reply.framed else ():
                 note(line)
-        for view in task.missing_replies:
-            print_error(f"the reply to {view.short} was pruned or not delivered", f"fleettrio trace {view.short}")
-            codes.add(FAILED)
-        warn_if_incomplete(task.replies)
-        self._printed += [reply.msg_id for reply in task.replies]
-        self._codes.append(worst_code(codes))
+        for view in tracker.outcomes if self._as_json else ():
+            if view.reason == NO_BODY:
+                print_error(f"{view.short} to {view.recipient}: {view.sentence}", f"fleettrio trace {view.short}")
+        warn_if_incomplete(tracker.replies)
+        self._printed += [reply.msg_id for reply in tracker.replies]
+        self._codes.append(error.exit_code if error else tracker.exit_code)
         self._failed += is_failure(self._codes[-1])
 
     def _finish(self) -> int:
@@ -255,7 +245,7 @@ class _Runner:
             note(f"{self._failed} of {self.total} failed; {FAILURE_HINT}")
         if (unknown := self._codes.count(UNKNOWN)) and self._as_json:
             note(f"{unknown} of {self.total} may or may not have been delivered")
-        if ids := sorted({msg_id for task in unfinished for msg_id, _ in task.open}):
+        if ids := sorted({msg_id for task in unfinished for msg_id in task.tracker.ids}):
             listed = " ".join(short_id(MsgId(msg_id)) for msg_id in ids) if len(ids) <= _MAX_HINTED else "ID..."
             note(f"still waiting for {len(unfinished)} of {self.total}; to continue: fleettrio wait {listed}")
         if self._stream:
@@ -284,19 +274,20 @@ def _statuses(task: Task) -> list[SentStatus]:
             answered_by=view.answered_by or "",
             encrypted=view.encrypted,
         )
-        for view in task.outcomes
+        for view in task.tracker.outcomes
     ]
     order = {status.msg_id: position for position, status in enumerate(task.sent.messages)}
-    unreported = [each for each in task.sent.messages if (each.msg_id, "") in task.open - task.views.keys()]
+    unknown = task.tracker.open - task.tracker.views.keys()
+    unreported = [each for each in task.sent.messages if (each.msg_id, "") in unknown]
     return sorted([*statuses, *unreported], key=lambda status: order.get(status.msg_id, 0))
 
 
 def _print_for_terminal(task: Task, error: NotSent | None) -> None:
     if error:
         print_error(error.message, error.hint)
-    for reply in task.replies:
+    for reply in task.tracker.replies:
         print(f"── {one_line(reply.sender, 140)}, replying to {short_id(MsgId(reply.re or ''))}")
         print(reply.framed or quote_body(reply.body, reply.short), end="\n\n")
-    for view in task.outcomes:
-        if not view.answered_by:
+    for view in task.tracker.outcomes:
+        if view.exit_code or not view.answered_by:
             note(f"{view.short} to {view.recipient}: {one_line(view.sentence, 600)}")

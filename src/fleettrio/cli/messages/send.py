@@ -171,8 +171,8 @@ def send(
 
         with connect() as client:
             return send_lines(client, sys.stdin.buffer)
-    if after.seconds and (wait or options["key"] or retry):
-        raise click.UsageError("--after cannot be combined with --wait, --key or --retry")
+    if after.seconds and retry:
+        raise click.UsageError("--after cannot be combined with --retry")
     if options["no_causal"] and (options["paths"] or options["on_stale"] == "drop"):
         raise click.UsageError("--no-causal cannot be combined with --path or --on-stale drop")
     if coord:

@@ -14,11 +14,10 @@ import msgspec
 
 from fleettrio.cli.common.body import warn_unless_utf8
 from fleettrio.cli.common.output import note, write_json
-from fleettrio.cli.common.wait import worst_code
 from fleettrio.client.batch import MAX_BYTES, MAX_MESSAGES, not_sent
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed, Client, ConnectionLost
 from fleettrio.config.decoding import describe_error
-from fleettrio.errors import UNKNOWN, USAGE
+from fleettrio.errors import UNKNOWN, USAGE, worst_code
 from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentStatus
 
 __all__ = ("FAILURE_HINT", "LineResult", "bad_line", "parse_line", "read_batches", "send_lines")

@@ -7,9 +7,9 @@ import os
 from fleettrio.cli.common.connect import is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
-from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_code, worst_exit
+from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_exit
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
-from fleettrio.errors import UNKNOWN
+from fleettrio.errors import UNKNOWN, worst_code
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

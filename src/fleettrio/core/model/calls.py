@@ -17,7 +17,8 @@ from typing import Any, Generic, Protocol, TypeVar
 import msgspec
 
 from fleettrio.core.model.actions import Action, Resolve
-from fleettrio.core.model.rows import ENDED, UNSENT_STATES, Entity, InboxRow, Key, SentRow, SentState
+from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
+from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow, SentState
 from fleettrio.ids import Gid, HostId, MsgId
 
 __all__ = (
@@ -35,18 +36,22 @@ __all__ = (
     "Unanswered",
     "WaitCall",
     "WaitResult",
+    "is_awaited",
 )
 
 NO_CALL = 0
 """The call id of sends that the gateway initiates itself, for which no client is waiting."""
 AWAITING_CONFIRM = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
-AWAITING_RECEIPT = AWAITING_CONFIRM | {
-    *UNSENT_STATES,
-    SentState.OUTCOME_UNKNOWN,
-    SentState.CONFIRMED,
-    SentState.UNKNOWN,
-}
 UNANSWERABLE_STATES = frozenset({SentState.FAILED, SentState.EXPIRED, SentState.RECALLED, SentState.SUPERSEDED})
+
+
+def is_awaited(row: SentRow, until: str) -> bool:
+    """Return whether a message has yet to meet the `until` condition, and still can."""
+    if until == "delivered":  # any receipt ends the wait, even one for a hold
+        return outcome_of(row) in (Outcome.PENDING, Outcome.UNKNOWN) and row.state is not SentState.HELD
+    if until == "final":
+        return row.recalling
+    return may_get_reply(row)
 
 
 class Accepted(msgspec.Struct, frozen=True):
@@ -179,11 +184,7 @@ class WaitCall(SendCall):
     max_answers: int | None = None
 
     def waits_for(self, row: SentRow) -> bool:
-        if self.until == "delivered":
-            return row.state in AWAITING_RECEIPT
-        if self.until == "final":
-            return row.recalling
-        return row.answered_by is None and row.answer != ENDED and row.state not in UNANSWERABLE_STATES
+        return is_awaited(row, self.until)
 
     def result(self) -> Accepted | WaitResult:
         return WaitResult(tuple(self.rows.values()), (), 0)

@@ -345,7 +345,7 @@ def test_multiple_replies_are_labelled_with_sender(cli: Cli, daemon: FakeDaemon)
         "send": sent(view(), view(msg_id=other, recipient="b@beta")),
         "wait": [
             schema.Waited(False, [view(msg_id=other)], [message(b"one")], 1),
-            schema.Waited(True, [], [message(b"two", re=other)], 2),
+            schema.Waited(True, [], [message(b"two", MSG[:-8] + "aaaa2222", re=other)], 2),
         ],
         "confirm": schema.Done(),
     }
@@ -355,7 +355,7 @@ def test_multiple_replies_are_labelled_with_sender(cli: Cli, daemon: FakeDaemon)
         "── worker@beta (aaaa1111)",
         "│ one",
         "",
-        "── worker@beta (aaaa1111)",
+        "── worker@beta (aaaa2222)",
         "│ two",
         "",
     ]
@@ -363,12 +363,12 @@ def test_multiple_replies_are_labelled_with_sender(cli: Cli, daemon: FakeDaemon)
     assert [params.cursor for params in daemon.params_of("confirm")] == [1, 2]
 
 
-def test_wait_prints_id_of_reply_delivered_elsewhere(cli: Cli, daemon: FakeDaemon) -> None:
-    elsewhere = view(state="answered", exit_code=0, answered_by="0190a000-0000-7000-8000-0000aaaa1111")
-    daemon.answers |= {"send": sent(), "wait": schema.Waited(False, [elsewhere], [], 0)}
+@pytest.mark.parametrize(("stored", "expected"), [([message()], (0, b"all done")), ([], (3, b""))])
+def test_reply_delivered_elsewhere_is_printed_or_is_a_failure(cli, daemon, stored, expected):
+    elsewhere = view(state="answered", exit_code=0, answered_by=message().msg_id)
+    daemon.answers |= {"send": sent(), "wait": schema.Waited(False, [elsewhere], [], 0, stored=stored, finished=[0])}
     result = cli("send", "a", "text", "--wait")
-    assert (result.code, result.out) == (0, b"")
-    assert "fleettrio show aaaa1111" in result.err
+    assert (result.code, result.out) == expected
 
 
 def test_wait_can_finish_without_a_reply(cli: Cli, daemon: FakeDaemon) -> None:

@@ -5,9 +5,8 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.daemon.api.server.listener import CallError
-from tests.support.cli.canned import sent, view
+from tests.support.cli.canned import answered, sent
 
-ANSWERED = schema.Waited(True, [view(state="answered", answered_by="0" * 32)], [], 0)
 NO_BODY = CallError(2, "no-body", "the body was not kept", "")
 
 
@@ -22,7 +21,7 @@ NO_BODY = CallError(2, "no-body", "the body was not kept", "")
     ],
 )
 def test_newer_fields_are_sent_only_when_set(cli, daemon, options, fields):
-    daemon.answers |= {"send": sent(), "wait": ANSWERED}
+    daemon.answers |= {"send": sent(), "wait": answered(), "confirm": schema.Done()}
     assert cli("send", "a", "text", *options).code == 0
     (request,) = daemon.params_of("send")
     given = {name: getattr(request, name) for name in ("any", "queue", "budget", "call")}

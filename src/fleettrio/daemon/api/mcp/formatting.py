@@ -130,6 +130,7 @@ def sent_entries(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any
             "to": view.recipient,
             "state": view.state,
             "says": call.interface.qualify(one_line(view.sentence, 400)),
+            **({"reply": short_id(MsgId(view.answered_by))} if view.answered_by else {}),
             **({"encrypted": False} if view.encrypted is False else {}),
         }
         for view in views
@@ -137,7 +138,7 @@ def sent_entries(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any
 
 
 def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
-    """Report a send; the result is an error if every message failed."""
+    """Report a send; the result is an error if every message failed. An unknown outcome is not a failure."""
     data: dict[str, Any] = {"sent": sent_entries(call, views)}
     for view, entry in zip(views, data["sent"], strict=True):
         if view.exit_code:
@@ -148,7 +149,7 @@ def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
             entry["says"] = f"{view.kind.capitalize()} sent."
         elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
             entry["says"] = f"Sent; {entry['says']}"
-    result = ToolResult(data, "\n".join(_lines(data)), is_error=bool(views) and all(view.exit_code for view in views))
+    result = ToolResult(data, "\n".join(_lines(data)), is_error=all_failed(views))
     return with_warnings(result, (view.encryption_warning for view in views))
 
 

@@ -23,7 +23,7 @@ from fleettrio.daemon.api.mcp.formatting import (
     wakes,
     with_warnings,
 )
-from fleettrio.daemon.api.mcp.waiting import Progress, wait_for
+from fleettrio.daemon.api.mcp.waiting import wait_for
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.errors import FAILED
@@ -185,9 +185,7 @@ async def ask(call: Call, params: args.AskArgs) -> ToolResult:
         "ask", to=params.to, body=params.text.encode(), timeout_s=params.timeout_s, limit_s=0.0
     )
     if waited.done or all_failed(waited.messages):
-        progress = Progress(call)
-        progress.add(waited)
-        return await progress.result()
+        return report(call, waited.messages)
     return await wait_for(call, [waited.messages[0].msg_id], "answer", params.wait_s)
 
 

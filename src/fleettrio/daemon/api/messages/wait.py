@@ -16,7 +16,7 @@ from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Fail
-from fleettrio.core.model.rows import InboxState, Key, SentRow
+from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.watch import HOLD_CHECK_S, Watcher
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
@@ -27,7 +27,7 @@ from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.api.views.files import file_views, hold_notes
 from fleettrio.daemon.api.views.holds import hold_of, with_hold
 from fleettrio.daemon.api.views.lookup import Lookup
-from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.api.views.messages import Viewer, sent_view
 from fleettrio.daemon.runtime.calls import CallFailed, CallGroup
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
@@ -71,21 +71,33 @@ class WaitMethods:
                 call, connection.session, gid, waited_for, params.until, params.questions, params.max_answers
             )
         )
-        result = await self._result_unless_held(group, call, waited_for, params.limit_s, connection)
-        if result is not None:
-            assert isinstance(result, calls.WaitResult)
-            is_framed = params.framed and not caller.is_operator
-            async with abandon_on_cancel(self._executor, (call,), connection):
-                parents = (row for row in rows if row.is_head)
-                views = await self._views([*parents, *result.rows], caller)
-                answers, questions = [
-                    await self._load_messages(keys, is_framed=is_framed) for keys in (result.answers, result.questions)
-                ]
-            return schema.Waited(not questions, views, answers, result.cursor, questions)
-        if params.questions:
-            await self._executor.handle(ask.CallAgain(connection.session, gid))
-        rows = [await self._lookup.refresh(row) for row in rows]
-        return schema.Waited(False, await self._views(rows, caller), [], 0)
+        result = await self._result_unless_stalled(group, call, waited_for, params.limit_s, connection)
+        is_framed = params.framed and not caller.is_operator
+        is_done = isinstance(result, calls.WaitResult) and not result.questions
+        if result is None:
+            if params.questions:
+                await self._executor.handle(ask.CallAgain(connection.session, gid))
+            rows = [await self._lookup.refresh(row) for row in rows]
+            result = calls.WaitResult(tuple(row for row in rows if not row.is_head), (), 0)
+        assert isinstance(result, calls.WaitResult)
+        async with abandon_on_cancel(self._executor, (call,), connection):
+            rows = in_order([*(row for row in rows if row.is_head), *result.rows])
+            earlier = await self._earlier_replies(rows, result.answers) if params.until == "answer" else []
+            is_last = is_done and not result.answers  # otherwise the next call offers the replies that are queued
+            queued = {reply.msg_id for reply in earlier if reply.state is InboxState.WAITING and not is_last}
+            return schema.Waited(
+                is_done,
+                await self._views(rows, caller),
+                await self._load_messages(result.answers, is_framed=is_framed),
+                result.cursor,
+                await self._load_messages(result.questions, is_framed=is_framed),
+                await self._load_again([reply for reply in earlier if reply.msg_id not in queued], is_framed),
+                [
+                    position
+                    for position, row in enumerate(rows)
+                    if not calls.is_awaited(row, params.until) and row.answered_by not in queued
+                ],
+            )
 
     async def watch(self, params: Watch, caller: Caller, connection: Connection) -> Watched:
         gid, is_framed = identity_of(caller), params.framed and not caller.is_operator
@@ -94,12 +106,11 @@ class WaitMethods:
             watcher = self._watchers[connection.session] = Watcher(self._executor, connection.session)
         await watcher.add(gid, rows, params.until, questions=params.questions)
         finished, held, questions = await watcher.progress(min(params.limit_s, MAX_WAIT_S))
-        offered = {key for result in finished for key in result.answers}
+        offered = [key for result in finished for key in result.answers]
         rows = [row for result in finished for row in result.rows]
-        keys = [*offered, *await self._stored_replies(rows, offered)]
-        replies = {reply.msg_id: reply for reply in await self._load_messages(keys, is_framed=is_framed)}
-        for reply in replies.values():
-            reply.repeat |= (reply.msg_id, reply.gid) not in offered
+        loaded = await self._load_messages(offered, is_framed=is_framed)
+        loaded += await self._load_again(await self._earlier_replies(rows, offered), is_framed)
+        replies = {reply.msg_id: reply for reply in loaded}
         views = await self._views(rows, caller)
         return Watched(
             [Outcome(view, replies.get(view.answered_by or "")) for view in views],
@@ -172,10 +183,10 @@ class WaitMethods:
             raise CallError(USAGE, "usage", f"cannot wait until {params.until!r}", "use answer or delivered")
         return [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
 
-    async def _result_unless_held(
+    async def _result_unless_stalled(
         self, group: CallGroup, call: int, rows: Sequence[SentRow], limit_s: float, connection: Connection
     ) -> object:
-        """Wait like `result_within`, but time out early if one of `rows`, or a reply to it, is held."""
+        """Wait like `result_within`, but time out early if the client should hear of one of `rows` first."""
         executor, results = self._executor, list[tuple[int, object]]()
         deadline = trio.current_time() + min(limit_s, MAX_WAIT_S)
         try:
@@ -183,7 +194,7 @@ class WaitMethods:
                 while not results:
                     with trio.move_on_at(min(deadline, trio.current_time() + HOLD_CHECK_S)):
                         results = await group.next_results()
-                    if not results and (trio.current_time() >= deadline or self._is_any_held(rows)):
+                    if not results and (trio.current_time() >= deadline or any(map(self._has_news, rows))):
                         await executor.handle(ask.CallTimedOut(call, connection.session))
                         results = await group.next_results()
         finally:
@@ -192,9 +203,11 @@ class WaitMethods:
             raise CallFailed(result)
         return result
 
-    def _is_any_held(self, rows: Sequence[SentRow]) -> bool:
+    def _has_news(self, row: SentRow) -> bool:
+        """Return whether a message or its reply is held, or whether it has won a claim and so outdates its copies."""
         gateway, now = self._gateway, self._executor.clock.now()
-        return any(hold_of(gateway.outbox.latest(row), gateway, now) for row in rows)
+        row = gateway.outbox.latest(row)
+        return bool(sent_view(row, gateway, now.wall).claim if row.answered_by else hold_of(row, gateway, now))
 
     async def _views(self, rows: Sequence[SentRow], caller: Caller) -> list[schema.MessageView]:
         """Build the views of awaited messages, which also show a hold on the reply."""
@@ -210,11 +223,15 @@ class WaitMethods:
         latest = self._gateway.outbox.latest(row)
         return latest if row.answered_by and latest.answered_by == row.answered_by else row
 
-    async def _stored_replies(self, rows: Sequence[SentRow], offered: set[Key]) -> list[Key]:
-        """Return the keys of the replies that were delivered to another call. A failed one must not be used."""
+    async def _earlier_replies(self, rows: Sequence[SentRow], offered: Sequence[Key]) -> list[InboxRow]:
+        """Return the replies to `rows` that were not offered to this call. A failed one must not be used."""
         keys = [key for row in rows if row.answered_by and (key := (row.answered_by, row.sender)) not in offered]
         stored = await self._store.lookup_inbox(keys) if keys else []
-        return [row.key for row in stored if row is not None and row.state is not InboxState.FAILED]
+        return [row for row in stored if row is not None and row.state is not InboxState.FAILED]
+
+    async def _load_again(self, rows: Sequence[InboxRow], is_framed: bool) -> list[schema.InboxMessage]:
+        messages = await self._load_messages([row.key for row in rows], is_framed=is_framed) if rows else []
+        return [msgspec.structs.replace(message, repeat=True) for message in messages]
 
     async def _load_messages(self, keys: Sequence[Key], *, is_framed: bool = False) -> list[schema.InboxMessage]:
         """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads."""

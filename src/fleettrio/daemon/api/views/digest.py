@@ -6,7 +6,7 @@ import secrets
 from collections import Counter
 from collections.abc import Sequence
 
-from fleettrio.client.rivals import losers
+from fleettrio.client.tracker import losers
 from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.model.rows import CALL, Entity, PeerEntity, SentRow
 from fleettrio.core.notify.failures import FailuresReported
