@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.text.frame import unframe
-from tests.sim.history import Party, message_number
+from tests.sim.history import Party, is_warning, message_number
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
@@ -37,12 +37,12 @@ class Agent:
         """Accept a complete message and start a turn."""
         self.lines.append(text)
         self.state = AgentState.WORKING
-        self._world.after(self._world.rng.uniform(0.5, 4.0), lambda: self._end_turn(message_number(text)))
+        self._world.after(self._world.rng.uniform(0.5, 4.0), lambda: self._end_turn(text))
 
-    async def _end_turn(self, number: int) -> None:
+    async def _end_turn(self, text: str) -> None:
         self.state = AgentState.IDLE
-        if self._world.rng.random() < 0.25 and not self._world.is_quiet:
-            await self.reply(self.party, number)
+        if self._world.rng.random() < 0.25 and not self._world.is_quiet and not is_warning(text):
+            await self.reply(self.party, message_number(text))
 
     async def _become_idle(self) -> None:
         self.state = AgentState.IDLE

@@ -239,7 +239,7 @@ class Checker:
             may_be_lost = history.has_lost_control or history.has_large_skew or parties & history.cut_off
             if hosts[message.sender.host].store_number != message.store:  # nobody waits on a replaced machine
                 continue
-            row = await hosts[message.sender.host].process.store.sent(message.msg_id, message.to.gid)
+            row = await hosts[message.sender.host].process.store.sent(message.msg_id, message.row_gid)
             if row.wants_reply and row.state != "unconfirmed" and not (len(parties) == 2 and may_be_lost):
                 self._counts["sender-told"] += 1
                 if not (row.answer or row.answered_by):
