@@ -47,7 +47,8 @@ class _Program:
     prompt: Message | None = None
     requests: dict = dataclasses.field(default_factory=dict)
     """The kind of each accepted request, by its id."""
-    launches: int = 0
+    launches: list = dataclasses.field(default_factory=list)
+    """The `Host.store_number` of each launch."""
     is_running: bool = False
     ready_at: float = math.inf
     is_stop_requested: bool = False
@@ -76,7 +77,8 @@ class _LaunchingProcess(Process):
             await self._give_up(program, CRASHED)
         else:
             if not action.again:
-                program.launches, program.is_running = program.launches + 1, True
+                program.launches.append(self.host.store_number)
+                program.is_running = True
                 self.step()
                 await self.executor.handle(ev.Launched(spawn_id=gid, target="%9", cwd="/", pid=9, started=9))
             self.schedule(self.world.rng.choice(START_S), lambda: self._become_ready(row, program))
@@ -181,11 +183,15 @@ class Spawns(Feature):
         await process.enter(step)
 
     async def recover(self):
-        """A message to an agent that is being stopped need not arrive. Its outcome must still be true."""
+        """A message to an agent that was stopped or lost with its machine need not arrive, but is checked."""
         self.world.history.dropped |= {message.number for message in self._to_stopped_agents()}
 
     def _to_stopped_agents(self):
-        stopped = {gid for gid, program in self._programs.items() if program.is_stop_requested}
+        stopped = {
+            gid
+            for gid, program in self._programs.items()
+            if program.is_stop_requested or set(program.launches) - {self.stage.hosts[program.party.host].store_number}
+        }
         return [message for message in self.world.history.messages.values() if message.to.gid in stopped]
 
     def check_expired(self):
@@ -204,8 +210,8 @@ class Spawns(Feature):
     def _check(self, program, last):
         history, counts = self.world.history, self.world.faults.fault_counts
         hosts = [self.stage.hosts[party.host] for party in (program.requester, program.party)]
-        if program.launches > hosts[1].store_number:
-            yield "L1", f"was launched {program.launches} times"
+        if len(set(program.launches)) < len(program.launches):
+            yield "L1", f"was launched {len(program.launches)} times"
         is_cut_off = any(host.name in history.cut_off or host.store_number > 1 for host in hosts)
         for status, kind in ((last[msg_id], kind) for msg_id, kind in program.requests.items() if msg_id in last):
             is_spawn, state = kind is SpawnRequested, status.state
