@@ -22,11 +22,10 @@ from fleettrio.client.errors import (
 from fleettrio.client.pool import Pool
 from fleettrio.client.results import wait_error
 from fleettrio.errors import NO_BROKER
+from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxMessage, MessageView
 
 __all__ = ("Mapping",)
-
-_POLL_S = 50.0
 
 
 class Mapping:
@@ -95,7 +94,7 @@ class Mapping:
         batch, left_s = self._batch, max(0.0, self._deadline - time.monotonic())
         batch.finished.clear()
         sends = left_s > 0 or not self._has_stepped
-        has_more = yield from batch.step(min(left_s, _POLL_S), self._deadline, sends=sends)
+        has_more = yield from batch.step(min(left_s, MAX_POLL_S), self._deadline, sends=sends)
         self._has_stepped = True
         while batch.holds:
             yield Invoke(self._on_hold, batch.holds.popleft())

@@ -48,6 +48,7 @@ from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error
 from fleettrio.client.tracker import Tracker
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
+from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import AgentView, HistoryMessage, InboxMessage, MessageView
 from fleettrio.schema.asks import Answer, Ask
 from fleettrio.schema.base import DEPTH_LIMIT
@@ -64,7 +65,6 @@ K = TypeVar("K", bound=BaseClaim[Any])
 OnHold = Callable[[MessageView], object]
 
 RECONNECT_S = 60.0
-_POLL_S = 50.0
 """The longest poll that the daemon allows."""
 _MAX_RETURNED = 1024
 _UNDELIVERABLE = frozenset({"too-late", "recipient-gone"})
@@ -640,4 +640,4 @@ def _deadline(timeout_s: float | None) -> float:
 
 
 def _poll_s(deadline: float) -> float:
-    return max(0.0, min(_POLL_S, deadline - time.monotonic()))
+    return max(0.0, min(MAX_POLL_S, deadline - time.monotonic()))

@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
+from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema.base import Done, Line, Methods, Seconds
 from fleettrio.schema.files import FileView
 
@@ -110,7 +111,7 @@ class Wait(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     ids: Annotated[list[Line], Meta(max_length=1000)]
     until: Line = "answer"
     """`answer` to wait for replies, or `delivered` to wait for delivery receipts."""
-    limit_s: Seconds = 50.0
+    limit_s: Seconds = MAX_POLL_S
     """Seconds that this call blocks; at most 50."""
     framed: bool = False
     """If the caller is an agent, fill in `framed` on the returned messages."""
@@ -187,7 +188,7 @@ class Watch(msgspec.Struct, forbid_unknown_fields=True):
     """Messages to add. If one is unknown, the call fails and adds none."""
     until: Line = "answer"
     """`answer` or `delivered`, for the messages in `ids`."""
-    limit_s: Seconds = 50.0
+    limit_s: Seconds = MAX_POLL_S
     """Seconds that this call blocks if there is nothing to return; at most 50."""
     framed: bool = False
     """If the caller is an agent, fill in `framed` on the returned messages."""

@@ -18,6 +18,7 @@ from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, p
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
 from fleettrio.client.tracker import Tracker, view_key
 from fleettrio.errors import worst_code
+from fleettrio.limits import MAX_POLL_S
 from fleettrio.states import state_label, state_word
 
 TYPE_CHECKING = False
@@ -40,7 +41,6 @@ __all__ = (
     "worst_exit",
 )
 
-_MAX_CALL_S = 50.0
 """The maximum duration of one `wait` call in the socket API."""
 _REFRESH_S = 2.0
 """Interval between status updates on a terminal, and anywhere while a message is queued."""
@@ -158,7 +158,7 @@ class Waiter:
             self._show_state()
             is_shown = self.line.is_enabled or any(map(_why_queued, tracker.pending))
             try:
-                waited = self._call(max(0.0, min(_REFRESH_S if is_shown else _MAX_CALL_S, deadline - time.monotonic())))
+                waited = self._call(max(0.0, min(_REFRESH_S if is_shown else MAX_POLL_S, deadline - time.monotonic())))
             except DaemonEnded:
                 if any(view.kind == "ASK" for view in tracker.pending):
                     raise  # questions do not survive a daemon restart

@@ -35,11 +35,11 @@ from fleettrio.client.tracker import NO_BODY, contest_of
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import FAILED, UNKNOWN, WAITING, is_failure, worst_code
 from fleettrio.ids import MsgId, short_id
+from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxMessage, MessageView, NotSent, SentStatus
 
 __all__ = ("send_and_wait", "wait")
 
-_MAX_CALL_S = 50.0
 _REDRAW_S = 1.0
 _INPUT_S = 0.1
 """The interval at which the input is polled while replies are awaited."""
@@ -143,7 +143,7 @@ class _Runner:
             may_send = is_first or self._remaining_s > 0
             if not may_send and not has_more:
                 return
-            limit_s = _INPUT_S if self._wants_input else _REDRAW_S if self._line.is_enabled else _MAX_CALL_S
+            limit_s = _INPUT_S if self._wants_input else _REDRAW_S if self._line.is_enabled else MAX_POLL_S
             step = self.batch.step(min(limit_s, self._remaining_s), self._deadline, sends=may_send)
             is_first, has_more = False, self.batch.is_active and run(step)
             self._print_progress()
@@ -159,9 +159,7 @@ class _Runner:
 
     def _read(self, limit_s: float) -> None:
         """Add the lines that are available, or that become available within `limit_s`."""
-        while (
-            self._stream and self._wants_input and select.select([self._stream], [], [], min(limit_s, _MAX_CALL_S))[0]
-        ):
+        while self._stream and self._wants_input and select.select([self._stream], [], [], min(limit_s, MAX_POLL_S))[0]:
             if (lines := next(self._lines, None)) is None:
                 self._stream = None
             for number, line in lines or ():

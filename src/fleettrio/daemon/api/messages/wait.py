@@ -21,27 +21,27 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.watch import HOLD_CHECK_S, Watcher
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
-from fleettrio.daemon.api.server.results import abandon_on_cancel, result_of, result_within
+from fleettrio.daemon.api.server.results import abandon_on_cancel, result_within
 from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.api.views.files import file_views, hold_notes
 from fleettrio.daemon.api.views.holds import hold_of, with_hold
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_view
-from fleettrio.daemon.runtime.calls import CallFailed, CallGroup
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed, CallGroup
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree
 from fleettrio.daemon.runtime.tasks.framing import frame_for_display, is_from_foreign_operator
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, short_id
+from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema.messages import Ack, Outcome, Watch, Watched
 from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.gids import is_gid
 
-__all__ = ("MAX_WAIT_S", "WaitMethods")
+__all__ = ("WaitMethods",)
 
-MAX_WAIT_S = 50.0
 _TOOLS = Interface(tools=True)
 
 
@@ -105,7 +105,7 @@ class WaitMethods:
         if (watcher := self._watchers.get(connection.session)) is None:
             watcher = self._watchers[connection.session] = Watcher(self._executor, connection.session)
         await watcher.add(gid, rows, params.until, questions=params.questions)
-        finished, held, questions = await watcher.progress(min(params.limit_s, MAX_WAIT_S))
+        finished, held, questions = await watcher.progress(min(params.limit_s, MAX_POLL_S))
         offered = [key for result in finished for key in result.answers]
         rows = [row for result in finished for row in result.rows]
         loaded = await self._load_messages(offered, is_framed=is_framed)
@@ -139,7 +139,7 @@ class WaitMethods:
         await self._executor.handle(
             ask.PullRequested(call, connection.session, gid, limit, wait, sender, msg_id, params.listen)
         )
-        limit_s = min(params.wait_s, MAX_WAIT_S) if wait else MAX_WAIT_S
+        limit_s = min(params.wait_s, MAX_POLL_S) if wait else MAX_POLL_S
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
             async with abandon_on_cancel(self._executor, (call,), connection):
@@ -158,16 +158,16 @@ class WaitMethods:
 
     async def confirm(self, params: schema.Confirm, caller: Caller, connection: Connection) -> schema.Done:
         identity_of(caller)
-        call = self._executor.calls.new()
-        await self._executor.handle(ask.Confirmed(call, connection.session, params.cursor))
-        await result_of(self._executor, call, connection)
+        await self._executor.request(
+            ask.Confirmed(NEW_CALL, connection.session, params.cursor), session=connection.session
+        )
         return schema.Done()
 
     async def ack(self, params: Ack, caller: Caller, connection: Connection) -> schema.Done:
         gid = identity_of(caller)
-        call = self._executor.calls.new()
-        await self._executor.handle(ask.Acknowledged(call, gid, tuple(map(MsgId, params.ids))))
-        await result_of(self._executor, call, connection)
+        await self._executor.request(
+            ask.Acknowledged(NEW_CALL, gid, tuple(map(MsgId, params.ids))), session=connection.session
+        )
         return schema.Done()
 
     async def on_disconnect(self, connection: Connection) -> None:
@@ -188,7 +188,7 @@ class WaitMethods:
     ) -> object:
         """Wait like `result_within`, but time out early if the client should hear of one of `rows` first."""
         executor, results = self._executor, list[tuple[int, object]]()
-        deadline = trio.current_time() + min(limit_s, MAX_WAIT_S)
+        deadline = trio.current_time() + min(limit_s, MAX_POLL_S)
         try:
             async with abandon_on_cancel(executor, (call,), connection):
                 while not results:

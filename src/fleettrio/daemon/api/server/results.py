@@ -11,20 +11,14 @@ from fleettrio.core.model.requests import CallTimedOut
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.runtime.executor import Executor
 
-__all__ = ("abandon_on_cancel", "result_of", "result_within")
-
-
-async def result_of(executor: Executor, call: int, connection: Connection) -> object:
-    """Wait for a call's result, raising `CallFailed` if it failed. If cancelled, the core forgets the call."""
-    async with abandon_on_cancel(executor, (call,), connection):
-        return await executor.calls.result(call)
+__all__ = ("abandon_on_cancel", "result_within")
 
 
 async def result_within(executor: Executor, call: int, connection: Connection, wait_scope: trio.CancelScope) -> object:
-    """Wait like `result_of`, but return None if `wait_scope` expires or is cancelled first.
+    """Wait for a call's result, or return None if `wait_scope` expires or is cancelled first.
 
     A result decided just before the timeout is still returned. The core has recorded it as given to this client, so it
-    must not be lost.
+    must not be lost. Raises `CallFailed` if the call failed. If cancelled, the core forgets the call.
     """
     timed_out = functools.partial(executor.handle, CallTimedOut(call, connection.session))
     async with abandon_on_cancel(executor, (call,), connection):
