@@ -13,7 +13,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.transports.text.frame import unframe
 from tests.compat.releases import before_0_3
-from tests.support.e2e.calls import call, take
+from tests.support.e2e.calls import call, inbox, take
 from tests.support.e2e.responders import new_agent, responding
 
 pytestmark = pytest.mark.slow
@@ -91,6 +91,18 @@ def test_send_waits_for_its_reply_and_a_batch_sends_nothing(host):
     refused = host.cli("send", "--lines", "--wait", token=lead, given=json.dumps({"to": name, "text": "x"}).encode())
     assert (refused.code, "fleettrio restart" in refused.err.rpartition("hint:")[2]) == (2, True)
     assert take(host, worker, 0) == []
+
+
+def test_released_command_waits_through_the_current_daemon(released):
+    """A script may keep using an earlier installation."""
+    with Fleet(None, "alpha") as fleet:
+        host = fleet["alpha"]
+        host.env["PYTHONPATH"] = str(released)
+        name, worker = new_agent(host)
+        with host.popen("send", name, "one", "--wait", "--timeout", "60") as waiting:
+            call(host, "reply", worker, re=take(host, worker)[0].msg_id, body=b"done")
+            assert (waiting.stdout.read(), waiting.wait()) == (b"done", 0)
+        assert inbox(host) == []
 
 
 def test_repeated_key_prints_the_stored_reply(host):
