@@ -71,7 +71,7 @@ class Message:
     send_state: str = ""
     """The state that the send call returned, or empty if it never returned. A scheduled send gets it when it is due."""
     mailbox: Gid | None = None
-    """The gid that the sender's host uses for the recipient, if the recipient is another lead."""
+    """The gid that the sender's host uses for the recipient, if that is another lead or the send is not yet due."""
     was_cancelled: bool = False
     retries: list[tuple[float, int]] = dataclasses.field(default_factory=list)
     """The time of each retry, and how many statuses had been recorded before it."""
@@ -168,6 +168,8 @@ class History:
     def __init__(self, world: World) -> None:
         self._world = world
         self.messages: dict[tuple[int, Gid], Message] = {}
+        self.scheduled: dict[MsgId, Message] = {}
+        """The scheduled sends to one recipient. Their rows are addressed to the gateway until they are sent."""
         self.tasks: dict[MsgId, Message] = {}
         """The pool tasks. Each is in `messages` under the recipient that its latest status names."""
         self.exempt: dict[tuple[int, Gid], str] = {}
@@ -284,6 +286,8 @@ class History:
         self.statuses.append(status)
         if (task := self.tasks.get(row.msg_id)) and task.to.gid != row.gid:
             self._move(task, row.gid)
+        if row.msg_id in self.scheduled:
+            self.scheduled[row.msg_id].mailbox = row.gid
         for message in self.messages.values() if status.state not in ("accepted", "written") else ():
             if message.send_state == "scheduled" and message.msg_id == row.msg_id:
                 message.send_state = status.state

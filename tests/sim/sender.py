@@ -103,6 +103,8 @@ class Sender:
         message.route, message.is_scheduled, process.calls.callbacks[call] = route, is_scheduled, callback
         if route == "any":
             self._world.history.tasks[message.msg_id] = message
+        elif is_scheduled:
+            self._world.history.scheduled[message.msg_id] = message
 
         async def step() -> None:
             request = ask.SendRequested(
