@@ -55,7 +55,9 @@ class SteeringProcess(Process):
     def _on_submit(self, actions, at, *, may_wait=False):
         for action in actions:
             if isinstance(action, do.RecordInbox | do.StoreMessage) and action.row.state is InboxState.INJECTING:
-                self.host.checker.on_delivery_started(self, action.row)
+                before = getattr(action, "before", None)
+                if before is None or before.state is not InboxState.INJECTING:
+                    self.host.checker.on_delivery_started(self, action.row)
         return self._submit(actions, at, may_wait=may_wait)
 
     def _on_event(self, event, now):
