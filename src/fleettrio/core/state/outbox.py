@@ -19,7 +19,7 @@ timer (`look`) scans all rows after a minute and gives each remaining row a dead
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -122,7 +122,7 @@ class Outbox:
     """Applies publish results, receipts, replies and timeouts to outbound messages."""
 
     def __init__(
-        self, rows: Iterable[SentRow], roster: Roster, calls: CallRegistry, timers: Timers, *, callbacks: CoreCallbacks
+        self, rows: Sequence[SentRow], roster: Roster, calls: CallRegistry, timers: Timers, *, callbacks: CoreCallbacks
     ) -> None:
         self.rows: dict[Key, SentRow] = {r.key: r for r in rows if is_open(r)}
         self.tasks: dict[MsgId, SentRow] = {r.msg_id: r for r in self.rows.values() if r.pool}
@@ -139,6 +139,9 @@ class Outbox:
         """The time in the refusal or report that preceded each retry, by which a duplicate of it is recognised."""
         self._callbacks = callbacks
         self._roster = roster
+        for row in rows:  # so that the end of a local task is stored for both parties in one commit
+            if roster.is_local(row.to_host) and not is_open(row):
+                self._put(row)
 
     def session_opened(self, broker_created_at: WallMs) -> None:
         self.broker_created_at = broker_created_at

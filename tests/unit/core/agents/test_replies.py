@@ -164,6 +164,19 @@ def test_open_task_survives_restart() -> None:
     assert alpha.sent(task).answer == "ended"
 
 
+def test_local_sender_learns_of_an_ended_task_in_the_same_commit_after_restart() -> None:
+    """Loading the sender's row would take a second commit, and a crash before that would leave it waiting."""
+    world, _, beta = pair()
+    task = beta.send("worker")
+    beta.inject(task, "worker")
+    observe(beta, "working")
+    beta.start()
+    beta.open()
+    actions = beta.gateway.handle(ev.TurnEnded(beta.gid("worker"), None, "interrupt", ()), world.clock.now)
+    records = [action for action in actions if isinstance(action, do.RecordInbox | do.RecordSent)]
+    assert [(one.row.msg_id, one.row.answer) for one in records] == [(task, "ended")] * 2
+
+
 def test_assumed_work_does_not_count_as_observed_after_restart() -> None:
     """An injection marks the agent as working, but a program that never shows its activity keeps looking idle."""
     world, alpha, beta = pair()
