@@ -51,9 +51,11 @@ FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/e2e/client/test_resta
 	tests/e2e/messages/test_batches.py::test_batch_outlives_the_daemon \
 	tests/e2e/messages/test_bridge.py::test_killed_daemon_delivers_exactly_once \
 	tests/e2e/messages/test_dead_letters.py::test_reporter_crash_between_report_and_move_does_not_duplicate_report
+# The mutants test the checker, and each may search a thousand seeds.
+SIM_TESTS := tests/sim --ignore tests/sim/test_mutants.py
 MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/client/test_examples.py
 test-promises: test-tools ## run the slow tests of compatibility, fail points, the simulation and the manual's commands
-	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat tests/sim $(FAIL_POINT_TESTS) $(MANUAL_TESTS)
+	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat $(FAIL_POINT_TESTS) $(SIM_TESTS) $(MANUAL_TESTS)
 
 test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
 	$(BIN)/python -m pytest -p tests.support.plugins.reverse -n $(WORKERS) --maxprocesses 4 --dist loadfile -m 'not timing' $(ARGS)
