@@ -139,8 +139,14 @@ def test_retried_dead_letter_is_delivered_and_receipt_overrides_failure(pair: Le
     pair.beta.stop()
 
 
-def test_coordinator_dead_letters_require_reporter_permissions(pair: Leads) -> None:
+def test_coordinator_dead_letters_require_reporter_permissions(pair: Leads, token: str) -> None:
+    replace_mailbox(pair, SHORT_TTL)
+    wait_for_dead_letter(pair, send_to_lead(pair, token, "to be dropped"))
+    replace_mailbox(pair, DEFAULT_ARGUMENTS)
+    pair.beta.up()
+    pair.wait_link(pair.beta, "connected")
     refused = pair.beta.cli("dlq", "list", "--coordinator")
+    pair.beta.stop()
     assert refused.code == 3
     assert refused.text == ""
     assert "broker permissions beta --coordinator lead-b --reporter" in refused.err

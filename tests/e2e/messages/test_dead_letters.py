@@ -173,7 +173,8 @@ def test_refused_message_is_not_reported_again_as_dead_letter(fleet: Fleet, rece
     assert _wait_for_dead_letter(fleet, late.fields["msgId"]).reason == "rejected"
     traced = fleet["alpha"].ok("trace", late.fields["traceId"], "--json", "--local").json()
     assert [line["what"] for line in traced["journal"]] == ["refused"]
-    assert len(receipts.referring_to(late.fields["msgId"], Kind.FAILED)) == 1
+    # The message predates the store, so its refusal is reported as an outcome that is unknown.
+    assert [len(receipts.referring_to(late.fields["msgId"], kind)) for kind in (Kind.OUTCOME, Kind.FAILED)] == [1, 0]
 
 
 def test_malformed_dead_letter_does_not_block_later_reports(fleet: Fleet, inbox: tuple[str, str]) -> None:
@@ -238,15 +239,15 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(
     assert message_count(fleet, "fleet.dlq") == 0
 
 
-def test_operator_can_drop_dead_letters_and_agent_may_not_list_them(fleet: Fleet) -> None:
+def test_operator_can_drop_dead_letters_and_agent_may_not_list_them(fleet: Fleet, inbox: tuple[str, str]) -> None:
+    queue, gid = inbox
+    replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
+    first, _ = (_wait_for_dead_letter(fleet, _send(fleet, body)) for body in ("dropped by id", "dropped with all"))
     alpha = fleet["alpha"]
     token = attach(alpha, "nosy")
     with alpha.client(token) as client, pytest.raises(CallFailed) as refused:
         client.call("dlq_list", ListLetters(50, False))
     assert refused.value.reason == "not-a-person"
-    before = _dead_letters(fleet)
-    assert before
-    first = next(x for x in before.values() if x.msg_id)
     alpha.ok("dlq", "drop", first.short)
     assert first.msg_id not in _dead_letters(fleet)
     alpha.ok("dlq", "drop", "--all", "--yes")
