@@ -31,7 +31,6 @@ def wait_route(fleet, *path):
 def test_released_hosts_send_reply_broadcast_and_claim_across_regions(fleet):
     alpha, beta = fleet["alpha"], fleet["beta"]
     lead, worker = attach(alpha, "lead"), attach(beta, "worker", groups=["crew"])
-    wait_until("alpha lists the worker", lambda: alpha.agent("worker@beta"))
     alpha.ok("ping", "beta")
     sent = send(alpha, "worker@beta", BODY, token=lead).msg_id
     assert take_texts(beta, worker) == {BODY: sent}
@@ -60,8 +59,12 @@ def test_traffic_stays_in_order_when_its_route_changes_and_when_a_transit_relay_
 
 
 def test_a_released_sender_accepts_the_failure_report_of_a_relay(fleet):
+    section = dict(fleet.sections["eu"])
     fleet.configure("eu", ttl=1, cost_aware=False, link=[fleet.link("eu", "world")])
     fleet.relay("eu").ok("regions", "reload")
     wait_route(fleet, "eu", "world", "us")
     done = fleet["alpha"].cli("send", "human@beta", "too far", "--json", "--wait")
     assert (done.code, done.json()["messages"][0]["reason"]) == (3, "ttl")
+    fleet.sections["eu"] = section
+    fleet.configure("eu")
+    fleet.relay("eu").ok("regions", "reload")

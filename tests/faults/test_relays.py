@@ -31,6 +31,14 @@ def fleet(regions):
     assert [host.name for host in regions.hosts.values() if "internal error" in host.log] == []
 
 
+@pytest.fixture
+def own_fleet(broker):
+    leaves = Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world")
+    with RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}) as fleet:
+        yield fleet
+        assert [host.name for host in fleet if "internal error" in host.log] == []
+
+
 def vhost(fleet, region):
     return SimpleNamespace(broker=fleet.brokers[region], vhost=fleet.vhosts[region])
 
@@ -100,10 +108,14 @@ def test_connections_change_under_traffic_without_reordering(fleet):
 
 
 def test_a_forced_loop_is_reported_and_dead_lettered(fleet):
+    def kept():
+        return message_count(vhost(fleet, "eu"), "fleet.dlq.reported")
+
+    before = kept()
     back = Binding("relay.eu.data", MSG, unbound_agent(fleet, "looping"))
     run_as_admin(vhost(fleet, "us"), lambda session: session.declare((), (), (back,)))
     assert failure_of(fleet, "looping@beta") == (3, "failed", "loop")
-    wait_until("the dead letter is kept", lambda: message_count(vhost(fleet, "eu"), "fleet.dlq.reported") == 1)
+    wait_until("the dead letter is kept", lambda: kept() == before + 1)
 
 
 def test_a_missing_and_a_full_inbox_are_reported(fleet):
@@ -135,7 +147,9 @@ def test_a_flood_crosses_a_link_while_pings_are_answered(fleet, slow_link, count
     assert fleet.relay("eu").log.count("route changed") == changes
 
 
-def test_a_host_that_moves_stays_reachable_and_its_old_queues_are_reported(fleet):
+def test_a_host_that_moves_stays_reachable_and_its_old_queues_are_reported(own_fleet):
+    fleet = own_fleet
+
     def problems():
         return [problem.reason for problem in fleet.status("us").problems]
 

@@ -134,7 +134,7 @@ def test_altered_copies_are_refused_and_the_original_arrives_once(fleet, reader)
 
     msg_id = original.envelope.msg_id
     wait_ping(reader.alpha, "beta")  # the answer follows the refusals
-    assert outcome(reader.alpha, msg_id)[0] == "waiting"
+    assert outcome(reader.alpha, msg_id) == ("waiting", ""), call(reader.alpha, "show", id=msg_id).journal[-3:]
     original.replay(fleet)
     assert take_texts(reader.beta, reader.token) == {"original": msg_id}
     wait_state(reader.alpha, msg_id, "drained")

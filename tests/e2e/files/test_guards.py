@@ -162,15 +162,16 @@ def restarted(fleet, host, **settings):
 @pytest.mark.parametrize(
     "limit", [{"files_store_bytes": 3 * MIB}, {"files_message_bytes": MIB}], ids=["store", "message"]
 )
-def test_exceeded_quota_fails_the_message_and_a_new_one_succeeds_with_more_room(fleet, reader, limit):
-    alpha, beta = fleet["alpha"], fleet["beta"]
-    with restarted(fleet, beta, **limit):
-        msg_id, _ = send_file(alpha, reader.address, 2 * MIB)
-        assert wait_state(alpha, msg_id, "failed").reason == "files-quota"
-        small = send_file(alpha, reader.address, 1000)
-        assert take_digests(beta, reader.token) == [small]
-    sent = send_file(alpha, reader.address, 2 * MIB)
-    assert take_digests(beta, reader.token) == [sent]
+def test_exceeded_quota_fails_the_message_and_a_new_one_succeeds_with_more_room(broker, limit):
+    with Fleet(broker, "alpha", "beta") as fleet:  # the files of other tests would count towards the quota
+        (alpha, beta), reader = fleet, Reader(fleet)
+        with restarted(fleet, beta, **limit):
+            msg_id, _ = send_file(alpha, reader.address, 2 * MIB)
+            assert wait_state(alpha, msg_id, "failed").reason == "files-quota"
+            small = send_file(alpha, reader.address, 1000)
+            assert take_digests(beta, reader.token) == [small]
+        sent = send_file(alpha, reader.address, 2 * MIB)
+        assert take_digests(beta, reader.token) == [sent]
 
 
 def test_low_body_limit_does_not_apply_to_chunks(fleet, reader):

@@ -128,3 +128,6 @@ def test_doctor_and_broker_check_report_an_unusable_queue_for_chunks(fleet):
     wait_until("doctor reports it", lambda: "inbox attachments" in [check.name for check in failing_checks(beta)])
     checked = beta.cli("broker", "check", "--json")
     assert (checked.code, queue.name in [look["name"] for look in checked.json()["looks"]]) == (FAILED, True)
+    beta.stop()
+    replace_queue(fleet, queue.name, queue.arguments, (MSG, gid))
+    beta.up()

@@ -1,6 +1,7 @@
 """The owner's commands and daemon keep the logins and queues of the managed broker in step with the fleet file."""
 
 import contextlib
+import secrets
 import ssl
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -47,9 +48,9 @@ def desk():
         yield host
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def box(desk):
-    with joined(desk, "box") as host:
+    with joined(desk, f"box-{secrets.token_hex(3)}") as host:
         yield host
 
 
@@ -96,7 +97,7 @@ def test_revoked_host_learns_why_and_cannot_displace_its_revocation(desk, box):
     def fill_queue(client):
         with contextlib.suppress(RawClientError, OSError):
             while not finished.is_set():
-                client.publish(CONTROL, fleet_file_key("box"), properties(), b"junk")
+                client.publish(CONTROL, fleet_file_key(box.name), properties(), b"junk")
 
     box.ok("down")
     finished = threading.Event()
@@ -134,21 +135,24 @@ def test_revocation_is_published_although_its_login_cannot_be_deleted(desk, box)
 
 def test_restored_owner_keeps_the_login_of_a_later_host_and_catches_up(desk, box):
     backup, broker = desk.paths.fleet_file.read_bytes(), find_broker(desk.paths)
+    others = logins(desk).keys() - {box.name}
     box.ok("down")
     with joined(desk, "later") as later:
-        desk.ok("host", "revoke", "box", "--yes")
-        wait_until("it has the revocation", lambda: load_fleet(later.paths).is_revoked("box"))
+        desk.ok("host", "revoke", box.name, "--yes")
+        wait_until("it has the revocation", lambda: load_fleet(later.paths).is_revoked(box.name))
         later.ok("down")
         desk.ok("down", "--keep-broker")
         desk.paths.fleet_file.write_bytes(backup)
         broker.set_login("stray", password_hash("secret"), permissions_of("stray"))
         desk.ok("up", "--wait-ready")
         unlisted = {("login later", "login-unlisted"), ("login stray", "login-unlisted")}
-        wait_until("doctor reports", lambda: login_problems(desk) == {*unlisted, ("login box", "login-missing")})
+        missing = f"login {box.name}", "login-missing"
+        wait_until("doctor reports", lambda: login_problems(desk) == {*unlisted, missing})
 
         assert desk.cli("host", "remove", "desk", "--login-only", "--yes").code == FAILED
         desk.ok("host", "remove", "stray", "--login-only", "--yes")
-        broker.set_login("box", password_hash("secret"), permissions_of("box"))  # as in an older copy of its folder
+        # As in an older copy of the broker's folder:
+        broker.set_login(box.name, password_hash("secret"), permissions_of(box.name))
         later.ok("up", "--wait-ready")
-        wait_until("the revoked login is gone", lambda: logins(desk).keys() == {"desk", "later"})
+        wait_until("the revoked login is gone", lambda: logins(desk).keys() == {*others, "later"})
         wait_until("doctor finds nothing", lambda: not login_problems(desk))
