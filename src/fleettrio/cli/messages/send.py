@@ -195,6 +195,7 @@ def send(
         else:
             after_s = max(0.001, after.seconds - time.time()) if after.is_absolute else after.seconds
             is_call = wait == "answer" and timeout > 0
+            timeout += 0 if "timeout" in _explicit_params() else after_s
             result = send_message(
                 client, to, body, has_file=file is not None, is_call=is_call, after_s=after_s, **options
             )

@@ -1,9 +1,12 @@
 """The requests that `send` makes for pools, queued sends, calls and retries."""
 
+import contextlib
+
 import msgspec
 import pytest
 
 from fleettrio import schema
+from fleettrio.cli.messages import send
 from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.canned import answered, sent
 
@@ -26,6 +29,16 @@ def test_newer_fields_are_sent_only_when_set(cli, daemon, options, fields):
     (request,) = daemon.params_of("send")
     given = {name: getattr(request, name) for name in ("any", "queue", "budget", "call")}
     assert {name: value for name, value in given.items() if value is not msgspec.UNSET} == fields
+
+
+@pytest.mark.parametrize(("options", "least_s", "most_s"), [((), 3_601, 7_200), (("--timeout", "5"), 5, 5)])
+def test_default_timeout_starts_when_a_scheduled_message_is_due(monkeypatch, options, least_s, most_s):
+    timeouts = []
+    monkeypatch.setattr(send, "connect", contextlib.nullcontext)
+    monkeypatch.setattr(send, "send_message", lambda *_, **__: sent())
+    monkeypatch.setattr(send, "conclude", lambda *_, timeout, **__: timeouts.append(timeout))
+    send.send.main(["a", "text", "--after", "1h", "--wait=answer", *options], standalone_mode=False)
+    assert least_s <= timeouts[0] <= most_s
 
 
 @pytest.mark.parametrize(("first", "bodies"), [(sent(), [msgspec.UNSET]), (NO_BODY, [msgspec.UNSET, b"piped"])])
