@@ -542,6 +542,7 @@ class Components:
             on_failed=self.pools.suspend,
             on_recovered=(
                 self.outbox.on_store_recovered,
+                self.backlog.on_store_recovered,
                 self.spawns.recovered,
                 self.stops.recovered,
                 self.bridge.start,

@@ -58,6 +58,8 @@ class Backlog:
         self._timers = timers
         self._watched: dict[Key, bytes] = {}
         self._stored: dict[Key, tuple[SentRow, bytes]] = {}
+        self._rolled_back: list[Key] = []
+        """The automatic replies that are in `_stored` although the store failed to record them."""
         self._bytes = 0
         self.due: dict[Gid, list[MsgId]] = {}
         """For each recipient, a heap of the messages that wait for the broker."""
@@ -214,6 +216,18 @@ class Backlog:
         stored = self._stored.get((action.msg_id, action.gid))
         if stored and not decode_envelope(stored[0].header).auto:
             self._forget(stored[0].key)
+        elif stored:
+            self._rolled_back.append(stored[0].key)
+
+    def on_store_recovered(self, now: Now) -> list[Action]:
+        """Store the automatic replies that were kept only in memory, so that they also outlast a restart."""
+        actions: list[Action] = []
+        keys, self._rolled_back = self._rolled_back, []
+        for stored, body in (self._stored[key] for key in keys if key in self._stored):
+            row = msgspec.structs.replace(self._outbox.latest(stored), owes=Owed.MESSAGE)
+            self._outbox.accept(row, now)
+            actions += [RecordSent(row), KeepBody(*row.key, body)]
+        return actions
 
     def undo_drop(self, action: DropBody, _: Now) -> None:
         """Keep a message whose outcome could not be stored."""

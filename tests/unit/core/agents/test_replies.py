@@ -357,6 +357,20 @@ def test_auto_reply_is_resent_until_confirmed_across_restart() -> None:
     assert "publish REPLY" not in summarise(beta.open())
 
 
+def test_auto_reply_written_during_a_store_failure_survives_a_later_restart() -> None:
+    world, alpha, beta = pair()
+    task = start_task(world, alpha, beta)
+    beta.store_broken = True
+    end_turn(beta)
+    beta.run(ev.SessionClosed(1, "store"))
+    beta.store_broken = False
+    beta.run(ev.StoreRecovered())
+    beta.start()
+    beta.open()
+    world.settle()
+    assert alpha.sent(task).answer == "auto"
+
+
 def test_auto_reply_that_will_be_resent_does_not_fail() -> None:
     world, alpha, beta = pair()
     task = start_task(world, alpha, beta)
