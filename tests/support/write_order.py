@@ -15,6 +15,6 @@ def check_write_order(actions) -> None:
         if isinstance(action, RecordInbox | RecordSent | StoreMessage):
             table = OUTBOX if isinstance(action, RecordSent) else LEDGER
             key, before = (table.name, action.row.key), getattr(action, "before", None)
-            if before is not None and key in latest:
-                assert table.mutable_values(before) == table.mutable_values(latest[key]), (latest[key], action)
+            if before is not None and (previous := latest.pop((table.name, before.key), None)):  # a row may move
+                assert table.mutable_values(before) == table.mutable_values(previous), (previous, action)
             latest[key] = action.row
