@@ -30,6 +30,7 @@ from fleettrio.wire.kinds import (
 
 __all__ = (
     "CONTROL_KINDS",
+    "MAX_BUDGET",
     "MAX_KEY_GEN",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
