@@ -17,7 +17,7 @@ has_headers() {
 }
 has_venv() { "$1" -c 'import ensurepip, venv' 2> /dev/null; }
 
-# Debian's Python is optimised, and runs the tests 10 to 20% faster than a default build from source, such as pyenv's.
+# Debian's Python is optimised: imports take a fifth fewer instructions than with a default build, such as pyenv's.
 # Prefer it unless completing it would need sudo.
 system_python() {
     local system=/usr/bin/python3
