@@ -44,6 +44,12 @@ def test_current_commands_work_and_ask_for_a_restart(host):
     assert asks_for_restart(host)
 
 
+def test_scheduled_send_that_cannot_be_awaited_is_refused_before_it_is_stored(host):
+    refused = host.cli("send", "human", "later", "--after", "1h", "--wait", "--json")
+    assert (refused.code, "fleettrio restart" in refused.err) == (3, True)
+    assert host.ok("inbox", "--sent", "--json").json()["total"] == 0
+
+
 def test_other_code_with_the_same_version_needs_a_restart(current, tmp_path):
     shutil.copytree(current / "fleettrio", tmp_path / "fleettrio")
     with Fleet(None, "alpha", env={"PYTHONPATH": str(tmp_path)}) as fleet:

@@ -25,7 +25,7 @@ class ShowOverview(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=Tru
     """Only conversations with a message that has this outcome. With `agent`, one message must meet both.
 
     `pending` is not delivered yet, and `unanswered` is delivered and awaits a reply. `failed` includes messages that
-    expired, were not confirmed, or whose turn ended without a reply.
+    expired, or whose turn ended without a reply. `unknown` may have been delivered.
     """
     fold: bool = False
     """List only the newest 3 conversations of each requester's bulk traffic.

@@ -34,6 +34,7 @@ from fleettrio.cli.messages.sending import (
     submit,
 )
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.errors import FAILED
 from fleettrio.limits import MAX_BUDGET
 from fleettrio.schema import Coord, Retry, SendResult
 
@@ -194,6 +195,7 @@ def send(
             result = submit(client, "coord", coord_request)
         else:
             after_s = max(0.001, after.seconds - time.time()) if after.is_absolute else after.seconds
+            _check_can_wait(client, wait, after_s)
             is_call = wait == "answer" and timeout > 0
             timeout += 0 if "timeout" in _explicit_params() else after_s
             result = send_message(
@@ -216,6 +218,13 @@ def _retry_with_kept_body(client: Client, message_id: str) -> SendResult:
         if not select.select([sys.stdin], [], [], _INPUT_WAIT_S)[0] or not (body := read_body("-", None)):
             raise
     return submit(client, "retry", Retry(message_id, body))
+
+
+def _check_can_wait(client: Client, wait: str | None, after_s: float) -> None:
+    """Refuse to schedule a message that the daemon would then report as missing."""
+    if wait and after_s and client.welcome.version.startswith(("0.1.", "0.2.", "0.3.")):
+        text = "the running daemon is older than this command, and cannot wait for a scheduled message"
+        raise CallFailed(text, hint="run `fleettrio restart`", reason="daemon-outdated", exit_code=FAILED)
 
 
 def _check_coord_usage(arguments: tuple[str, ...]) -> None:

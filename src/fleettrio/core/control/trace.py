@@ -144,6 +144,7 @@ class Traces:
         if request is None or not self._links.link_for(request[0], Kind.TRACED).is_open:
             return []
         host, msg_id, trace_id = request
+        unsent = {row.msg_id for row in event.sent if row.is_unassigned and not row.pool}  # scheduled, so private
         rows = [
             *(describe_sent(row, self._roster.address(row.sender, self._me.host)) for row in event.sent),
             *(describe_received(row, self._roster.address(row.gid, self._me.host)) for row in event.inbox),
@@ -154,6 +155,7 @@ class Traces:
             *(row.key for row in event.inbox if row.from_host == host and row.kind != Kind.COORD),
         }
         rows = [row if (row.get("msgId"), row.get("gid")) in shared else _public_part(row) for row in rows]
+        rows = [row for row in rows if row.get("msgId") not in unsent]
         envelope = control(self._me, Kind.TRACED, host, trace_id=trace_id, now=now, re=msg_id)
         return [self._links.publish(ForControl(), envelope, _encode_response(rows))]
 

@@ -1,11 +1,12 @@
 """The requests that `send` makes for pools, queued sends, calls and retries."""
 
 import contextlib
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
-from fleettrio import schema
+from fleettrio import __version__, schema
 from fleettrio.cli.messages import send
 from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.canned import answered, sent
@@ -34,7 +35,7 @@ def test_newer_fields_are_sent_only_when_set(cli, daemon, options, fields):
 @pytest.mark.parametrize(("options", "least_s", "most_s"), [((), 3_601, 7_200), (("--timeout", "5"), 5, 5)])
 def test_default_timeout_starts_when_a_scheduled_message_is_due(monkeypatch, options, least_s, most_s):
     timeouts = []
-    monkeypatch.setattr(send, "connect", contextlib.nullcontext)
+    monkeypatch.setattr(send, "connect", lambda: contextlib.nullcontext(Mock(welcome=Mock(version=__version__))))
     monkeypatch.setattr(send, "send_message", lambda *_, **__: sent())
     monkeypatch.setattr(send, "conclude", lambda *_, timeout, **__: timeouts.append(timeout))
     send.send.main(["a", "text", "--after", "1h", "--wait=answer", *options], standalone_mode=False)

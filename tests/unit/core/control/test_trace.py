@@ -57,6 +57,17 @@ def test_every_host_returns_its_rows_without_bodies() -> None:
     assert collected(gamma, call).unresponsive == ()
 
 
+def test_no_other_host_learns_of_a_scheduled_message() -> None:
+    world, alpha, beta = pair()
+    fields = {"sender": alpha.gid("human"), "to": ("worker@beta",), "body": b"later", "trace_id": TRACE}
+    send = ask.SendRequested(call=alpha.call(), msg_ids=(alpha.new_id(),), **fields)
+    alpha.run(ask.ScheduleRequested(send.call, send, 60_000))
+    call = request_trace(beta)
+    world.settle()
+    assert len(alpha.outbox) == 1
+    assert not collected(beta, call).answers["alpha"][0]
+
+
 def test_only_the_other_host_of_a_message_gets_its_size_and_details() -> None:
     world, alpha, beta, gamma = three_hosts()
     msg_id = alpha.send("worker@beta", body=b"12345")

@@ -318,7 +318,7 @@ class TraceMethods:
     async def trace(self, params: schema.Trace, caller: Caller, connection: Connection) -> schema.Traced:
         gid = identity_of(caller)
         trace_id = await self._lookup.trace_id(params.id, gid)
-        trace = await self._load_local(trace_id, caller.uses_tools)
+        trace = await self._load_local(trace_id, caller)
         if not params.local:
             await self._add_remote(trace_id, connection, trace, caller.uses_tools)
         others = 0 if caller.is_operator else trace.restrict_to(gid)
@@ -330,8 +330,9 @@ class TraceMethods:
         bridged = [host for host in trace.silent if host in self._gateway.roster.bridged]
         return schema.Traced(trace_id, messages, lines, trace.silent, others, trace.cut, bridged)
 
-    async def _load_local(self, trace_id: TraceId, tools: bool) -> _Trace:
-        inbox, sent = await self._store.by_trace(trace_id)
+    async def _load_local(self, trace_id: TraceId, caller: Caller) -> _Trace:
+        (inbox, sent), tools = await self._store.by_trace(trace_id), caller.uses_tools
+        sent = [row for row in sent if not row.is_unassigned or caller.is_operator or row.sender == caller.gid]
         views = await self._viewer.sent(sent, tools=tools) + await self._viewer.received(inbox, tools=tools)
         journal = await self._store.journal(trace_id=trace_id, limit=MAX_JOURNAL_LINES)
         return _Trace(views, self._viewer.lines(journal))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -94,6 +95,10 @@ async def test_scheduled_send_is_its_senders_until_it_is_due(tmp_path: Path) -> 
             with pytest.raises(FleetTrioError) as raised:
                 await method(params, caller, CONNECTION)
             assert raised.value.reason == reason
+        trace = partial(TraceMethods(shell.executor).trace, schema.Trace(first.trace_id, local=True))
+        assert len((await trace(lead, CONNECTION)).messages) == 2
+        with pytest.raises(FleetTrioError):
+            await trace(worker, CONNECTION)
         cancelled = await messages.cancel(schema.Cancel(second.msg_id), lead, CONNECTION)
         assert [view.state for view in cancelled.messages] == ["recalled", "recalled"]
 
