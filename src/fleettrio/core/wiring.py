@@ -543,6 +543,7 @@ class Components:
             on_recovered=(
                 self.outbox.on_store_recovered,
                 self.backlog.on_store_recovered,
+                self.pending_asks.on_store_recovered,
                 self.spawns.recovered,
                 self.stops.recovered,
                 self.bridge.start,

@@ -286,6 +286,13 @@ class PendingAsks:
         self._arm(ask, now)
         return []
 
+    def on_store_recovered(self, now: Now) -> list[Action]:
+        """End the questions whose end the store failed to record. Nobody waits for them any more."""
+        actions: list[Action] = []
+        for row in [row for row in self._outbox.rows.values() if row.kind == Kind.ASK and row.key not in self._asks]:
+            actions += self._close(row, "" if row.expires_at <= now.wall else ABANDONED, "", now)
+        return actions
+
     def _arm(self, ask: _PendingAsk, now: Now) -> None:
         deadline = at_wall(ask.expires_at, now)
         if ask.has_call and ask.call is None:

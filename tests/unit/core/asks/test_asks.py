@@ -298,6 +298,20 @@ def test_question_expires_independently_on_both_hosts() -> None:
     assert not [publish for publish in beta.out if publish.envelope.kind == Kind.ABANDONED]
 
 
+def test_question_that_expires_during_a_store_failure_ends_when_the_store_recovers() -> None:
+    world, alpha, beta = pair()
+    start_listening(alpha)
+    question = send_question(beta, expires_in_ms=20_000)
+    world.settle()
+    wait_for_answer(beta, question)
+    beta.store_broken = True
+    beta.wait(21)
+    assert beta.sent_state(question) != "expired"
+    beta.store_broken = False
+    beta.run(ev.StoreRecovered())
+    assert beta.sent_state(question) == "expired"
+
+
 def test_recipient_restart_fails_open_questions_as_no_waiter() -> None:
     world, alpha, beta = pair()
     _, question = open_question(world, alpha, beta)
