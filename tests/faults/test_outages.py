@@ -263,6 +263,7 @@ def test_heartbeat_timeout_ends_the_session_but_not_the_daemon(net: ProxiedFleet
     wait_state(net.alpha, msg_id, "held")
     assert net.pull() == [body], "the message must arrive exactly once, with or without the retry"
     report(f"broker {fault}, heartbeat {HEARTBEAT_S} s: lost after {elapsed:.1f} s, reconnected in {reconnect_s:.1f} s")
+    net.restart()  # the other tests need the long heartbeat interval
 
 
 def _assert_lost_in_transit(net: ProxiedFleet, msg_id: str) -> None:
