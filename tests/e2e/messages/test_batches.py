@@ -5,6 +5,7 @@ import json
 import os
 import pty
 import re
+import select
 import signal
 import socket
 import subprocess
@@ -131,12 +132,15 @@ def test_timeout_reports_every_line_and_sends_no_more(alpha, lead):
 def test_wait_continues_a_batch_that_ended_early(alpha, lead, ending):
     name, worker = new_agent(alpha)
     arguments = ("send", "--lines", "--wait", "--timeout", "2" if ending == "timeout" else "10m")
-    with running(alpha, lead, *arguments, given=ndjson({"to": name, "text": "slow"})) as batch:
-        (task,) = take(alpha, worker)
+    given = ndjson({"to": name, "text": "slow"}, {"to": name, "text": "quick"})
+    with running(alpha, lead, *arguments, given=given) as batch:
+        task, quick = take(alpha, worker, 2)
         if ending == "interrupt":
+            reply(alpha, worker, quick, "done")
+            assert select.select([batch.stdout], [], [], 60)[0]  # it has read the results of both sends
             batch.send_signal(signal.SIGINT)
         code, results = ended(batch)
-    assert (code, texts(results), results[1]["messages"][0]["msg_id"]) == (6, {1: []}, task.msg_id)
+    assert (code, texts(results)[1], results[1]["messages"][0]["msg_id"]) == (6, [], task.msg_id)
     assert alpha.cli("wait", task.short, "--timeout", "0", token=lead).code == 6
     reply(alpha, worker, task, "late")
     for _ in ("queued", "already read"):
