@@ -121,7 +121,6 @@ def test_altered_copies_are_refused_and_the_original_arrives_once(fleet, reader)
         assert reader.refusals_of(copy_of(original, alpha, keep_signature=True, **changes)) == ["signature"], name
         assert reader.refusals_of(copy_of(original, alpha, **changes)) == ["undecryptable"], name
 
-    assert reader.refusals_of(copy_of(original, gamma)) == ["signature"]
     as_gamma = {"host": "gamma", "from": derive_gid(FLEET, "gamma", HUMAN_SALT)}
     assert reader.refusals_of(copy_of(original, gamma, **as_gamma)) == ["undecryptable"]
 
@@ -135,6 +134,8 @@ def test_altered_copies_are_refused_and_the_original_arrives_once(fleet, reader)
     msg_id = original.envelope.msg_id
     wait_ping(reader.alpha, "beta")  # the answer follows the refusals
     assert outcome(reader.alpha, msg_id) == ("waiting", ""), call(reader.alpha, "show", id=msg_id).journal[-3:]
+    # Only the signature differs, so the sender may take this refusal for its own copy's, until the receipt arrives.
+    assert reader.refusals_of(copy_of(original, gamma)) == ["signature"]
     original.replay(fleet)
     assert take_texts(reader.beta, reader.token) == {"original": msg_id}
     wait_state(reader.alpha, msg_id, "drained")

@@ -19,7 +19,16 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import AFTER_INJECTED, attach, failing_checks, inbox, view, wait_injected, wait_state
+from tests.support.e2e.calls import (
+    AFTER_INJECTED,
+    attach,
+    failing_checks,
+    inbox,
+    outcome,
+    view,
+    wait_injected,
+    wait_state,
+)
 
 SAFE_MODE = "safe mode"
 """The name of the doctor check."""
@@ -236,7 +245,7 @@ def test_scheduled_send_can_be_cancelled_survives_restart_and_reminds_once(
     assert "silent@beta" in shown
     assert f"fleettrio cancel {cancelled['short']}" in shown
     assert alpha.ok("cancel", cancelled["short"], "--json").json()["messages"][0]["state"] == "recalled"
-    assert cancelled["short"] not in alpha.ok("inbox", "--sent").text
+    assert outcome(alpha, cancelled["msg_id"]) == ("recalled", "")
     scheduled = alpha.ok("send", "silent@beta", "later", "--after", "4s", "--remind", "1s", "--json").json()[
         "messages"
     ][0]

@@ -42,7 +42,7 @@ def test_every_inbox_state_is_documented() -> None:
 
 def test_every_outbox_state_is_documented() -> None:
     control_only = {SentState.READY, SentState.DONE}
-    assert {str(state) for state in set(SentState) - control_only} <= _documented_states("sender", "queued")
+    assert {str(state) for state in set(SentState) - control_only} <= _documented_states("sender", "queued", "unsent")
 
 
 def test_every_spawn_state_is_documented() -> None:

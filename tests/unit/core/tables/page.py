@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tests.unit.core.tables import agents, asks, claims, kinds, peers, recipient, sender
+from tests.unit.core.tables import agents, asks, claims, kinds, peers, recipient, sender, unsent
 from tests.unit.core.tables.walk import Table, render
 
 __all__ = ("FLOWS", "STATES", "TABLES", "cells", "draw", "kinds_on_page")
@@ -23,6 +23,7 @@ TABLES: dict[str, Table] = {
         recipient.PULL,
         sender.SENT,
         sender.QUEUED,
+        unsent.UNSENT,
         asks.ASKER,
         asks.RESPONDER,
         agents.AGENT,
