@@ -45,6 +45,8 @@ EXEC_TESTS = (
     "tests/real/",
 )
 """Prefixes of the ids of tests that fork nothing, like those marked `timing`."""
+EXEC_COMMANDS = ("mcp", "peek", "approve", "deny")
+"""The commands whose parent matters to the daemon."""
 SET_AFTER_FORK = re.compile(
     "HOME|PATH|TMUX_TMPDIR|PYTEST_CURRENT_TEST|FLEETTRIO_(?!FAILPOINT|MSG_ID|NAME|NO_EXTENSIONS).*"
 )
@@ -52,7 +54,7 @@ SET_AFTER_FORK = re.compile(
 IS_ENABLED = sys.platform == "linux" and os.environ.get("FLEETTRIO_TEST_FORK") != "0"
 
 _COMMAND = list(hosts.COMMAND)
-_FIRST_NAMES = {name: names[0] for names in COMMANDS.values() for name in names if name != "mcp"}
+_FIRST_NAMES = {name: names[0] for names in COMMANDS.values() for name in names if name not in EXEC_COMMANDS}
 _DAEMON_SERVERS = itertools.cycle(range(3))
 """Forks share their server's hash seed, so the hosts of a fleet take turns among several servers."""
 

@@ -61,4 +61,4 @@ class SeenRequests:
     def get(self, gid: Gid, viewer: Viewer) -> str:
         """Return the request that the job has seen, or else its terminal. Empty if there is none."""
         seen = (self._requests.get((gid, place)) for place in (*viewer.jobs, viewer.terminal))
-        return next(filter(None, seen), "")
+        return next((request for request in seen if request is not None), "")
