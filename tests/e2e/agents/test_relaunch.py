@@ -1,9 +1,11 @@
 """`fleettrio relaunch` with fake harnesses. A reboot is simulated by ending the daemon and every agent."""
 
+import contextlib
 import json
 import os
 import shutil
 import signal
+import sqlite3
 import stat
 
 import pytest
@@ -14,7 +16,7 @@ from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.errors import FAILED, NO_DAEMON, USAGE
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import unpack
+from tests.compat.releases import SCHEMAS, unpack
 from tests.integration.launch.conftest import git
 from tests.support.e2e.calls import attach, call, inbox, send, wait_injected, wait_state
 from tests.support.e2e.user_terminal import Workstation
@@ -413,6 +415,8 @@ def test_release_0_3_relaunches_from_the_current_records(station, tmp_path):
     saved = {"ANTHROPIC_BASE_URL": "http://127.0.0.1:1"}
     lose_power(station, start(station, "a", env=saved | {"ANTHROPIC_API_KEY": "key"}), spawn(station))
     station.host.env["PYTHONPATH"] = str(unpack("0.3", tmp_path) / "src")
+    with contextlib.closing(sqlite3.connect(station.host.paths.store)) as store:
+        store.execute(f"PRAGMA user_version = {SCHEMAS['0.3']}")  # stands for the copy that a downgrade restores
     station.host.up()
     assert relaunch(station) == (0, {"a": "resumed", "coder": "resumed"})
     assert saved.items() <= environment_of(station.wait_agent("a").pid).items()
