@@ -166,7 +166,9 @@ CASES = {
     "unconfirmed": Case((UNKNOWN, "unconfirmed", []), recall_while_offered, timeout_s=0, is_live=False),
     "unanswered": Case((WAITING, "drained", []), take_only, timeout_s=0, is_live=False),
     "pool": Case(ANSWERED, answer, {"any": True}),
-    "pool-unconfirmed": Case((UNKNOWN, "unconfirmed", []), recall_while_offered, {"any": True}, is_live=False),
+    "pool-unconfirmed": Case(
+        (UNKNOWN, "unconfirmed", []), recall_while_offered, {"any": True}, timeout_s=0, is_live=False
+    ),
     "claim": Case(ANSWERED, answer, {"claim": ""}, workers=3),
     "claim-already-read": Case(ANSWERED, answer_and_read, {"claim": ""}, workers=3, is_live=False),
     "scheduled": Case((WAITING, "scheduled", []), options={"after_s": 3_600}, timeout_s=0),
