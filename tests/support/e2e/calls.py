@@ -104,7 +104,12 @@ def wait_status_text(host, msg_id, text):
     """Wait until `text` is in the status of a message, on either side of a local one."""
 
     def is_shown():
-        views = call(host, "show", id=msg_id).messages
+        try:
+            views = call(host, "show", id=msg_id).messages
+        except CallFailed as error:
+            if error.reason != "no-such-message":
+                raise
+            return False  # it has yet to arrive
         return any(text in field for each in views for field in (each.sentence, each.reason, each.detail))
 
     wait_until(f"the status of {msg_id} has {text!r}", is_shown)
