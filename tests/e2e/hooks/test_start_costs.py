@@ -46,6 +46,8 @@ def test_hook_uses_at_most_three_times_the_cpu_of_empty_python(host: Host, daemo
     if daemon == "down":
         host.stop()
     empty, hook = beside(HOOK, {**host.env, "FLEETTRIO_TOKEN": token}, given=prompts())
+    if daemon == "down":
+        host.up()
     assert hook.cpu <= MAX_RATIO * empty.cpu, (empty, hook)
 
 
