@@ -1,16 +1,19 @@
 """Agents and messages that release 0.1.0 stored under the solo fleet id move to the fleet's gids."""
 
+import os
+
 import pytest
 
 from fleettrio.core.model.topology import inbox_name
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import queue_exists
-from tests.support.e2e.calls import attach, send, take_texts, wait_state
+from tests.support.e2e.calls import attach, call, send, take_texts, wait_state
 from tests.support.e2e.joining import addresses, join
 
 pytestmark = pytest.mark.slow
 
+LATER_COLUMNS = {"pool": "", "wire_leaf": b"", "files": b"", "files_sent": 0, "has_other_copy": 0, "is_unassigned": 0}
 REMOTE_ROWS = (
     "SELECT * FROM ledger WHERE from_host = 'desk'",
     "SELECT bus.* FROM bus JOIN ledger USING (msg_id, gid) WHERE from_host = 'desk'",
@@ -53,7 +56,7 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     early = send(host, "human", "early", token=old).msg_id
     join(fleet, host, "laptop")
     old_queue = inbox_name("laptop", host.agent("old@laptop").gid)
-    new, again = attach(host, "new"), attach(host, "again")
+    new, again = attach(host, "new"), call(host, "attach", name="again", cwd=os.getcwd()).token  # desk never lists it
     late = send(host, "human", "late", token=old).msg_id
     wait_until("desk knows the new agent", lambda: desk.agent("new@laptop"))
     incoming, outgoing = (
@@ -75,7 +78,7 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     assert [host.rows(query) for query in REMOTE_ROWS] == [
         [{**row, "files": b""} for row in received],
         bodies,
-        [{**row, "pool": "", "wire_leaf": b"", "files": b"", "files_sent": 0} for row in sent],
+        [{**row, **LATER_COLUMNS} for row in sent],
     ]
     host.up()
 
