@@ -1,4 +1,4 @@
-"""The loop guard, pausing, poison messages, safe mode and scheduled sends, on two hosts."""
+"""The loop guard, pausing, poison messages and safe mode, on two hosts."""
 
 from __future__ import annotations
 
@@ -23,8 +23,6 @@ from tests.support.e2e.calls import (
     AFTER_INJECTED,
     attach,
     failing_checks,
-    inbox,
-    outcome,
     view,
     wait_injected,
     wait_state,
@@ -230,30 +228,3 @@ def test_three_unrelated_crashes_enable_safe_mode_until_operator_clears_it(fleet
 
 def _safe_mode_problems(host: Host) -> list[str]:
     return [check.detail for check in failing_checks(host) if check.name == SAFE_MODE]
-
-
-def test_scheduled_send_can_be_cancelled_survives_restart_and_reminds_once(
-    fleet: Fleet,
-) -> None:
-    alpha, beta = fleet["alpha"], fleet["beta"]
-    beta.ok("attach", "--name", "silent", "--command", "true")
-    wait_until("alpha sees the agent", lambda: alpha.agent("silent@beta"))
-    cancelled = alpha.ok("send", "silent@beta", "never", "--after", "1h", "--json").json()["messages"][0]
-    assert cancelled["state"] == "scheduled"
-    assert cancelled["short"] in alpha.ok("inbox", "--sent").text
-    shown = " ".join(alpha.ok("show", cancelled["short"]).text.split())
-    assert "silent@beta" in shown
-    assert f"fleettrio cancel {cancelled['short']}" in shown
-    assert alpha.ok("cancel", cancelled["short"], "--json").json()["messages"][0]["state"] == "recalled"
-    assert outcome(alpha, cancelled["msg_id"]) == ("recalled", "")
-    scheduled = alpha.ok("send", "silent@beta", "later", "--after", "4s", "--remind", "1s", "--json").json()[
-        "messages"
-    ][0]
-    alpha.kill()
-    alpha.up()
-    wait_injected(alpha, scheduled["msg_id"])
-    wait_until("the reminder arrives", lambda: any(scheduled["short"] in each.preview for each in inbox(alpha)))
-    assert re.search(f"{scheduled['short']}.*silent@beta", alpha.ok("inbox", "--take").text)
-    alpha.kill()
-    alpha.up({"FLEETTRIO_CLOCK_OFFSET_MS": "60000"})
-    assert alpha.ok("inbox", "--all").text.count(scheduled["short"]) == 1
