@@ -1,5 +1,7 @@
 """The managed broker's folder, the invitations and the backups of release 0.2.0 work after an upgrade."""
 
+import contextlib
+
 import pytest
 
 from fleettrio import __version__
@@ -8,6 +10,14 @@ from tests.support.e2e.calls import attach, send, take_texts, wait_state
 from tests.support.e2e.machines import free_port, invite, machine
 
 pytestmark = pytest.mark.slow
+
+
+@contextlib.contextmanager
+def stopped(member):
+    """Keep a member down while its broker restarts. Release 0.2.0 can crash when the broker closes a TLS connection."""
+    member.ok("down")
+    yield
+    member.ok("up")
 
 
 def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(release_0_2, current, tmp_path):
@@ -35,9 +45,10 @@ def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(rele
         new.ok("join", pending)
         assert_reaches_desk(new)
 
-        desk.ok("down")
-        desk.ok("restore", str(tmp_path / "backup.db"))
-        desk.ok("up", "--wait-ready")
+        with stopped(old):
+            desk.ok("down")
+            desk.ok("restore", str(tmp_path / "backup.db"))
+            desk.ok("up", "--wait-ready")
         assert take_texts(desk, saved) == {"in the backup": queued}
         late.ok("join", invite(desk, "late"))
         for host in (old, late):
@@ -54,13 +65,13 @@ def test_a_released_broker_folder_is_rebuilt_with_its_logins(release_0_2):
         desk.ok("up", "--with-broker", "--advertise", "127.0.0.1", "--port", str(free_port()))
         old.ok("join", invite(desk, "old"))
         reader = attach(desk, "reader", seen_from=old)
-        desk.ok("down")
-
-        desk.env["PYTHONPATH"] = current
-        if not any(desk.paths.state_dir.glob("broker/data/*/rabbit_user.DCD")):  # Khepri is read only by its node
-            desk.ok("up")
+        with stopped(old):
             desk.ok("down")
-        desk.ok("broker", "rebuild")
+            desk.env["PYTHONPATH"] = current
+            if not any(desk.paths.state_dir.glob("broker/data/*/rabbit_user.DCD")):  # Khepri is read only by its node
+                desk.ok("up")
+                desk.ok("down")
+            desk.ok("broker", "rebuild")
         wait_until("the member is back", lambda: old.status().broker == "connected")
         sent = send(old, "reader@desk").msg_id
         assert take_texts(desk, reader) == {"hello": sent}
