@@ -7,7 +7,7 @@ import pytest
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, send, take_texts
-from tests.support.e2e.machines import free_port, invite, kill_services, machine
+from tests.support.e2e.machines import free_port, invite, kill_services, machine, stopped
 
 pytestmark = pytest.mark.slow
 
@@ -56,10 +56,10 @@ def test_released_managed_broker_is_rebuilt_with_its_logins(release_0_2, current
         box.ok("join", invite(desk, "box"))
         desk.env["PYTHONPATH"] = str(current)
         desk.ok("backup", file)
-        kill_services(desk)
-
-        new.ok("restore", file)
-        new.ok("up", "--wait-ready")
+        with stopped(box):
+            kill_services(desk)
+            new.ok("restore", file)
+            new.ok("up", "--wait-ready")
         reader = attach(new, "reader", seen_from=box)
         wait_until("the member is back", lambda: box.status().broker == "connected")
         sent = send(box, "reader@desk").msg_id

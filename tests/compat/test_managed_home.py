@@ -1,23 +1,13 @@
 """The managed broker's folder, the invitations and the backups of release 0.2.0 work after an upgrade."""
 
-import contextlib
-
 import pytest
 
 from fleettrio import __version__
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, send, take_texts, wait_state
-from tests.support.e2e.machines import free_port, invite, machine
+from tests.support.e2e.machines import free_port, invite, machine, stopped
 
 pytestmark = pytest.mark.slow
-
-
-@contextlib.contextmanager
-def stopped(member):
-    """Keep a member down while its broker restarts. Release 0.2.0 can crash when the broker closes a TLS connection."""
-    member.ok("down")
-    yield
-    member.ok("up")
 
 
 def test_an_upgraded_owner_keeps_its_broker_members_invitations_and_backups(release_0_2, current, tmp_path):

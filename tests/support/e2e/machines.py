@@ -23,6 +23,14 @@ def machine(name):
             kill_services(host)
 
 
+@contextlib.contextmanager
+def stopped(member):
+    """Keep a member down while its broker restarts. Release 0.2.0 can crash when the broker closes a TLS connection."""
+    member.ok("down")
+    yield
+    member.ok("up")
+
+
 def kill_services(host):
     """Kill the daemon and the managed broker that commands started for `host`. `fleettrio down` takes seconds."""
     mains = filter(None, (lock_holder(host.paths.store), broker_pid(host.paths)))
