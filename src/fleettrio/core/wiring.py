@@ -323,6 +323,7 @@ class Components:
             self.presence.reannounce,
             self.offsets,
             predates_store=self.inbox.intake.predates_store,
+            on_refused_receipt=self._receipt_refused,
             stored_copies=settings.refused_copies,
         )
         self.reconciler = Reconciler(
@@ -557,6 +558,9 @@ class Components:
 
     def _count_injection(self, gid: Gid) -> None:
         self.inbox.push_delivery.count_injection(gid)
+
+    def _receipt_refused(self, host: HostId, now: Now) -> None:
+        self.reconciler.receipt_refused(host, now)
 
     def _is_withdrawal(self, row: SentRow) -> bool:
         return self.pools.may_hand_out(row)

@@ -7,6 +7,8 @@ have hit a full queue and a session can last for weeks. A QUERY about an open qu
 a connection failure, it is the only way for the waiting caller to learn that the message was lost. So is a QUERY that
 was answered `absent`, since the message may only have been waiting in the broker's queue.
 
+A receipt is sent only once. If this host refuses one, as it can during a key change, it queries that host later.
+
 A RECALL to a bridged host is not repeated on a timer, because its answer may take days.
 
 Both requests use the control lane and can overtake the message. A RECALL then leaves a marker that blocks it. A QUERY
@@ -51,6 +53,8 @@ __all__ = ("Reconciler",)
 
 RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
 RECALL_DELAY_S = 1.0
+REFUSED_DELAY_S = 30.0
+"""Also limits the queries that a forged receipt can cause."""
 
 
 class Reconciler:
@@ -90,6 +94,7 @@ class Reconciler:
             "look": self._scan_outbox,
             "partly": self._query_member,
             "live": lambda name, now: self._query_again(HostId(name[0]), now),
+            "query-due": lambda name, now: self.query(HostId(name[0]), now),
             "recall-due": lambda name, now: self.recall(HostId(name[0]), now),
             "recall": lambda name, now: self._recall(HostId(name[0]), now),
         }
@@ -104,6 +109,11 @@ class Reconciler:
         """Send a QUERY for the open messages addressed to `host`."""
         self._retry_delays["live", host] = LIVE_FIRST_S
         return self._query(host, self._outbox.to_query(host), now)
+
+    def receipt_refused(self, host: HostId, now: Now) -> None:
+        """Query the host that a refused receipt claims to be from. A broker login must not fill a bridge's spool."""
+        if self._roster.is_fleet_host(host) and host not in self._roster.bridged:
+            self._timers.set_if_unset(("query-due", host), Seconds(now.mono + REFUSED_DELAY_S))
 
     def _query_again(self, host: HostId, now: Now) -> list[Action]:
         rows = [row for row in self._outbox.to_query(host) if row.kind in LIVE_KINDS or self._outbox.is_absent(row)]

@@ -41,7 +41,7 @@ from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.core.state.receipt_queue import MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, MsgId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import MAX_OUTCOMES, Failed, Outcome, OutcomeEntry
-from fleettrio.wire.envelope import Envelope, Kind
+from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.signing import Refusal
 
 __all__ = ("Refusals",)
@@ -72,10 +72,12 @@ class Refusals:
         *,
         timer: str = "refusals",
         predates_store: Callable[[int, HostId], bool] = lambda *_: False,
+        on_refused_receipt: Callable[[HostId, Now], None] = lambda *_: None,
         stored_copies: tuple[str, ...] = (),
     ) -> None:
         self.copies = RefusedCopies(stored_copies)
         self._predates_store = predates_store
+        self._on_refused_receipt = on_refused_receipt
         self._on_untrusted_request = on_untrusted_request
         self._offsets = offsets
         self._me = me
@@ -113,6 +115,8 @@ class Refusals:
         is_untrusted = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
         if is_untrusted and self._on_untrusted_request:
             self._on_untrusted_request(now)
+        if envelope is not None and envelope.kind in RECEIPT_KINDS:
+            self._on_refused_receipt(envelope.host, now)
         if envelope is not None and refusal.leaf is not None and self._should_report(tag, refusal, envelope):
             # Name the inbox that received it, so that a misrouted copy cannot fail the original message.
             gid = owner.gid if isinstance(owner, InboxQueue) else self._me.gid

@@ -10,12 +10,13 @@ import pytest
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import RetryRequested
 from fleettrio.core.receipts import refused_copies
+from fleettrio.core.receipts.reconcile import REFUSED_DELAY_S
 from fleettrio.daemon.broker.port import RawDelivery
 from fleettrio.daemon.runtime.tasks.consume import Consumer
 from fleettrio.ids import Tag
-from fleettrio.wire.envelope import Kind
+from fleettrio.wire.envelope import RECEIPT_KINDS, Kind
 from fleettrio.wire.fleet import HostKey
-from fleettrio.wire.sealing import Opener
+from fleettrio.wire.sealing import SEALED_KINDS, Opener
 from fleettrio.wire.signing import Signer
 from tests.support.core.builders import FLEET, fleet_of, pair, seed_of
 from tests.support.core.messages import signed_query
@@ -76,6 +77,27 @@ def test_sender_learns_of_a_replaced_hosts_refusal_once_it_has_the_fleet_file():
     beta.run(ev.HeartbeatDue())
     world.settle()
     assert alpha.sent_state(msg_id) == "failed(refused: undecryptable at beta)"
+
+
+def test_sender_queries_once_after_it_has_refused_receipts():
+    world, alpha, beta = pair()
+    beta.sealed_kinds = SEALED_KINDS
+    msg_id = alpha.send("worker@beta")
+    beta.receive(sealed_copy(alpha))
+    beta.inject(msg_id, "worker")
+    beta.wait(1)
+    [receipt] = [one for one in beta.pop_publishes() if one.envelope.kind in RECEIPT_KINDS]
+    beta.settle_publish(receipt)
+    opener, alpha.verifier.opener = alpha.verifier.opener, Opener([seed_of("another key")])
+    for _ in range(3):
+        alpha.receive(beta.signed(receipt))
+    alpha.verifier.opener = opener
+    assert alpha.gateway.refusal_counts == {"undecryptable": 3}
+    alpha.wait(REFUSED_DELAY_S + 1)
+    [asked] = [one for one in alpha.pop_publishes() if one.envelope.kind == Kind.QUERY]
+    world.route(alpha, asked)
+    world.settle()
+    assert alpha.sent_state(msg_id) == "injected"
 
 
 def test_sender_learns_of_a_refusal_whose_report_was_lost_in_a_crash():
