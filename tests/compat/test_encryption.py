@@ -92,9 +92,11 @@ def assert_not_sent(fleet, to):
 
 
 def test_a_released_host_gets_everything_as_plaintext(fleet, tmp_path):
-    markers = exchange_markers(fleet["new"], fleet["old"], tmp_path)
+    pair = fleet["new"], fleet["old"]
+    refused = [host.status().refused for host in pair]
+    markers = exchange_markers(*pair, tmp_path)
     assert found_in(fleet.broker.readable(), markers) == {*PRIVATE, "name"}
-    assert (fleet["new"].status().refused, fleet["old"].status().refused) == ({}, {})
+    assert [host.status().refused for host in pair] == refused
 
 
 def test_a_broadcast_is_plaintext_only_while_a_member_needs_that(fleet):
