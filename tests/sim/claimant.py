@@ -38,12 +38,14 @@ class Claimant:
         self._hosts = hosts
         self._rng = random.Random(f"claims {world.seed}")
         self._attempts: list[_Attempt] = []
+        self._must_lapse: list[_Attempt] = []
+        """The grants whose cancellation a revocation cut off, unless their keys left the fleet with the arbiter."""
 
     def schedule(self, within_s: float) -> None:
         for _ in range(self._rng.randint(4, 12) if self._rng.random() < CLAIMS_SHARE else 0):
-            self._world.after(self._rng.uniform(0.0, within_s), self._claim)
+            self._world.after(self._rng.uniform(0.0, within_s), self.claim)
 
-    async def _claim(self) -> None:
+    async def claim(self) -> None:
         host, arbiter = self._rng.sample(self._hosts, 2)
         process, party = host.process, self._rng.choice(host.parties)
         if process is None:
@@ -78,12 +80,24 @@ class Claimant:
         """Describe each key whose state differs from what its claimant concluded. Call this after healing."""
         if self._world.history.has_clone or any(host.store_number != 1 for host in self._hosts):
             return []
+        wrong = [one for one in self._attempts if one.is_granted is not None and one.is_granted != _is_held(one)]
+        cut_off = self._world.history.cut_off
+        stranded = [one for one in wrong if not one.is_granted and cut_off & {one.host.name, one.arbiter.name}]
+        self._must_lapse = [one for one in stranded if one.arbiter.name not in cut_off]
         return [
             f"claim: {attempt.key} is {'free' if attempt.is_granted else 'held'}, and its claimant does not know"
-            for attempt in self._attempts
-            if attempt.is_granted is not None and attempt.is_granted != _is_held(attempt)
-            if self._world.history.cut_off.isdisjoint((attempt.host.name, attempt.arbiter.name))
+            for attempt in wrong
+            if attempt not in stranded
         ]
+
+    def unlapsed(self) -> list[str]:
+        """Describe each of `_must_lapse` that nobody can take over. Call this after all deadlines have passed."""
+        return [f"claim: {one.key} of a revoked host never lapses" for one in self._must_lapse if not _has_lapsed(one)]
+
+
+def _has_lapsed(attempt: _Attempt) -> bool:
+    claims = attempt.arbiter.process.executor.gateway.components.claims
+    return attempt.key not in claims.rows or claims.is_lapsed(claims.rows[attempt.key], attempt.arbiter.clock.now())
 
 
 def _is_held(attempt: _Attempt) -> bool:

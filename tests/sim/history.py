@@ -182,6 +182,8 @@ class History:
         """The messages that clients have confirmed."""
         self.dropped: set[int] = set()
         """The numbers of messages of which the broker confirmed a copy and then dropped it."""
+        self.removed: set[Gid] = set()
+        """The agents that were stopped, or lost with their machine."""
         self.has_lost_control = False
         """Whether the broker dropped a control message, such as a receipt, a QUERY or a heartbeat."""
         self.has_clone = False

@@ -26,11 +26,14 @@ class Messages(Feature):
             stage.at_random(stage.sender.send_random)
         for _ in range(rng.randint(1, 6)):
             stage.at_random(self.world.ask_question)
-        self._claimant = Claimant(self.world, self.world.hosts)
-        self._claimant.schedule(stage.busy_s)
+        self.claimant = Claimant(self.world, self.world.hosts)
+        self.claimant.schedule(stage.busy_s)
 
     async def check_settled(self):
-        return self._claimant.violations()
+        return self.claimant.violations()
+
+    def check_expired(self):
+        return self.claimant.unlapsed()
 
 
 class Leads(Feature):

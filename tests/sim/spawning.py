@@ -183,24 +183,14 @@ class Spawns(Feature):
         await process.enter(step)
 
     async def recover(self):
-        """A message to an agent that was stopped or lost with its machine need not arrive, but is checked."""
-        self.world.history.dropped |= {message.number for message in self._to_stopped_agents()}
-
-    def _to_stopped_agents(self):
-        stopped = {
+        self.world.history.removed |= {
             gid
             for gid, program in self._programs.items()
             if program.is_stop_requested or set(program.launches) - {self.stage.hosts[program.party.host].store_number}
         }
-        return [message for message in self.world.history.messages.values() if message.to.gid in stopped]
 
     def check_expired(self):
-        history = self.world.history
-        last = {status.msg_id: status for status in history.statuses}
-        for message in self._to_stopped_agents():
-            status = last.get(message.msg_id)
-            if status and status.reason.startswith("refused: recipient-gone") and not history.was_delivered(message):
-                history.exempt[message.key] = "refused by a stopped agent"
+        last = {status.msg_id: status for status in self.world.history.statuses}
         return [
             f"{code} {program.party.address}, spawned by {program.requester.address}, {problem}"
             for program in self._programs.values()

@@ -4,18 +4,21 @@ import functools
 import itertools
 import types
 
+import msgspec
 import pytest
 
 from fleettrio.core.agents.stop import Stops
+from fleettrio.core.control.claims import Claims
 from fleettrio.core.control.pause import Pauses
 from fleettrio.core.fleet.peer_records import PeerRecords
 from fleettrio.core.model.rows import InboxState
 from fleettrio.schema.rotation import Rotate
 from tests.sim.__main__ import main
 from tests.sim.checker import find_violations
-from tests.sim.feature import Feature
+from tests.sim.feature import Feature, revision
 from tests.sim.history import Message, Party
 from tests.sim.meetings import find_meetings
+from tests.sim.messages import Messages
 from tests.sim.mix import FEATURES, select_features, simulate
 from tests.sim.report import can_meet, count_meetings
 from tests.sim.run import Run, run_features
@@ -74,6 +77,32 @@ def test_a_run_with_most_features_is_deterministic():
 def test_seeds_select_every_pair_that_can_be_combined_and_no_other():
     selected = {pair for seed in range(200) for pair in itertools.combinations(select_features(seed), 2)}
     assert selected == {pair for pair in itertools.combinations(FEATURES, 2) if can_meet(*pair)}
+
+
+class ClaimsAcrossARevocation(Feature):
+    """The owner revokes a host while that host's claims are on their way."""
+
+    def schedule(self):
+        claimant = self.stage.features["messages"].claimant
+        for number in range(100):
+            self.world.after(1.0 + number / 1000, claimant.claim)
+        for host in self.world.hosts:
+            revised = msgspec.structs.replace(host.fleet, rev=2, **revision(host.fleet, set(), {}, {"gamma"}))
+            self.world.after(1.1, functools.partial(host.apply, revised))
+        self.world.history.record_revocations({"gamma"})
+
+
+@pytest.mark.slow
+def test_a_claim_whose_cancellation_a_revocation_cut_off_lapses(monkeypatch):
+    def violations():
+        world = World(0)
+        world.faults.enabled.clear()
+        run = run_features(world, [Messages, ClaimsAcrossARevocation])
+        return [one for one in run.violations if one.startswith("claim")]
+
+    assert violations() == []
+    monkeypatch.setattr(Claims, "is_lapsed", lambda *_: False)
+    assert violations()
 
 
 def stop_without_ending(self, message, row, now):
