@@ -224,6 +224,7 @@ def test_script_is_folded_and_filters_apply_to_search_and_survive_a_reload(fleet
     page.reload()
     expect(results).to_have_attribute("data-result", cancelled.msg_id)
     page.evaluate("agent => location.hash = `#/conversations?with=${agent}`", reviewer)
+    expect(page.locator(".conversations > li")).to_have_count(1)
     expect(page.locator(".conversations > li")).to_have_attribute("data-key", read.trace_id)
 
 
