@@ -94,7 +94,8 @@ class _Progress:
         sent: dict[str, Any] = {"sent": sent_entries(self._call, noteworthy if self._gathers else views)}
         steps = []
         if free := [view for view in pending if not _needs_operator(view)]:
-            steps.append(f"{'More replies are pending' if messages else 'Sent. Do not resend'}.")
+            done = "Scheduled" if all(view.state == "scheduled" for view in free) else "Sent"
+            steps.append("More replies are pending." if messages else f"{done}. Do not resend.")
             steps.append(self._next_step(free))
         if held := sorted({view.short for view in pending if _needs_operator(view)}):
             sent["held"] = held
