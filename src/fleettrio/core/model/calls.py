@@ -42,7 +42,6 @@ __all__ = (
 NO_CALL = 0
 """The call id of sends that the gateway initiates itself, for which no client is waiting."""
 AWAITING_CONFIRM = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
-UNANSWERABLE_STATES = frozenset({SentState.FAILED, SentState.EXPIRED, SentState.RECALLED, SentState.SUPERSEDED})
 
 
 def is_awaited(row: SentRow, until: str) -> bool:

@@ -17,7 +17,7 @@ from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.rows import SIZE_SEPARATOR, Entity, SentRow, SentState
 from fleettrio.errors import USAGE
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, Now, TraceId, WallMs
-from fleettrio.wire.envelope import Envelope, Kind, default_lifetime_ms, longest_lifetime_ms
+from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, default_lifetime_ms, longest_lifetime_ms
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS
 from fleettrio.wire.sealing import OPENS, SEALED_KINDS, new_blind
@@ -27,6 +27,7 @@ __all__ = (
     "GatewayIdentity",
     "body_preview",
     "check_body",
+    "claim_of",
     "control",
     "exchange_for",
     "expiration_ms",
@@ -100,6 +101,11 @@ def message(
 def renewed(me: GatewayIdentity, envelope: Envelope) -> Envelope:
     """Bring a stored message's envelope up to date. Its key may be retired, or its release an old one."""
     return msgspec.structs.replace(envelope, key_gen=me.key_gen, opens=OPENS, blind=envelope.blind or me.new_blind())
+
+
+def claim_of(row: SentRow) -> str:
+    """Return the key that a sent message claims. Most have none, and their headers are not decoded."""
+    return (decode_envelope(row.header).claim or "") if b"claim" in row.header else ""
 
 
 def sent_row(envelope: Envelope, header: bytes, body: bytes, gid: Gid, host: HostId) -> SentRow:

@@ -9,7 +9,7 @@ import enum
 
 from fleettrio.core.model.rows import Answer, SentRow, SentState
 
-__all__ = ("Outcome", "has_failed", "may_get_reply", "outcome_of")
+__all__ = ("UNDELIVERED_STATES", "Outcome", "has_failed", "may_get_reply", "outcome_of")
 
 
 class Outcome(enum.StrEnum):
@@ -55,7 +55,7 @@ _BY_STATE = {
     SentState.SUPERSEDED: Outcome.CANCELLED,
 }
 _FAILURES = frozenset({Outcome.FAILED, Outcome.EXPIRED})
-_UNDELIVERED = _FAILURES | {Outcome.CANCELLED}
+UNDELIVERED_STATES = frozenset(state for state, its in _BY_STATE.items() if its in (*_FAILURES, Outcome.CANCELLED))
 
 
 def outcome_of(row: SentRow) -> Outcome:
@@ -72,9 +72,9 @@ def outcome_of(row: SentRow) -> Outcome:
 
 def has_failed(row: SentRow) -> bool:
     """Return whether the message ended undelivered, other than at its sender's request."""
-    return _BY_STATE[row.state] in _UNDELIVERED and outcome_of(row) in _FAILURES  # the first test is only quicker
+    return row.state in UNDELIVERED_STATES and outcome_of(row) in _FAILURES  # the first test is only quicker
 
 
 def may_get_reply(row: SentRow) -> bool:
     """Return whether it is worth waiting for a reply."""
-    return not row.answered_by and row.answer is not Answer.ENDED and _BY_STATE[row.state] not in _UNDELIVERED
+    return not row.answered_by and row.answer is not Answer.ENDED and row.state not in UNDELIVERED_STATES

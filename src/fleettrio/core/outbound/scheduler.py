@@ -28,10 +28,11 @@ from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, DropJob, Fail, RecordJob, RecordSent
-from fleettrio.core.model.calls import NO_CALL, UNANSWERABLE_STATES, CallRegistry, SendCall
+from fleettrio.core.model.calls import NO_CALL, CallRegistry, SendCall
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.envelopes import GatewayIdentity, message
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.outcome import UNDELIVERED_STATES
 from fleettrio.core.model.requests import ScheduleRequested, SendRequested
 from fleettrio.core.model.rows import Entity, InboxRow, ScheduledJob, SentRow, SentState
 from fleettrio.core.model.timers import Timers, at_wall
@@ -296,7 +297,7 @@ class Scheduler:
         step = HopContext(request["depth"], TraceId(request["trace"]))
 
         def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
-            unanswered = [r for r in sent if r and not r.answered_by and r.state not in UNANSWERABLE_STATES]
+            unanswered = [r for r in sent if r and not r.answered_by and r.state not in UNDELIVERED_STATES]
             if not unanswered:
                 return []
             names = ", ".join(self._roster.address(r.gid, r.to_host) for r in unanswered)

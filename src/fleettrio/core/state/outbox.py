@@ -27,7 +27,7 @@ import msgspec
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
-from fleettrio.core.model.calls import AWAITING_CONFIRM, UNANSWERABLE_STATES, CallRegistry
+from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.kinds import (
     ENDS_ELSEWHERE,
@@ -36,6 +36,7 @@ from fleettrio.core.model.kinds import (
     RECEIPTED_KINDS,
     RETRYABLE_KINDS,
 )
+from fleettrio.core.model.outcome import UNDELIVERED_STATES
 from fleettrio.core.model.rows import UNSENT_STATES, Answer, BridgeStage, Key, Owed, SentRow, SentState, Source
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
@@ -115,7 +116,7 @@ def failed_attempt_changes(row: SentRow, reason: str, detail: str) -> dict[str, 
 
 def may_have_copy(row: SentRow) -> bool:
     """Return whether a copy of the message may have arrived or may still arrive."""
-    return row.state not in UNANSWERABLE_STATES and row.state not in UNSENT_STATES
+    return row.state not in UNDELIVERED_STATES and row.state not in UNSENT_STATES
 
 
 class Outbox:

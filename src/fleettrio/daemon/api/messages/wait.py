@@ -16,6 +16,7 @@ from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.watch import HOLD_CHECK_S, Watcher
@@ -27,7 +28,7 @@ from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.api.views.files import file_views, hold_notes
 from fleettrio.daemon.api.views.holds import hold_of, with_hold
 from fleettrio.daemon.api.views.lookup import Lookup
-from fleettrio.daemon.api.views.messages import Viewer, sent_view
+from fleettrio.daemon.api.views.messages import Viewer
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed, CallGroup
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
@@ -207,7 +208,7 @@ class WaitMethods:
         """Return whether a message or its reply is held, or whether it has won a claim and so outdates its copies."""
         gateway, now = self._gateway, self._executor.clock.now()
         row = gateway.outbox.latest(row)
-        return bool(sent_view(row, gateway, now.wall).claim if row.answered_by else hold_of(row, gateway, now))
+        return bool(claim_of(row) if row.answered_by else hold_of(row, gateway, now))
 
     async def _views(self, rows: Sequence[SentRow], caller: Caller) -> list[schema.MessageView]:
         """Build the views of awaited messages, which also show a hold on the reply."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import Answer, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.core.receipts.hold_reports import NOT_READY
@@ -24,7 +25,7 @@ from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
 from fleettrio.ids import HostId, MsgId, WallMs, short_id
 from fleettrio.schema import JournalLine, MessageView, SentStatus
 from fleettrio.transports.text.sanitise import one_line
-from fleettrio.wire.envelope import Kind, decode_envelope
+from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = ("PREVIEW", "Viewer", "inbox_view", "journal_line", "sent_status", "sent_view")
@@ -75,7 +76,7 @@ def sent_view(
         recipient=recipient,
         gid=_recipient_gid(row, gateway) if row.is_unassigned else row.gid,
         pool=row.pool,
-        claim=(decode_envelope(row.header).claim or "") if b"claim" in row.header else "",
+        claim=claim_of(row),
         state=state,
         reason=reason,
         detail=detail,

@@ -15,6 +15,7 @@ from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.intake import REPLY_FAILED
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
+from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.rows import (
     CALL,
@@ -48,7 +49,7 @@ from fleettrio.daemon.api.views.times import ago, clock, dated, via_label
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.integrations.acp.command import ACP
 from fleettrio.states import is_worth_a_peek, state_word
-from fleettrio.wire.envelope import Kind, decode_envelope
+from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_trace_id
 from fleettrio.wire.signing import SKEW_MS
 
@@ -398,9 +399,7 @@ def _delivered(row: SentRow | InboxRow, name: str) -> str:
 
 
 def _undecided_sent_claim(row: SentRow, gateway: Gateway, now: WallMs) -> str:
-    if b"claim" not in row.header:  # most messages have no claim, so avoid decoding the header
-        return ""
-    return _undecided_claim(decode_envelope(row.header).claim or "", gateway.settings.me.host, gateway, now)
+    return _undecided_claim(claim_of(row), gateway.settings.me.host, gateway, now)
 
 
 def _undecided_claim(claim: str, from_host: HostId, gateway: Gateway, now: WallMs) -> str:
