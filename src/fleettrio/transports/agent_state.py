@@ -80,6 +80,12 @@ class AgentStateTracker:
         self._reported.set()
         self._reported = trio.Event()
 
+    def forget_hook(self, gid: Gid, until: WallMs) -> None:
+        """Discard the last hook's report unless it is later than `until`, so that the agent is no longer `in_turns`."""
+        agent = self._agent(gid)
+        if agent.hook is not None and agent.hook.at <= until:
+            agent.hook = None
+
     def record_waiting_hook(self, gid: Gid) -> None:
         """Record that a hook is waiting to wake the agent. This implies nothing about the agent's state."""
         self._agent(gid).has_waiting_hook = True

@@ -100,7 +100,9 @@ async def _check_session_file(gid: Gid, executor: Executor) -> None:
         return
     await executor.permissions.refresh(gid)  # rereads the file
     state = states.reported_state(gid)
-    if end := states.ended_silently(gid, executor.clock.now().wall):
+    if gid in entities and entities[gid].status == "away":  # a program that was killed leaves its last report behind
+        states.forget_hook(gid, entities[gid].since)
+    elif end := states.ended_silently(gid, executor.clock.now().wall):
         turn = end.turn or executor.gateway.current_turn(gid)
         ended = [turn_ended(gid, end.output.encode() if end.output else None, end.how, executor, turn)] if turn else []
         await executor.handle(*ended, AgentSeen(gid, "idle", observed=True))
