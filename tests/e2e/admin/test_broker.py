@@ -83,6 +83,8 @@ def test_printed_policies_set_the_default_limits(site: Site) -> None:
 
 
 def test_check_reports_missing_resources_and_apply_is_idempotent(site: Site) -> None:
+    site.broker.delete_vhost(site.vhost)
+    site.broker.add_vhost(site.vhost)
     before = site.host.cli("broker", "check", "--json", *site.admin)
     assert before.code == 3
     states = {resource["name"]: resource["state"] for resource in before.json()["looks"]}

@@ -119,8 +119,9 @@ def host(base):
 @pytest.mark.parametrize("name", ["pane", "batch"])
 def test_sandboxed_agent_commits_and_replies_but_reaches_nothing_else(host, base, name):
     repository = base / "user" / "repo"
+    kept = set(host.paths.state_dir.glob("worktrees/*"))
     host.ok("spawn", name, "--worktree", "--cwd", f"{repository}/src")
-    (tree,) = (host.paths.state_dir / "worktrees").iterdir()
+    (tree,) = set(host.paths.state_dir.glob("worktrees/*")) - kept
     git(repository, "pack-refs", "--all")  # deletes empty ref folders, which would end their mounts
     assert host.ok("send", name, "go", "--wait", "--timeout", "90").text.strip()
     branch = f"fleettrio/{tree.name}"

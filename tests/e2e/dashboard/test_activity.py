@@ -26,6 +26,7 @@ def expect_counts(row, **counts):
 
 
 def test_charts_show_what_happened_before_the_page_was_opened(fleet, open_page, url):
+    earlier = sum(sample.received for sample in call(fleet["alpha"], "activity").traffic)
     token = attach(fleet["beta"], "reader", seen_from=fleet["alpha"])
     for number in range(3):
         send(fleet["beta"], "human@alpha", f"message {number}", token=token)
@@ -35,7 +36,7 @@ def test_charts_show_what_happened_before_the_page_was_opened(fleet, open_page, 
     for chart, series in (("traffic", "received"), ("queue-age", "age")):
         expect(page.locator(f"[data-chart={chart}] rect.{series}").first).to_be_visible()
         expect(page.locator(f"[data-chart={chart}] [role=img]")).to_have_attribute("aria-label", re.compile(r"\d"))
-    expect(page.locator(".legend.received")).to_contain_text("3")
+    expect(page.locator(".legend.received")).to_contain_text(str(earlier + 3))
 
 
 def test_batch_to_a_pool_shows_its_progress_and_links_its_members(fleet, page):

@@ -34,13 +34,18 @@ def _list(client: RawMcpClient, **meta: str) -> dict[str, object]:
     return found
 
 
-def test_codex_thread_id_identifies_caller_of_each_call(host: Host) -> None:
+@pytest.fixture(scope="module")
+def threads(host):
+    """Attach two Codex agents, each with its own thread."""
     tokens = {}
     for name, session in (("coder", THREAD), ("other", THREAD.replace("c0de", "beef"))):
         tokens[name] = attach(host, name, harness="codex")
         event = {"session_id": session, "hook_event_name": "SessionStart", "cwd": "/tmp", "source": "startup"}
         with host.client(tokens[name]) as client:
             client.call("hook", Hook("codex", json.dumps(event).encode()))
+
+
+def test_codex_thread_id_identifies_caller_of_each_call(host: Host, threads) -> None:
     with raw_mcp_client(host, "") as client:
         client.initialize()
         assert _list(client)["reason"] == "no-identity"
@@ -49,7 +54,7 @@ def test_codex_thread_id_identifies_caller_of_each_call(host: Host) -> None:
         assert _list(client, threadId="unknown")["reason"] == "no-identity"
 
 
-def test_call_does_not_acknowledge_messages_of_another_session(host: Host) -> None:
+def test_call_does_not_acknowledge_messages_of_another_session(host: Host, threads) -> None:
     send(host, "coder", "for the coder alone")
     with raw_mcp_client(host, "") as client:
         client.initialize()

@@ -141,6 +141,9 @@ async def test_clients_keep_working_after_daemons_restart(fleet: Fleet, tokens: 
         fleet.wait_heard()
         (sent,) = (await _call(clients["lead"], "fleet_send", to="worker@alpha", text="still there?"))["sent"]
         await _poll_until(clients["worker"], sent["id"])
+        await _call(clients["worker"], "fleet_reply", id=sent["id"], text="yes")
+        await _call(clients["lead"], "fleet_poll", re=[sent["id"]])
+        await _call(clients["lead"], "fleet_list")  # acknowledges the reply
 
 
 async def test_spawn_prompt_and_stop_agent_on_another_host(fleet: Fleet, tokens: dict[str, str]) -> None:
