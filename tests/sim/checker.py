@@ -18,7 +18,7 @@ ACCEPTED = frozenset({"confirmed", "held", "injected", "unconfirmed", "drained"}
 """States returned by a send call when the broker, or a recipient on the same host, has the message."""
 DEFERRED = frozenset({"queued", "scheduled"})
 UNDECRYPTABLE = "refused: undecryptable"
-RECIPIENT_GONE = "refused: recipient-gone"
+RECIPIENT_GONE = "recipient-gone"
 LEDGER_LOST = "ledger-lost"
 DELIVERY_S = 60.0
 """Long enough to deliver every queued message once faults have stopped."""
@@ -195,9 +195,10 @@ def _check_no_false_failure(
     exempt: Exemptions,
 ) -> list[str]:
     """Check that no valid message is refused, and that none is declared undelivered after its delivery."""
-    refused = [status.reason for status in statuses if status.state == "failed" and status.reason.startswith("refused")]
+    failures = [status.reason for status in statuses if status.state == "failed"]
+    refused = [reason for reason in failures if reason.startswith(("refused", RECIPIENT_GONE))]
     if message.to.gid in history.removed:
-        refused = [reason for reason in refused if not reason.startswith(RECIPIENT_GONE)]
+        refused = [reason for reason in refused if RECIPIENT_GONE not in reason]
     if refused and not exempt.apply(
         "not refused",
         missing_key=history.has_missing_key and all(reason.startswith(UNDECRYPTABLE) for reason in refused),

@@ -183,7 +183,7 @@ class History:
         self.dropped: set[int] = set()
         """The numbers of messages of which the broker confirmed a copy and then dropped it."""
         self.removed: set[Gid] = set()
-        """The agents that were stopped, or lost with their machine."""
+        """The agents that were stopped, failed to start, or were lost with their machine."""
         self.has_lost_control = False
         """Whether the broker dropped a control message, such as a receipt, a QUERY or a heartbeat."""
         self.has_clone = False

@@ -186,7 +186,9 @@ class Spawns(Feature):
         self.world.history.removed |= {
             gid
             for gid, program in self._programs.items()
-            if program.is_stop_requested or set(program.launches) - {self.stage.hosts[program.party.host].store_number}
+            if program.is_stop_requested
+            or not program.is_running
+            or set(program.launches) - {self.stage.hosts[program.party.host].store_number}
         }
 
     def check_expired(self):

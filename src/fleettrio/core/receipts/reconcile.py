@@ -19,6 +19,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+import msgspec
+
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
@@ -193,20 +195,25 @@ class Reconciler:
         """Answer a QUERY with the current status of each message.
 
         An absent one may have been refused. That report goes first, so that the sender keeps `absent` if the message
-        has other copies.
+        has other copies. It fails if its recipient no longer exists: an inbox queue that outlived its agent, because
+        this host was disconnected then, is never read again.
         """
         items = Question.from_bytes(message.body).items
         host, trace_id = message.envelope.host, message.envelope.trace_id
 
         def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
-            outcomes = [
-                self._outcome(item, self._visible_row(item, row, host), host, now)
-                for item, row in zip(items, rows, strict=True)
-            ]
+            outcomes = [self._status(item, row, host, now) for item, row in zip(items, rows, strict=True)]
             absent = [(outcome.msg_id, outcome.gid) for outcome in outcomes if outcome.state == "absent"]
             return [*self._report_refusals(host, absent, now), *self._answer(host, trace_id, outcomes, now)]
 
         return self._loader.look_up([(MsgId(item.msg_id), Gid(item.gid)) for item in items], (), then, now)
+
+    def _status(self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now) -> OutcomeEntry:
+        outcome, gid = self._outcome(item, self._visible_row(item, row, host), host, now), Gid(item.gid)
+        exists = gid == self._me.gid or gid in self._roster.entities or gid in self._roster.starting
+        if row is None and outcome.state == "absent" and not exists:
+            return msgspec.structs.replace(outcome, state=str(InboxState.FAILED), reason="recipient-gone")
+        return outcome
 
     def on_recall(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         """Cancel the named messages where possible, and answer with their resulting status."""

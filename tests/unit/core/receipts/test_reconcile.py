@@ -9,6 +9,7 @@ from fleettrio.core.inbound.tombstones import RECALL_RATE
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.events import Event, Loaded, LoadFailed
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH
 from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.ids import Leaf
@@ -37,6 +38,26 @@ def test_message_recalled_before_arrival_is_acknowledged_but_not_delivered() -> 
     ]
     assert summarise(beta.receive(parsed)) == ["ack"]
     assert beta.injected == []
+
+
+@pytest.mark.parametrize(("has_arrived", "expected"), [(False, "failed(recipient-gone)"), (True, "injected")])
+def test_query_settles_a_message_whose_recipient_was_removed_while_its_host_was_offline(has_arrived, expected):
+    world, alpha, beta = pair()
+    msg_id = alpha.send("worker@beta")
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
+    if has_arrived:
+        world.route(alpha, publish)
+        beta.inject(msg_id, "worker")
+    row = alpha.sent(msg_id)
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
+    beta.start()
+    beta.open()
+    beta.pop_publishes()
+    beta.receive(signed_query(Kind.QUERY, alpha, beta, (*row.key, row.leaf)))
+    world.settle()
+    assert alpha.sent_state(msg_id) == expected
 
 
 def test_message_recalled_during_its_store_lookup_is_not_delivered() -> None:
