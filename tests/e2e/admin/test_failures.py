@@ -19,7 +19,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
-from tests.support.e2e.calls import attach, call, send, view, wait_state
+from tests.support.e2e.calls import attach, call, send, view, wait_state, wait_status_text
 from tests.support.e2e.workers import attach_fake_agent
 
 HOLD_INBOX = Path(__file__).with_name("hold_inbox.py")
@@ -174,7 +174,7 @@ def test_delivery_waits_until_pane_leaves_copy_mode(fleet: Fleet, room: TmuxRoom
     wait_until("alpha lists the agent", lambda: alpha.agent("reading@beta"))
     room.tmux("copy-mode", "-t", agent.pane)
     short = send(alpha, "reading@beta", "when you are done reading").short
-    wait_until("beta reports the reason", lambda: "copy mode" in view(beta, short).sentence)
+    wait_status_text(beta, short, "copy mode")
     assert agent.turns() == []
     room.tmux("send-keys", "-t", agent.pane, "-X", "cancel")
     wait_state(alpha, short, "injected")

@@ -84,12 +84,22 @@ def outcome(host, msg_id, token=None):
     return found.state, found.reason
 
 
+def _arrived(host, msg_id, token=None):
+    """Return the views of a message, or none if it has yet to arrive."""
+    try:
+        return call(host, "show", token, id=msg_id).messages
+    except CallFailed as error:
+        if error.reason != "no-such-message":
+            raise
+        return []
+
+
 def wait_state(host, msg_id, *states, token=None):
     """Wait until a message is in one of `states`, and return its view."""
     try:
         return wait_until(
             f"{msg_id} is {' or '.join(states)} on {host.name}",
-            lambda: (found := view(host, msg_id, token)).state in states and found,
+            lambda: (views := _arrived(host, msg_id, token)) and views[0].state in states and views[0],
         )
     except HostTrouble as error:
         raise HostTrouble(f"{error}; it is {view(host, msg_id, token)}\n{host.last_words()}") from None
@@ -104,12 +114,7 @@ def wait_status_text(host, msg_id, text):
     """Wait until `text` is in the status of a message, on either side of a local one."""
 
     def is_shown():
-        try:
-            views = call(host, "show", id=msg_id).messages
-        except CallFailed as error:
-            if error.reason != "no-such-message":
-                raise
-            return False  # it has yet to arrive
+        views = _arrived(host, msg_id)
         return any(text in field for each in views for field in (each.sentence, each.reason, each.detail))
 
     wait_until(f"the status of {msg_id} has {text!r}", is_shown)
