@@ -175,6 +175,7 @@ def test_delivery_waits_until_pane_leaves_copy_mode(fleet: Fleet, room: TmuxRoom
     room.tmux("copy-mode", "-t", agent.pane)
     short = send(alpha, "reading@beta", "when you are done reading").short
     wait_status_text(beta, short, "copy mode")
+    assert "copy mode" in view(beta, short).sentence
     assert agent.turns() == []
     room.tmux("send-keys", "-t", agent.pane, "-X", "cancel")
     wait_state(alpha, short, "injected")
