@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from fleettrio.core.agents.replies import END_DETAILS
+from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.errors import FAILED
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, fleet, word

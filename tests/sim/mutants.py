@@ -18,7 +18,6 @@ from unittest import mock
 import msgspec
 
 from fleettrio.core import coordinator
-from fleettrio.core.agents.replies import ReplyTracker
 from fleettrio.core.agents.steering import Steering
 from fleettrio.core.control.cancels import Cancels
 from fleettrio.core.control.claims import Claims
@@ -44,6 +43,7 @@ from fleettrio.core.state import outbox
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.daemon.runtime import distribution
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer
@@ -495,9 +495,9 @@ MUTANTS = (
         seed=1,
     ),
     Mutant(
-        "steering: interrupted task left open", ((ReplyTracker, "interrupted", _returning([])),), run_steering, seed=1
+        "steering: interrupted task left open", ((TaskTracker, "interrupted", _returning([])),), run_steering, seed=1
     ),
-    Mutant("steering: final message shared with all", ((ReplyTracker, "_may_read", _returning(True)),), run_steering),
+    Mutant("steering: final message shared with all", ((TaskTracker, "_may_read", _returning(True)),), run_steering),
     Mutant("steering: joined turn interrupted", ((Steering, "_why_not_own", _ignore_other_tasks),), run_steering),
     Mutant("steering: request never times out", ((Steering, "_on_timeout", _returning([])),), run_steering),
     Mutant("steering: output published as plaintext", ((Encryption, "readers", _plaintext("STEERED")),), run_steering),

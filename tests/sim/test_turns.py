@@ -4,20 +4,21 @@ from collections import Counter
 
 import pytest
 
-from fleettrio.core.agents import replies
+from fleettrio.core.tasks import tracker
+from fleettrio.core.tasks.open_tasks import OpenTasks
 from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
 from tests.sim.turns import FAULTS, Simulation
 
 MUTANTS = {
     "a turn ends all tasks": (
-        replies.ReplyTracker,
+        tracker.TaskTracker,
         "_tasks_of",
-        lambda self, gid, _: list(self._agents[gid].tasks.values()),
+        lambda self, gid, _: [task for task in self._tasks.of(gid) if task.is_in_turn],
     ),
-    "the binding is not stored": (replies.ReplyTracker, "_store_binding", lambda *_: []),
-    "operator prompts are ignored": (replies.ReplyTracker, "on_prompt_typed", lambda *_: []),
-    "tasks never lapse": (replies.ReplyTracker, "_lapse", lambda *_: []),
-    "no grace for late hooks": (replies, "GRACE_S", 0.5),
+    "the binding is not stored": (OpenTasks, "save", lambda *_: []),
+    "operator prompts are ignored": (tracker.TaskTracker, "on_prompt_typed", lambda *_: []),
+    "tasks never lapse": (tracker.TaskTracker, "_lapse", lambda *_: []),
+    "no grace for late hooks": (tracker, "GRACE_S", 0.5),
     "no event is late": (TurnTracker, "_is_late", lambda *_: False),
 }
 

@@ -27,9 +27,10 @@ from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.state.ledger import queue_owner
+from fleettrio.core.tasks.open_tasks import Task
 from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse
-from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Now, Seconds, WallMs
+from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.files import Content, contents_of
 from fleettrio.wire.fleet import Fleet
@@ -56,6 +57,7 @@ class Gateway:
         self.trust = components.trust
         self.pauses = components.pauses
         self.turns = components.turns
+        self.tasks = components.tasks
         self.spawns = components.spawns
         self.scheduler = components.scheduler
         self.pools = components.pools
@@ -81,12 +83,13 @@ class Gateway:
         restored, gateway_gid = self._restored, self.settings.me.gid
         self.components.depths.start(restored.delivered)
         self.components.loop_guard.start(restored.inbox)
-        self.components.replies.start(restored.inbox, entities)
         actions += self.components.pending_asks.start(restored.sent, now)
         actions += self.components.responder.start((row for row in restored.inbox if row.kind in LIVE_KINDS), now)
         self.components.backlog.start(restored.sent, restored.resend_bodies)
         messages = [row for row in restored.inbox if row.gid != gateway_gid and row.kind not in LIVE_KINDS]
         actions += [*self.components.inbox.start(messages, now), *self.components.trust.start(now)]
+        self.components.task_tracker.start(messages, restored.delivered, now)
+        actions += self.components.waiting_tasks.start(now)
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
         actions += [*self.pools.start(now, restored.sent), *self.files.start(now)]
@@ -123,6 +126,8 @@ class Gateway:
             *self.components.calls.settle(),
             *self.coordination.mailbox.sync(),
         ]
+        if self.tasks or self.tasks.changed:
+            actions += self.components.waiting_tasks.settle(actions, now)
         actions += [*self.components.receipts.flush(now), *self.coordination.receipts.flush(now)]
         records, effects = split_actions(actions)
         notifications = self.components.failures.observe(records, effects)
@@ -219,19 +224,31 @@ class Gateway:
 
     def open_task_count(self, gid: Gid) -> int:
         """Return the number of delivered tasks that await a reply from the agent."""
-        return self.components.replies.count(gid)
+        return len(self.tasks.of(gid))
 
     def is_turn_ending(self, gid: Gid) -> bool:
         """Return whether a task is in the grace period after the end of the agent's turn."""
-        return self.components.replies.is_ending(gid)
+        return self.components.task_tracker.is_ending(gid)
 
     def current_turn(self, gid: Gid) -> str:
         """Return the id of the agent's current turn."""
-        return self.components.replies.turn_of(gid)
+        return self.components.task_tracker.turn_of(gid)
+
+    def unreported_messages(self, gid: Gid) -> list[MsgId]:
+        """Return the messages that start or continue a task, and that no turn has reported receiving."""
+        return self.components.task_tracker.unreported(gid)
 
     def tasks_without_turn(self, gid: Gid) -> list[InboxRow]:
-        """Return the delivered tasks that are not bound to a turn yet."""
-        return self.components.replies.unbound(gid)
+        """Return those of `unreported_messages` that were delivered for certain."""
+        return self.components.task_tracker.unbound(gid)
+
+    def background_work(self, gid: Gid) -> list[str]:
+        """Return the ids of the agent's subagents and background commands whose end has not been reported."""
+        return self.components.task_tracker.background_of(gid)
+
+    def tasks_continued_by(self, row: InboxRow) -> list[Task]:
+        """Return the open tasks that a message is for: as the result of a request, or as this gateway's notice."""
+        return self.components.waiting_tasks.continued_by(row)
 
     def may_stop(self, host: HostId, gid: Gid) -> bool:
         """Return whether `host` may stop a local agent."""
@@ -353,14 +370,14 @@ class Gateway:
             *self.components.stops.on_write_finished(event.gid, now),
         ]
         after = self.ledger.get((event.msg_id, event.gid))
-        return [*actions, *(self.components.replies.on_delivered(after, now) if after else [])]
+        return [*actions, *(self.components.task_tracker.on_delivered(after, now) if after else [])]
 
     def _prompt_typed(self, event: PromptTyped, now: Now) -> list[Action]:
         if event.gid not in self.roster.entities:
             return []
         self.components.depths.prompt_typed(event.gid)
         self.components.loop_guard.on_prompt_typed(event.gid)
-        return self.components.replies.on_prompt_typed(event)
+        return self.components.task_tracker.on_prompt_typed(event, now)
 
     def set_safe_mode(self, reason: str) -> None:
         """Enter safe mode, or leave it if `reason` is empty.

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
-from fleettrio.core.agents.replies import ReplyTracker
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.push import UNAVAILABLE_STATUSES
@@ -35,6 +34,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.errors import FAILED
 from fleettrio.ids import Now, Seconds
 
@@ -61,7 +61,7 @@ class StoreFailureHandler:
     def __init__(
         self,
         inbox: Inbox,
-        replies: ReplyTracker,
+        tasks: TaskTracker,
         outbox: Outbox,
         outbound: Sender,
         loader: RowLoader,
@@ -75,7 +75,7 @@ class StoreFailureHandler:
         self.error = ""
         """The reason why the store is not writable; empty if it is."""
         self._inbox = inbox
-        self._replies = replies
+        self._tasks = tasks
         self._outbound = outbound
         self._loader = loader
         self._roster = roster
@@ -98,7 +98,7 @@ class StoreFailureHandler:
 
     def _undo_inbox(self, action: RecordInbox, now: Now) -> None:
         self._inbox.undo(action.row, action.before, now)
-        self._replies.undo(action.row, action.before)
+        self._tasks.undo(action)
 
     def _suspend(self, reason: str, now: Now) -> list[Action]:
         is_first, self.error = not self.error, reason
@@ -136,7 +136,7 @@ class StoreFailureHandler:
         for entity in self._roster.entities.values():
             agents += [RecordEntity(entity), WatchEntity(entity, present=entity.status not in UNAVAILABLE_STATUSES)]
         resumed = [action for recovered in self._on_recovered for action in recovered(now)]
-        return [*agents, *resumed, *self._inbox.on_store_recovered(now), *self._replies.on_store_recovered(now)]
+        return [*agents, *resumed, *self._inbox.on_store_recovered(now), *self._tasks.on_store_recovered(now)]
 
     def _probe(self, _: tuple[str, ...], now: Now) -> list[Action]:
         if not self.error:

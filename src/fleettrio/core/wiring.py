@@ -12,12 +12,10 @@ from typing import Any
 
 from fleettrio.core.agents.listeners import Listeners
 from fleettrio.core.agents.registry import AgentRegistry
-from fleettrio.core.agents.replies import AutoReplier, ReplyTracker
 from fleettrio.core.agents.spawn import Spawns
 from fleettrio.core.agents.spawn_client import PROMPT, SpawnClient
 from fleettrio.core.agents.steering import Steering
 from fleettrio.core.agents.stop import Stops
-from fleettrio.core.agents.turns import Turns
 from fleettrio.core.asks.asker import Asker, PendingAsks
 from fleettrio.core.asks.long_poll import LongPolls
 from fleettrio.core.asks.responder import Responder
@@ -60,7 +58,7 @@ from fleettrio.core.model.actions import (
     RecordSpawn,
 )
 from fleettrio.core.model.calls import CallRegistry
-from fleettrio.core.model.depth import Depths
+from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow
@@ -90,6 +88,12 @@ from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import JobOwner, StoreFailureHandler
+from fleettrio.core.tasks.auto_reply import AutoReplier
+from fleettrio.core.tasks.open_tasks import OpenTasks, Task
+from fleettrio.core.tasks.requests import Requests
+from fleettrio.core.tasks.tracker import TaskTracker
+from fleettrio.core.tasks.turns import Turns
+from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import Kind
 
@@ -169,7 +173,7 @@ class Components:
             callbacks=self,
             delay_s=settings.receipt_delay_s,
         )
-        self.ledger = Ledger(self.roster, self.receipts, self.timers, settings.limits)
+        self.ledger = Ledger(self.roster, self.receipts, self.timers, settings.limits, self._delivery_unconfirmed)
         self.loader = RowLoader(self.ledger, self.outbox)
 
     def _build_encryption(self, settings: Settings, restored: RestoredState) -> None:
@@ -279,30 +283,40 @@ class Components:
         )
         self.listeners = Listeners(self.roster, self.presence, self.calls, self.timers)
         self.backlog = Backlog(me, self.roster, self.links, self.outbox, self.timers)
-        self.auto_replier = AutoReplier(
-            me, self.roster, self.links, self.outbox, self.inbox, self.backlog, self.depths, settings.body_limit
-        )
-        self.turns = Turns(settings.epoch, self.inbox.push_delivery.current_injection)
-        self.replies = ReplyTracker(
-            self.ledger,
-            self.receipts,
-            self.timers,
-            self.turns,
-            reply_mode=self.spawns.reply_mode,
-            confirm_polled=self.hook_delivery.on_turn_ended,
-            auto_reply=self.auto_replier.send,
-            may_peek=lambda host: self.trust.may_steer(host, "peek"),
-        )
-        self.steering = Steering(
+        self._build_tasks(settings)
+        self.steering: Steering = Steering(
             me,
             self.roster,
             self.links,
             self.immediate,
             self.inbox,
             self.turns,
-            self.replies,
+            self.task_tracker,
             self.timers,
             self.trust,
+        )
+
+    def _build_tasks(self, settings: Settings) -> None:
+        me = settings.me
+        self.auto_replier = AutoReplier(
+            me, self.roster, self.links, self.outbox, self.inbox, self.backlog, self.depths, settings.body_limit
+        )
+        self.turns = Turns(settings.epoch, self.inbox.push_delivery.current_injection)
+        self.tasks = OpenTasks(self.ledger, self.receipts, self.timers, self.auto_replier.send)
+        self.task_requests = Requests(self.roster, self.ledger, self.outbox, self.tasks, self._working_on)
+        self.waiting_tasks = WaitingTasks(
+            self.roster, self.presence, self.ledger, self.timers, self.tasks, self.task_requests, notify=self._notify
+        )
+        self.task_tracker = TaskTracker(
+            self.roster,
+            self.inbox,
+            self.timers,
+            self.depths,
+            self.turns,
+            self.tasks,
+            self.waiting_tasks,
+            reply_mode=self.spawns.reply_mode,
+            may_peek=lambda host: self.trust.may_steer(host, "peek"),
         )
 
     def _build_files(self, settings: Settings) -> None:
@@ -363,7 +377,7 @@ class Components:
             self.loop_guard,
             self.backlog,
             settings.body_limit,
-            on_reply=self.replies.replied,
+            on_reply=self.tasks.replied,
         )
         self.broadcasts = Broadcasts(me, self.roster, self.links, self.inbox, self.outbox, self.outbound, self.calls)
         self.spawn_client = SpawnClient(
@@ -526,7 +540,7 @@ class Components:
         }
         return StoreFailureHandler(
             self.inbox,
-            self.replies,
+            self.task_tracker,
             self.outbox,
             self.outbound,
             self.loader,
@@ -558,6 +572,16 @@ class Components:
 
     def _count_injection(self, gid: Gid) -> None:
         self.inbox.push_delivery.count_injection(gid)
+        self.task_tracker.on_sending(gid)
+
+    def _delivery_unconfirmed(self, row: InboxRow, now: Now) -> None:
+        self.task_tracker.on_unconfirmed(row, now)
+
+    def _working_on(self, gid: Gid) -> list[Task]:
+        return self.task_tracker.working_on(gid)
+
+    def _notify(self, to: Gid, cause: str, text: str, step: HopContext, now: Now) -> list[Action]:
+        return self.scheduler.warn(to, cause, text, step, now)
 
     def _receipt_refused(self, host: HostId, now: Now) -> None:
         self.reconciler.receipt_refused(host, now)
@@ -626,13 +650,13 @@ class Components:
         return self.responder.abandoned_locally(row, now)
 
     def agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
-        return [*self.pending_asks.on_agent_seen(before, event, now), *self.replies.on_agent_seen(before, event, now)]
+        return [*self.pending_asks.on_agent_seen(before, event, now), *self.task_tracker.on_agent_seen(event, now)]
 
     def current_turn(self, gid: Gid) -> str:
-        return self.replies.turn_of(gid)
+        return self.task_tracker.turn_of(gid)
 
     def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
-        return self.replies.on_delivered(row, now, turn)
+        return self.task_tracker.on_delivered(row, now, turn)
 
     def injection_finished(self, gid: Gid, now: Now) -> list[Action]:
         return self.stops.on_write_finished(gid, now)

@@ -191,6 +191,12 @@ class OutcomeEntry(Record, frozen=True, kw_only=True, omit_defaults=True):
     state: Annotated[str, a_word]
     detail: Annotated[str, a_line] = ""
     reason: Annotated[str, a_word] = ""
+    no_reply: Annotated[bool, a_flag] = False
+    """No reply is expected any more. The state `ended` implies this, but also that the message was delivered."""
+    progress: Annotated[str, a_line] = ""
+    """The final messages of the task's turns that did not answer it."""
+    waits_for: Annotated[str, a_line] = ""
+    """The pending work of a task that is between two turns."""
 
 
 class Outcome(Body, frozen=True, kw_only=True):

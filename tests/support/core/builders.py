@@ -568,7 +568,8 @@ class Host:
 
 
 def _is_unanswered(row: InboxRow) -> bool:
-    return row.state is InboxState.INJECTED and row.wants_reply and not row.answer
+    may_be_injected = row.state in (InboxState.INJECTED, InboxState.UNCONFIRMED)
+    return may_be_injected and row.wants_reply and (not row.answer or bool(row.pending))
 
 
 def _skipped_events(action: do.Action) -> list[ev.Event]:

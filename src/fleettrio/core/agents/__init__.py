@@ -3,5 +3,5 @@
 - `registry`: attaching and detaching agents, and tracking their status.
 - `spawn`, `stop`: serving SPAWN and STOP requests.
 - `spawn_client`: sending those requests for local clients.
-- `replies`: matching delivered messages to agent turns, and sending automatic replies.
+- `steering`: seeing, interrupting and answering agents.
 """

@@ -19,8 +19,6 @@ import itertools
 
 import msgspec
 
-from fleettrio.core.agents.replies import ReplyTracker
-from fleettrio.core.agents.turns import Turn, Turns
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -37,6 +35,8 @@ from fleettrio.core.model.requests import SteerRequested
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.recent import Recent
+from fleettrio.core.tasks.tracker import TaskTracker
+from fleettrio.core.tasks.turns import Turn, Turns
 from fleettrio.errors import NO_BROKER
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
@@ -77,7 +77,7 @@ class Steering:
         immediate: ImmediateSender,
         inbox: Inbox,
         turns: Turns,
-        replies: ReplyTracker,
+        tasks: TaskTracker,
         timers: Timers,
         trust: Trust,
     ) -> None:
@@ -87,7 +87,7 @@ class Steering:
         self._immediate = immediate
         self._inbox = inbox
         self._turns = turns
-        self._replies = replies
+        self._tasks = tasks
         self._timers = timers
         self._trust = trust
         self._sent: dict[MsgId, _Request] = {}
@@ -223,14 +223,14 @@ class Steering:
         own = [row for row in received if is_own(row) and row.kind not in ANSWER_KINDS]
         if turn is None or not own:
             return "it is not working on a task of yours"
-        affected = (*self._replies.in_progress(gid), *filter(None, map(self._turns.joined_by, own)))
-        if self._replies.is_typed_in(gid, turn) or not all(map(is_own, affected)):
+        affected = (*self._tasks.in_progress(gid), *filter(None, map(self._turns.joined_by, own)))
+        if self._tasks.is_typed_in(gid, turn) or not all(map(is_own, affected)):
             return "it is working for someone else in the same turn"
         return ""
 
     def _not_in_turn(self, gid: Gid, task: MsgId) -> Refused:
         row = self._inbox.rows.get((task, gid))
-        if (row is not None and row.state.is_open) or self._replies.awaits_turn(gid, task):
+        if (row is not None and row.state.is_open) or self._tasks.awaits_turn(gid, task):
             return Refused(NOT_STARTED, "no turn has received the message yet")
         return Refused(TURN_OVER, "the turn that received the message is over")
 
@@ -245,7 +245,7 @@ class Steering:
         if not response.reason:
             response = SteeredBody(result={"tasks": list(turn.messages)})
             actions = [self._journal(request, row) for row in turn.messages.values() or (None,)]
-            actions += [*self._confirm(body.agent, turn, now), *self._replies.interrupted(body.agent, turn, now)]
+            actions += [*self._confirm(body.agent, turn, now), *self._tasks.interrupted(body.agent, turn, now)]
         elif response.reason == TURN_OVER and writing and writing.msg_id in turn.messages:
             response = SteeredBody(reason=NOT_STARTED, detail="the message is still being delivered")
         return [*actions, *self._respond(request, response, now), *self._inbox.intake.release([body.agent], now)]

@@ -44,12 +44,12 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now, Seconds
 
-__all__ = ("CONFIRM_TIMEOUT_S", "POLL", "REWAKE", "HookDelivery")
+__all__ = ("CONFIRM_TIMEOUT_S", "HOOK", "POLL", "REWAKE", "HookDelivery")
 
 CONFIRM_TIMEOUT_S = 10.0
 MAX_LATE_POLLS = 256
 """Maximum number of timed-out polls that are remembered for late confirmation."""
-POLL, REWAKE = "poll", "rewake"
+HOOK, POLL, REWAKE = "hook", "poll", "rewake"
 _ENDING_STATUSES = ("stopping", "gone")
 
 

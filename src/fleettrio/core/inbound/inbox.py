@@ -133,7 +133,9 @@ class Inbox:
         """
         actions: list[Action] = []
         for row in sorted(rows, key=lambda r: r.seq):
-            if row.state is InboxState.INJECTING:
+            if row.state is InboxState.INJECTING and (row.turn_id or row.answer):  # the agent was seen to have it
+                actions += self.ledger.finish(row, now, InboxState.INJECTED)
+            elif row.state is InboxState.INJECTING:
                 reason = LEDGER_LOST if row.reason == LEDGER_LOST else "crashed"
                 actions += self.ledger.finish(row, now, InboxState.UNCONFIRMED, reason=reason)
             elif row.state is InboxState.OFFERED:
@@ -259,6 +261,8 @@ class Inbox:
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
         """Roll `row` back to `before` after a failed store write, but keep any injection outcome to record later."""
         self.ledger.undo(row, before, now)
+        if before is not None and before.state is row.state is InboxState.INJECTING:  # only its task had changed
+            return
         self.push_delivery.undo(row, now)
         self.pull_delivery.undo(row, before, now)
         self.hook_delivery.undo(row)

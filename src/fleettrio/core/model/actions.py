@@ -26,6 +26,7 @@ __all__ = (
     "Action",
     "AppendJournal",
     "AtCoordinator",
+    "AutoReply",
     "CheckDrift",
     "ChunkId",
     "CloseInbox",
@@ -91,6 +92,14 @@ class StoreMessage(msgspec.Struct, frozen=True, gc=False):
 
 
 @final
+class AutoReply(msgspec.Struct, frozen=True, gc=False):
+    """An agent's final message, to be sent as a reply under `msg_id`. This is not an action."""
+
+    msg_id: MsgId
+    text: bytes
+
+
+@final
 class RecordInbox(msgspec.Struct, frozen=True, gc=False):
     """Insert or replace a ledger row, leaving any stored body unchanged.
 
@@ -101,6 +110,8 @@ class RecordInbox(msgspec.Struct, frozen=True, gc=False):
     row: InboxRow
     before: InboxRow | None = None
     may_wait: bool = False
+    reply: AutoReply | None = None
+    """The automatic reply that is committed with the row. It is not stored here, but kept if the write fails."""
 
 
 @final

@@ -11,6 +11,7 @@ Rules:
 4. A scheduled message has the depth of the turn in which it was scheduled.
 5. A completed call adds no depth (`core.inbound.loop_guard`), and nor does the back and forth of a conversation
    (`core.inbound.exchanges`).
+6. Every turn of a task has the depth and trace of its first.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ class Depths:
         if sender == self._me.human:
             return ORIGIN
         self._on_sending(sender)
-        deepest = self._turns[sender].deepest if sender in self._turns else ORIGIN
+        deepest = self.current(sender)
         return HopContext(deepest.depth + 1, deepest.trace_id)
 
     def answer_depth(self, sender: Gid, original: InboxRow) -> int:
@@ -101,6 +102,14 @@ class Depths:
     def prompt_typed(self, gid: Gid) -> None:
         """Reset an agent's depth because the operator typed a prompt into it."""
         self._turns[gid] = _Turns()
+
+    def current(self, gid: Gid) -> HopContext:
+        """Return the depth and trace that the agent's messages continue."""
+        return self._turns[gid].deepest if gid in self._turns else ORIGIN
+
+    def resume(self, gid: Gid, context: HopContext) -> None:
+        """Give a turn the depth and trace of the task that it continues, whatever the agent did in between."""
+        self._turns[gid] = _Turns(current=context)
 
     def spawned(self, gid: Gid, depth: int) -> None:
         """Start a new agent's first turn at the depth of the request that spawned it."""

@@ -22,6 +22,8 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
 __all__ = (
+    "COMMAND",
+    "SUBAGENT",
     "Adopted",
     "AgentEnded",
     "AgentFoundReady",
@@ -77,6 +79,8 @@ __all__ = (
     "TrustChanged",
     "TurnEnded",
     "TurnSeen",
+    "WorkEnded",
+    "WorkStarted",
 )
 
 
@@ -333,9 +337,35 @@ class TurnEnded(Event, frozen=True):
     how: str
     ids: tuple[MsgId, ...] = ()
     turn: str = ""
-    """Empty from a transport that runs one turn at a time and reports its end in order: it ends all open tasks."""
+    """Empty from a transport that runs one turn at a time and reports its end in order: it concerns all its tasks."""
     problem: str = ""
     """Why the turn has no answer, whatever `how` says, in one line. `final_output` is then the unfinished text."""
+
+
+SUBAGENT, COMMAND = "subagent", "command"
+
+
+class WorkStarted(Event, frozen=True):
+    """A `SUBAGENT` or background `COMMAND`, whose end the harness will report, is running during `turn`.
+
+    It belongs to the tasks of the turn for which it is first reported. Report it before that turn's `TurnEnded`.
+    """
+
+    gid: Gid
+    id: str
+    kind: str
+    turn: str = ""
+
+
+class WorkEnded(Event, frozen=True):
+    """Background work has ended. `turn` is the one that the harness starts to tell the model, or None if there is none.
+
+    An unnamed turn is "", as in `TurnEnded`. If the turn starts later, report the end again then.
+    """
+
+    gid: Gid
+    id: str
+    turn: str | None = None
 
 
 class Steered(Event, frozen=True):

@@ -40,6 +40,7 @@ __all__ = (
     "SpawnRow",
     "SpawnState",
     "Spawnable",
+    "Waits",
 )
 
 Key = tuple[MsgId, Gid]
@@ -171,6 +172,12 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     answer: Answer = Answer.NONE
     files: bytes = b""
     """The header's list of attachments (`wire.files`)."""
+    pending: str = ""
+    """For an open task, its pending work (`core.tasks.pending`)."""
+    waits_for: str = ""
+    """For a task between two turns, a description of that work."""
+    progress: str = ""
+    """For a task, the final messages of the turns that did not answer it."""
 
     @property
     def key(self) -> Key:
@@ -308,6 +315,9 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A copy other than the latest attempt may exist, so the failure of one copy proves nothing."""
     is_unassigned: bool = False
     """The recipient has not been chosen, so `gid` is this gateway's. The row moves to the recipient's gid."""
+    waits_for: str = ""
+    progress: str = ""
+    """The last two are those of the recipient's `InboxRow`, as last reported. Long progress is cut, with a mark."""
 
     @property
     def key(self) -> Key:
@@ -406,6 +416,18 @@ COMMAND_TRANSPORTS = ("process", "stream")
 """The transports that run the agent's program themselves, with one turn for each message."""
 
 
+class Waits(enum.StrEnum):
+    """The pending work of an agent's open tasks."""
+
+    __hash__ = str.__hash__
+
+    NOTHING = ""
+    REQUESTS = "requests"
+    """Only the results of requests to other agents."""
+    WORK = "work"
+    """A subagent or background command, or the turn that follows them."""
+
+
 class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """A local agent, script or operator that can receive messages."""
 
@@ -450,6 +472,13 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     `auto` sends the agent's final output, `manual` tells the sender that there is no reply, and `nag` reminds the agent
     once before doing so. If empty, the profile's setting applies, or else `auto`.
     """
+    waits: Waits = Waits.NOTHING
+    """Derived from its tasks (`core.tasks.waiting`), so the stored value may be out of date."""
+
+    @property
+    def is_model(self) -> bool:
+        """Whether this is a model's client that keeps a conversation and can be woken, rather than a script."""
+        return self.takes == "push" and bool(self.harness) and self.transport != "process"
 
     @property
     def is_detached(self) -> bool:
@@ -503,6 +532,7 @@ class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
     repo: str = ""
     head: str = ""
     rev: int = 0
+    waits: Waits = Waits.NOTHING
 
 
 class SpawnState(enum.StrEnum):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, RecordSent, StoreAction
 from fleettrio.core.model.depth import HopContext
@@ -16,6 +15,7 @@ from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import Answer, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.operator import reported_keys
+from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.ids import Gid, Now, TraceId, short_id
 
 __all__ = ("InterruptWarnings",)

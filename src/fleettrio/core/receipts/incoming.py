@@ -27,12 +27,12 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.kinds import LIVE_KINDS
-from fleettrio.core.model.rows import ENDED, InboxRow, Key, SentRow, SentState, Source
+from fleettrio.core.model.rows import ENDED, Answer, InboxRow, Key, SentRow, SentState, Source
 from fleettrio.core.receipts.dead_letters import DEAD_LETTER_REASONS
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.outcomes import REFUSED, Receipt, refusal_reason
-from fleettrio.core.state.receipt_queue import NO_WAITER, TOO_LATE, is_ended, reason_of
+from fleettrio.core.state.receipt_queue import NO_WAITER, TOO_LATE, is_ended, progress_of, reason_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Tag, WallMs
 from fleettrio.wire.bodies import Failed, Injected, Outcome, TurnNotice
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
@@ -221,9 +221,12 @@ def decode_receipts(message: VerifiedEnvelope) -> list[Receipt]:
         case _:
             unique = {(f.msg_id, f.gid): f for f in reversed(Outcome.from_bytes(body).fates)}
             return [
-                Receipt(f.msg_id, f.gid, f.leaf, f.state, f.reason, f.detail, f.via, f.at, f.stale)
+                Receipt(
+                    f.msg_id, f.gid, f.leaf, f.state, f.reason, f.detail, f.via, f.at, f.stale, "",
+                    f.no_reply, f.waits_for, f.progress,
+                )
                 for f in reversed(unique.values())
-            ]
+            ]  # fmt: skip
 
 
 class LocalReceipts:
@@ -242,6 +245,9 @@ class LocalReceipts:
             if known is None:
                 return []
             receipt = Receipt(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
+            if row.answer is Answer.ENDED or row.waits_for or row.progress:
+                task = {"waits_for": row.waits_for, "progress": progress_of(row)}
+                receipt = msgspec.structs.replace(receipt, no_reply=row.answer is Answer.ENDED, **task)
             return self._outbox.apply_receipt(known, receipt, Source.PEER, now)
 
         return self._loader.look_up((), (row.key,), then, now)

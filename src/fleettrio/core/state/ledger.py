@@ -9,14 +9,14 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import msgspec
 
 from fleettrio.core.fleet.link import ForReceipt
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, OpenInbox, PauseInbox, RecordInbox
-from fleettrio.core.model.rows import CALL, Entity, InboxRow, InboxState, Key
+from fleettrio.core.model.rows import CALL, Answer, Entity, InboxRow, InboxState, Key
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.model.topology import InboxQueue, inbox_of
@@ -148,7 +148,15 @@ def queue_owner(entity: Entity) -> InboxQueue:
 class Ledger:
     """Applies state changes to inbound messages, queues their receipts and enforces the inbox limits."""
 
-    def __init__(self, roster: Roster, receipts: ReceiptQueue, timers: Timers, limits: InboxLimits) -> None:
+    def __init__(
+        self,
+        roster: Roster,
+        receipts: ReceiptQueue,
+        timers: Timers,
+        limits: InboxLimits,
+        on_unconfirmed: Callable[[InboxRow, Now], None],
+    ) -> None:
+        self._on_unconfirmed = on_unconfirmed
         self.rows: dict[Key, InboxRow] = {}
         self.recent: Recent[InboxRow] = Recent()
         self._queues: dict[Gid, RecipientQueue] = {}
@@ -178,6 +186,13 @@ class Ledger:
     def get(self, key: Key) -> InboxRow | None:
         """Return an open or recently finished row, which may be newer than the stored one."""
         return self.rows.get(key) or self.recent.get(key)
+
+    def put(self, row: InboxRow) -> None:
+        """Replace a row that is not queued. The caller must store it."""
+        if row.state.is_open:
+            self.rows[row.key] = row
+        else:
+            self.recent.put(row.key, row)
 
     def is_full(self, gid: Gid) -> bool:
         """Return whether an inbox has reached its limit and has not yet drained below 80% of it."""
@@ -238,11 +253,15 @@ class Ledger:
         key = row.key
         self.queue(row.gid).remove(row)
         needs_receipt = send_receipt and self._receipts.is_remote(row.from_host)
+        if row.answer is Answer.ENDED and state is InboxState.INJECTED:  # its turn has ended already
+            detail = row.detail
         done = msgspec.structs.replace(
             row, state=state, reason=reason, detail=detail, via=via, at=now.wall, notified=not needs_receipt
         )
         self.rows.pop(key, None)
         self.recent.put(key, done)
+        if state is InboxState.UNCONFIRMED:
+            self._on_unconfirmed(done, now)
         if not send_receipt:
             self._receipts.discard(row)
             return [RecordInbox(done, row)]

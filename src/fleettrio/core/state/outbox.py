@@ -401,7 +401,7 @@ class Outbox:
 
     def give_up_reply(self, row: SentRow, now: Now, **why: str) -> list[Action]:
         """End the waits for a reply, without changing the message's state. A later reply still counts."""
-        return self._change(row, now, answer=Answer.ENDED, at=row.at, **why)
+        return self._change(row, now, answer=Answer.ENDED, waits_for="", at=row.at, **why)
 
     def finish_ask(
         self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: Owed = Owed.NOTHING
@@ -449,6 +449,7 @@ class Outbox:
             said_by=Source.PEER,
             answered_by=by,
             answer=Answer.AUTO if auto else Answer.NONE,
+            waits_for="",
             recalling=False,
         )
 

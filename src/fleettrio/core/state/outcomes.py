@@ -99,6 +99,10 @@ class Receipt(msgspec.Struct, frozen=True, gc=False):
     stale: str = ""
     turn_id: str = ""
     """Identifies the ask in a receipt for a question or answer, which carries no message hash."""
+    no_reply: bool = False
+    waits_for: str = ""
+    progress: str = ""
+    """The last three are those of `wire.bodies.OutcomeEntry`."""
 
     @property
     def key(self) -> Key:
@@ -150,6 +154,27 @@ def journal_alarm(what: str, row: SentRow, reason: str) -> AppendJournal:
 
 def receipt_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any] | AppendJournal:
     """Return the fields of `row` that a receipt changes, if any, or an alarm if it is invalid or contradictory."""
+    changes = _state_changes(row, receipt, said_by)
+    if isinstance(changes, dict) and (receipt.no_reply or receipt.waits_for or receipt.progress or row.waits_for):
+        return _task_changes(row, receipt) | changes if said_by is Source.PEER and not row.answered_by else changes
+    return changes
+
+
+def _task_changes(row: SentRow, receipt: Receipt) -> dict[str, Any]:
+    """Return the changes in what is known about the work on a task. They leave the time of its state as it is."""
+    if receipt.state not in (SentState.INJECTED, SentState.UNCONFIRMED, ENDED) or row.answer is Answer.ENDED:
+        return {}
+    is_ended = receipt.no_reply and receipt.state == SentState.UNCONFIRMED
+    fields = {
+        "waits_for": receipt.waits_for,
+        "progress": receipt.progress or row.progress,
+        "answer": Answer.ENDED if is_ended else row.answer,
+    }
+    changes = {name: value for name, value in fields.items() if value != getattr(row, name)}
+    return changes and changes | {"at": row.at}
+
+
+def _state_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any] | AppendJournal:
     if receipt.state == ENDED:
         return _turn_ended_changes(row, receipt, said_by)
     if receipt.state not in RECEIPT_STATES:
@@ -221,7 +246,8 @@ def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: Sou
 def _turn_ended_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any]:
     """Return the changes for a turn that ended without a reply. A later reply still counts."""
     is_settled = row.said_by is Source.PEER and row.state not in _READ_BY_AGENT
-    if said_by is not Source.PEER or row.answered_by or row.answer is Answer.ENDED or is_settled:
+    is_known = row.answer is Answer.ENDED and row.state is not SentState.UNCONFIRMED
+    if said_by is not Source.PEER or row.answered_by or is_known or is_settled:
         return {}
-    fields = {"reason": "", "detail": receipt.detail, "said_by": Source.PEER, "at": receipt.at, "recalling": False}
-    return {"state": SentState.INJECTED, "answer": Answer.ENDED, **fields}
+    why = {"reason": receipt.reason, "detail": receipt.detail, "at": receipt.at}
+    return {"state": SentState.INJECTED, "answer": Answer.ENDED, "said_by": Source.PEER, "recalling": False, **why}

@@ -45,6 +45,7 @@ __all__ = (
     "ReceiptQueue",
     "is_ended",
     "outcome_of",
+    "progress_of",
     "reason_of",
 )
 
@@ -57,6 +58,8 @@ RETRY_S = 30.0
 RECEIPT_DELAY_S = 0.1
 MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL = 120, 1_024
 """Character limits for `detail` in a batched and a single receipt. A full batch must fit in one message body."""
+MAX_PROGRESS = 4_096
+_PROGRESS_CUT = "\n[…]\n"
 
 
 def is_ended(row: InboxRow) -> bool:
@@ -69,7 +72,15 @@ def reason_of(row: InboxRow) -> str:
     return row.reason or (row.held if row.state is InboxState.WAITING else "")
 
 
-def outcome_of(row: InboxRow, *, mode: str, room: int = MAX_BATCH_DETAIL) -> OutcomeEntry:
+def progress_of(row: InboxRow, room: int = MAX_PROGRESS) -> str:
+    """Return a task's progress for its sender. If it is too long, keep the first and the latest part."""
+    if len(row.progress) <= room:
+        return row.progress
+    part = (room - len(_PROGRESS_CUT)) // 2
+    return row.progress[:part] + _PROGRESS_CUT + row.progress[-part:] if part > 0 else ""
+
+
+def outcome_of(row: InboxRow, *, mode: str, room: int = MAX_BATCH_DETAIL, progress_room: int = 0) -> OutcomeEntry:
     """Convert a ledger row to an OUTCOME entry. A message queued for a pull client is reported as `held`."""
     state = str(row.state)
     if mode == "pull" and row.state in (InboxState.WAITING, InboxState.OFFERED):
@@ -84,12 +95,15 @@ def outcome_of(row: InboxRow, *, mode: str, room: int = MAX_BATCH_DETAIL) -> Out
         via=row.via,
         at=row.at,
         stale=row.stale[: MAX_BATCH_DETAIL - min(MAX_BATCH_DETAIL, len(row.detail))],
+        no_reply=row.answer is Answer.ENDED and row.state is InboxState.UNCONFIRMED,
+        progress=row.progress and progress_of(row, progress_room),
+        waits_for=row.waits_for,
     )
 
 
 def _receipt_content(row: InboxRow) -> OutcomeEntry:
     """Return the content of a row's receipt, for comparing two versions of the row."""
-    return outcome_of(row, mode="pull")
+    return outcome_of(row, mode="pull", progress_room=MAX_PROGRESS)
 
 
 def _may_be_delayed(row: InboxRow, is_answered: bool) -> bool:
@@ -246,7 +260,11 @@ class ReceiptQueue:
             envelope = control(self._me, kind, host, trace_id=first.trace_id, now=now, re=first.msg_id)
             envelope = msgspec.structs.replace(envelope, turn_id=TurnId(first.turn_id))
             return self._links.publish(purpose, envelope, notice.to_bytes())
-        if len(rows) == 1 and first.state is InboxState.INJECTED and not is_ended(first):
+        if (
+            len(rows) == 1
+            and first.state is InboxState.INJECTED
+            and not (is_ended(first) or first.progress or first.waits_for)
+        ):
             injected = Injected(
                 gid=first.gid, leaf=first.leaf, state="confirmed", via=first.via, at=first.at, stale=first.stale
             )
@@ -259,9 +277,13 @@ class ReceiptQueue:
             return self._links.publish(purpose, envelope, failed.to_bytes())
         # The result of a STOP and the cause of a failed turn can be long, so they may use the room of absent entries.
         room = min(MAX_SINGLE_DETAIL, MAX_BATCH_DETAIL * MAX_RECEIPTS_PER_BATCH // len(rows))
+        progress_room = min(MAX_PROGRESS, 4 * MAX_PROGRESS // (sum(bool(row.progress) for row in rows) or 1))
         outcome = Outcome(
             fates=tuple(
-                outcome_of(self.as_sent(row), mode=self._roster.delivery_mode(row.gid), room=room) for row in rows
+                outcome_of(
+                    self.as_sent(row), mode=self._roster.delivery_mode(row.gid), room=room, progress_room=progress_room
+                )
+                for row in rows
             )
         )
         envelope = control(self._me, Kind.OUTCOME, host, trace_id=first.trace_id, now=now, re=first.msg_id)

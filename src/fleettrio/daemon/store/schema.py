@@ -44,8 +44,8 @@ Migration = tuple[str, ...]
 # table each time.
 OPEN = "(state = 'waiting' OR state = 'injecting' OR state = 'offered')"
 DELIVERED = "(state = 'injected' OR state = 'drained')"
-UNANSWERED = "wants_reply = 1 AND answer = '' AND state = 'injected'"
-"""Messages that want a reply and were injected into an agent whose turn may still be running."""
+UNANSWERED = "wants_reply = 1 AND (answer = '' OR pending <> '') AND (state = 'injected' OR state = 'unconfirmed')"
+"""Messages that want a reply, may have been injected, and that a turn may still answer."""
 UNFINISHED = " AND ".join(f"state <> '{state}'" for state in ("drained", "expired", "recalled", "superseded", "failed"))
 """Outbox states that may still change, and the rare `ready` and `done`."""
 KEEP_UNTIL = "max(expires_at + 60000, arrived_at + 172800000)"
@@ -143,7 +143,7 @@ _V2: Migration = (
             "late INTEGER NOT NULL DEFAULT 0",
         )
     ),
-    f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",
+    "CREATE INDEX ledger_unanswered ON ledger(gid) WHERE wants_reply = 1 AND answer = '' AND state = 'injected'",
     "CREATE INDEX outbox_owes ON outbox(to_host) WHERE owes <> ''",
     "ALTER TABLE peer ADD COLUMN has_left INTEGER NOT NULL DEFAULT 0",
     """CREATE TABLE spawn(
@@ -235,6 +235,15 @@ _V9: Migration = (
     "UPDATE outbox SET has_other_copy = 1, said_by = '' WHERE said_by = 'copies'",
     """UPDATE outbox SET is_unassigned = 1, "to" = '' WHERE pool <> '' AND "to" = gid""",
     "UPDATE outbox SET state = 'deferred' WHERE state = 'accepted' AND reason = 'starting'",
+    "ALTER TABLE ledger ADD COLUMN pending TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE ledger ADD COLUMN waits_for TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE ledger ADD COLUMN progress TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE outbox ADD COLUMN waits_for TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE outbox ADD COLUMN progress TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE entity ADD COLUMN waits TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE peer_entity ADD COLUMN waits TEXT NOT NULL DEFAULT ''",
+    "DROP INDEX IF EXISTS ledger_unanswered",
+    f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",
 )
 
 MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8, _V9)

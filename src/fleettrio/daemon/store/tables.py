@@ -165,7 +165,10 @@ class MessageTable(Table[R]):
 LEDGER = MessageTable(
     "ledger",
     InboxRow,
-    mutable=("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale", "answer", "turn_id"),
+    mutable=(
+        *("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale"),
+        *("answer", "turn_id", "pending", "waits_for", "progress"),
+    ),
 )
 OUTBOX = MessageTable(
     "outbox",
@@ -184,6 +187,8 @@ OUTBOX = MessageTable(
         "stale",
         "files_sent",
         "has_other_copy",
+        "waits_for",
+        "progress",
     ),
     kept_if_empty=("leaf", "header", "sig", "proof", "wire_leaf"),
 )

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from fleettrio.core.fleet.roster import Target, UnknownRecipient
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.actions import AutoReply
 from fleettrio.errors import FAILED
 from tests.support.core.builders import TRACE, World, agent, fleet_of, summarise
 from tests.support.core.leads import leads_fleet, two_leads
@@ -69,7 +70,9 @@ def test_a_reply_to_a_revoked_host_is_not_sent(world):
     beta.pop_publishes()
     automatic = beta.new_id()
     beta.perform(
-        beta.gateway.components.auto_replier.send(beta.row(msg_id, "worker"), b"done", automatic, beta.clock.now)
+        beta.gateway.components.auto_replier.send(
+            beta.row(msg_id, "worker"), AutoReply(automatic, b"done"), beta.clock.now
+        )
     )
     assert [beta.sent_state(reply) for reply in (automatic, beta.reply(msg_id, "worker"))] == 2 * [
         "failed(host-revoked)"

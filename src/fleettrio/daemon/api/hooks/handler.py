@@ -32,7 +32,7 @@ from fleettrio import schema
 from fleettrio._util.files import read_tail
 from fleettrio._util.observe import COUNTERS, get_logger
 from fleettrio._util.processes import environment_of
-from fleettrio.core.inbound.hook_delivery import REWAKE
+from fleettrio.core.inbound.hook_delivery import HOOK, REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
 from fleettrio.core.model.events import AgentSeen, TurnSeen
 from fleettrio.core.model.rows import Entity
@@ -448,9 +448,9 @@ class HookMethods:
 
     def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
         """Identify the messages in a prompt. Nonces do not survive a restart; the ids of open tasks do."""
-        shorts, unbound = short_ids_in(prompt), self._executor.gateway.tasks_without_turn(gid)
+        shorts, unbound = short_ids_in(prompt), self._executor.gateway.unreported_messages(gid)
         drawn = self._executor.nonces.delivered(nonces_in(prompt) | shorts, gid)
-        return tuple(sorted({*drawn, *(row.msg_id for row in unbound if short_id(row.msg_id) in shorts)}))
+        return tuple(sorted({*drawn, *(msg_id for msg_id in unbound if short_id(msg_id) in shorts)}))
 
     def _is_mid_turn(self, call: _Call, ids: tuple[MsgId, ...]) -> bool:
         """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
@@ -517,7 +517,7 @@ class HookMethods:
             whens=_WHENS[event.kind],
             budget=MAX_CONTEXT_CHARS - len(notes),
             limit=MAX_MESSAGES,
-            via="hook",
+            via=HOOK,
             connection=call.connection,
             takes_task=event.kind is not EventType.PROMPT or is_typed(event.prompt),
         )

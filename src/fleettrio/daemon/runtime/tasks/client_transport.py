@@ -17,9 +17,9 @@ from collections.abc import Callable, Mapping
 import msgspec
 import trio
 
-from fleettrio.core.agents.replies import GRACE_S
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.rows import Entity
+from fleettrio.core.tasks.tracker import GRACE_S
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid

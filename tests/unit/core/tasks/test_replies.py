@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import WaitResult
 from fleettrio.core.model.requests import AttachRequested
+from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, agent, pair, summarise
 from tests.support.core.turns import observe, start_task
@@ -324,7 +324,7 @@ def test_no_auto_reply_unless_turn_completed_normally(how: str) -> None:
 @pytest.mark.parametrize("mode", ["nag", "manual"])
 def test_no_auto_reply_in_other_reply_modes(mode: str) -> None:
     world, alpha, beta = pair()
-    beta.gateway.components.replies._reply_mode = lambda _gid: mode
+    beta.gateway.components.task_tracker._reply_mode = lambda _gid: mode
     task = start_task(world, alpha, beta)
     end_turn(beta)
     world.settle()

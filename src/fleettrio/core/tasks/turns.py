@@ -118,6 +118,11 @@ class Turns:
             self.end(row.gid)
             self._unreported.pop(row.gid, None)
 
+    def on_resumed(self, task: InboxRow, name: str) -> None:
+        """Record that the turn `name`, or else the running one, continues a task. The task counts as its first."""
+        if (turn := self._running.get(task.gid)) and name == turn.name:
+            turn.messages = {task.msg_id: task, **turn.messages}
+
     def on_status(self, gid: Gid, status: str, now: Now) -> None:
         if status not in _BUSY:
             self.end(gid)

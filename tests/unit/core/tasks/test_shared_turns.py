@@ -2,9 +2,10 @@
 
 import pytest
 
-from fleettrio.core.agents.replies import END_DETAILS, SHARED_REPLY_HEADER
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.tasks.tracker import SHARED_REPLY_HEADER
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.support.core.builders import TRACE, World, agent, fleet_of, gid_of
 

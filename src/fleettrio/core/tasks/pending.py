@@ -1,0 +1,89 @@
+"""A task's pending work, in the form in which `InboxRow.pending` stores it."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+
+import msgspec
+
+from fleettrio._util.answers import shorten
+from fleettrio.core.model.events import COMMAND
+from fleettrio.ids import MsgId
+
+__all__ = ("Pending", "Request")
+
+MAX_STORED_REQUESTS = 256
+"""The row is rewritten for each request, so a restarted daemon waits only for the newest ones."""
+MAX_SUMMARY = 120
+
+
+class Request(msgspec.Struct, omit_defaults=True):
+    """A message that the agent sent for the task, and whose result it has not received."""
+
+    to: str
+    """The address, for display."""
+    counts: bool = True
+    """Whether it keeps the task open (`core.tasks.requests`)."""
+    result: MsgId | None = None
+    """The reply, or the notice that none will come, once that is in the agent's inbox."""
+
+
+class Pending(msgspec.Struct, omit_defaults=True):
+    """What a task waits for, and how it is continued."""
+
+    work: dict[str, str] = msgspec.field(default_factory=dict)
+    """The kind of each subagent and background command, by the harness's id for it."""
+    finished: list[str] = msgspec.field(default_factory=list)
+    """The work that has ended since the task's last turn."""
+    requests: dict[str, Request] = msgspec.field(default_factory=dict)
+    is_between_turns: bool = False
+    notice: MsgId | None = None
+    """This gateway's message that is to start the task's next turn."""
+    carrier: MsgId | None = None
+    """The notice or result that was last written to the agent for the task."""
+    reminders: int = 0
+    """Since any of the work ended."""
+    is_explained: bool = False
+    """The model has been told that a background command keeps the task open."""
+
+    @property
+    def awaited(self) -> list[Request]:
+        """The requests that keep the task open."""
+        return [request for request in self.requests.values() if request.counts]
+
+    @property
+    def has_work(self) -> bool:
+        """Whether anything keeps the task open."""
+        return bool(self.work or self.awaited)
+
+    @property
+    def has_only_commands(self) -> bool:
+        return set(self.work.values()) == {COMMAND} and not self.awaited
+
+    def summary(self) -> str:
+        """Describe the work, as in `2 subagents and the reply of w@box`. It quotes nothing that the agent wrote."""
+        kinds = Counter("background command" if kind == COMMAND else kind for kind in self.work.values())
+        parts = [f"a {kind}" if count == 1 else f"{count} {kind}s" for kind, count in kinds.items()]
+        if awaited := self.awaited:
+            names = ", ".join(dict.fromkeys(request.to for request in awaited))
+            parts.append(f"the reply of {names}" if len(awaited) == 1 else f"{len(awaited)} replies of {names}")
+        return shorten(" and ".join(parts), MAX_SUMMARY)
+
+    def encode(self) -> str:
+        """Return the stored form, which is empty for a task in its first turn that has started nothing."""
+        if self == _NOTHING:
+            return ""
+        newest = itertools.islice(self.requests.items(), max(0, len(self.requests) - MAX_STORED_REQUESTS), None)
+        return msgspec.json.encode(msgspec.structs.replace(self, requests=dict(newest))).decode()
+
+    @staticmethod
+    def decode(stored: str) -> Pending:
+        """Read the stored form. If it is damaged, the agent is asked for its answer again."""
+        try:
+            return msgspec.json.decode(stored, type=Pending) if stored else Pending()
+        except msgspec.DecodeError:
+            return Pending(is_between_turns=True)
+
+
+_NOTHING = Pending()

@@ -1,0 +1,146 @@
+"""Follow the requests that a model makes for its tasks, until it has received their results.
+
+Rules:
+1. A request belongs to the tasks of the turn in which it was sent. A scheduled message belongs to none.
+2. It keeps them open if its recipient can be woken, or if the agent has waited for it. An operator or a pull client may
+   never answer a mere note.
+3. A request to the task's own sender counts only if that sender has gone idle since it sent the task. Otherwise it may
+   be blocked in a wait for the task, and neither would ever continue.
+4. A request is finished when its reply, or the notice that none will come, has left the agent's inbox. If there is no
+   such message, as when a call has returned the outcome, it is finished at once.
+
+This module reads the actions of each batch, because a request can be made and end in many places.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve, StoreMessage
+from fleettrio.core.model.calls import NO_CALL, Accepted, WaitResult
+from fleettrio.core.model.outcome import may_get_reply
+from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
+from fleettrio.core.state.ledger import Ledger
+from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.tasks.open_tasks import OpenTasks, Task
+from fleettrio.core.tasks.pending import Request
+from fleettrio.ids import Gid, MsgId
+from fleettrio.wire.envelope import Kind, decode_envelope
+
+__all__ = ("Requests", "name_of", "request_for")
+
+_UNREAD = (InboxState.WAITING, InboxState.INJECTING)
+
+
+def name_of(row: SentRow) -> str:
+    """Return a request's key in `Pending.requests`. It has the gid only in a broadcast, since other rows can move."""
+    return f"{row.msg_id} {row.gid}" if row.kind == Kind.BROADCAST else row.msg_id
+
+
+def request_for(task: Task, row: InboxRow) -> str:
+    """Return the key of the task's request that `row` is the result of, or ""."""
+    names = (row.re, f"{row.re} {row.sender}") if row.re and task.pending.requests else ()
+    return next((name for name in names if name in task.pending.requests), "")
+
+
+class Requests:
+    """Maintains `Pending.requests`. `working_on` returns the tasks for which an agent is acting now."""
+
+    def __init__(
+        self, roster: Roster, ledger: Ledger, outbox: Outbox, tasks: OpenTasks, working_on: Callable[[Gid], list[Task]]
+    ) -> None:
+        self._roster = roster
+        self._ledger = ledger
+        self._outbox = outbox
+        self._tasks = tasks
+        self._working_on = working_on
+
+    def is_for_task(self, sender: Gid, msg_id: MsgId) -> bool:
+        """Return whether a local agent sent a message for one of its open tasks."""
+        return any(msg_id in task.pending.requests for task in self._tasks.of(sender))
+
+    def observe(self, actions: Sequence[Action]) -> list[Task]:
+        """Apply a batch of actions, and return the tasks that it changed."""
+        changed: list[Task] = []
+        outcomes: list[SentRow] = []
+        for action in actions:
+            if type(action) is RecordInbox or type(action) is StoreMessage:
+                if action.row.re or action.row.intent == "warning":
+                    changed += self._on_message(action.row)
+            elif type(action) is RecordSent:
+                if action.row.state is SentState.DEFERRED and action.before is None:  # the prompt of a spawn
+                    changed += self._on_sent((action.row,), is_awaited=True)
+                elif action.row.wants_reply:
+                    outcomes.append(action.row)
+            elif type(action) is Resolve and action.call != NO_CALL:
+                if type(action.result) is Accepted:
+                    changed += self._on_sent(action.result.rows)
+                elif type(action.result) is WaitResult:
+                    changed += self._on_waited(action.result.rows)
+        for row in outcomes:  # last, because the message with the result may follow the outcome
+            changed += self._on_outcome(row)
+        return changed
+
+    def _on_sent(self, rows: Iterable[SentRow], *, is_awaited: bool = False) -> list[Task]:
+        changed: list[Task] = []
+        for sent in rows:
+            sender = self._roster.entities.get(sent.sender) if sent.wants_reply else None
+            if sender is None or not sender.is_model or sent.kind not in (Kind.SEND, Kind.BROADCAST):
+                continue
+            row, reply = self._outbox.latest(sent), self._ledger.queue(sent.sender).replies.get(sent.key)
+            if row.state is SentState.SCHEDULED or row.is_head or row.recalling or not (reply or may_get_reply(row)):
+                continue
+            for task in self._working_on(row.sender):
+                counts = self._counts(task, row, is_awaited=is_awaited or bool(decode_envelope(row.header).call))
+                to = row.pool or self._roster.address(row.gid, row.to_host)
+                task.pending.requests.setdefault(name_of(row), Request(to, counts, reply[0] if reply else None))
+                changed.append(task)
+        return changed
+
+    def _counts(self, task: Task, row: SentRow, *, is_awaited: bool) -> bool:
+        if row.pool:
+            members = (target for address in row.pool.split(",") for target in self._roster.matching(address))
+            return is_awaited or any(member.takes == "push" and member.gid != row.sender for member in members)
+        recipient = self._roster.entities.get(row.gid) or self._roster.remote_entities.get(row.gid)
+        can_be_woken = recipient is not None and recipient.takes == "push"
+        if recipient and can_be_woken and row.gid == task.row.sender:
+            return recipient.status == "idle" and recipient.since >= task.row.ts and not self._tasks.of(row.gid)
+        return can_be_woken or (is_awaited and row.gid != task.row.sender)
+
+    def _on_waited(self, rows: Iterable[SentRow]) -> list[Task]:
+        changed: list[Task] = []
+        for row in rows:
+            for task in self._tasks.of(row.sender):
+                request = task.pending.requests.get(name_of(row))
+                if request and not request.counts and task.is_in_turn and row.gid != task.row.sender:
+                    request.counts = True
+                    changed.append(task)
+        return changed
+
+    def _on_message(self, row: InboxRow) -> list[Task]:
+        changed: list[Task] = []
+        for task in self._tasks.of(row.gid):
+            pending, name = task.pending, request_for(task, row)
+            if not name and row.msg_id != pending.notice:
+                continue
+            changed.append(task)
+            if row.state is InboxState.INJECTING and task.is_between_turns:
+                pending.carrier = row.msg_id if not name or pending.requests[name].counts else pending.carrier
+            if not name:
+                pending.notice = pending.notice if row.state in _UNREAD else None
+            elif row.state in _UNREAD:
+                pending.requests[name].result = row.msg_id
+            elif pending.requests.pop(name).counts:
+                pending.reminders = 0
+        return changed
+
+    def _on_outcome(self, row: SentRow) -> list[Task]:
+        name = name_of(row)
+        tasks = [task for task in self._tasks.of(row.sender) if name in task.pending.requests]
+        if not tasks or may_get_reply(self._outbox.latest(row)):
+            return []
+        finished = [task for task in tasks if not task.pending.requests[name].result]
+        for task in finished:
+            del task.pending.requests[name]
+        return finished

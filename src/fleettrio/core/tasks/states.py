@@ -1,0 +1,91 @@
+"""The states of a task at its recipient, and the transitions between them.
+
+    injecting ──► delivered ──► running ──► answered | ended
+        │          ▲     ▲         │
+        ▼          │     │         ▼
+    unconfirmed ───┘     └───── waiting ──► overdue
+
+A trigger that `TRANSITIONS` does not list for a state does not concern a task in that state.
+"""
+
+from __future__ import annotations
+
+import enum
+
+__all__ = ("END_DETAILS", "STILL_RUNNING", "TRANSITIONS", "TaskState", "Trigger")
+
+
+class TaskState(enum.Enum):
+    """Where a task stands."""
+
+    __hash__ = object.__hash__
+
+    INJECTING = enum.auto()
+    """The agent is acting on it, although its transport has not reported the delivery yet."""
+    UNCONFIRMED = enum.auto()
+    """It may have been delivered. Without evidence of that, no turn answers it."""
+    DELIVERED = enum.auto()
+    """It, or the message that continues it, was delivered. No turn has reported receiving that."""
+    RUNNING = enum.auto()
+    """A named turn belongs to it."""
+    WAITING = enum.auto()
+    """Its last turn ended with pending work."""
+    OVERDUE = enum.auto()
+    """Its sender was told to expect no answer, but a later turn can still give one."""
+    ANSWERED = enum.auto()
+    ENDED = enum.auto()
+
+
+class Trigger(enum.Enum):
+    """What can happen to a task."""
+
+    __hash__ = object.__hash__
+
+    DOUBT = enum.auto()
+    """The delivery could not be confirmed."""
+    DELIVER = enum.auto()
+    """The task reached the agent, or a result, a notice or the end of its background work has started its next turn."""
+    BIND = enum.auto()
+    """The harness named that turn."""
+    SUSPEND = enum.auto()
+    """Its turn ended with pending work."""
+    FINISH = enum.auto()
+    """Its turn ended with a final message and nothing pending."""
+    FAIL = enum.auto()
+    """Its turn ended in any other way."""
+    GIVE_UP = enum.auto()
+    """No answer is expected any more, although one is possible."""
+    REPLY = enum.auto()
+    """The agent replied explicitly."""
+    ABORT = enum.auto()
+    """It was interrupted, or the agent's session ended."""
+
+
+_S, _T = TaskState, Trigger
+_ALWAYS = {_T.REPLY: _S.ANSWERED, _T.ABORT: _S.ENDED}
+_TURN_END = {_T.SUSPEND: _S.WAITING, _T.FINISH: _S.ANSWERED, _T.FAIL: _S.ENDED}
+TRANSITIONS: dict[TaskState, dict[Trigger, TaskState]] = {
+    _S.INJECTING: {**_ALWAYS, _T.DELIVER: _S.DELIVERED, _T.DOUBT: _S.UNCONFIRMED},
+    _S.UNCONFIRMED: {**_ALWAYS, _T.DELIVER: _S.DELIVERED, _T.GIVE_UP: _S.OVERDUE},
+    _S.DELIVERED: {**_ALWAYS, **_TURN_END, _T.BIND: _S.RUNNING},
+    _S.RUNNING: {**_ALWAYS, **_TURN_END},
+    _S.WAITING: {**_ALWAYS, _T.DELIVER: _S.DELIVERED, _T.GIVE_UP: _S.OVERDUE},
+    _S.OVERDUE: {**_ALWAYS, _T.DELIVER: _S.DELIVERED},
+    _S.ANSWERED: {},
+    _S.ENDED: {},
+}
+
+STILL_RUNNING = "still-running"
+"""The reason on a task that only a background command has kept open, through three reminders."""
+END_DETAILS = {
+    "done": "the turn completed",
+    "interrupt": "the turn was interrupted",
+    "error": "the turn ended in an error",
+    "typed": "the operator typed during the turn",
+    "joined": "the message joined another host's turn, whose final message is private; send it again with --when idle",
+    "session": "the agent's session ended",
+    "unreported": "the turn was interrupted, or its end was not reported",
+    "unproven": "no turn reported receiving the message",
+    STILL_RUNNING: "a background command is still running, and the agent did not reply to three reminders",
+}
+"""Status text for a task that got no answer, keyed by how it ended."""

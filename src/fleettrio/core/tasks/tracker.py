@@ -1,0 +1,451 @@
+"""Bind each task to the agent's turns, and decide what the end of a turn means for it.
+
+Rules:
+1. A task is bound to a turn by evidence from the harness (`HookDeliveryObserved`), never by timing. `TurnEnded`
+   concerns only the tasks of the turn that it names.
+2. A task with pending work outlives its turn (`core.tasks.waiting`). A later turn belongs to it only if its own result,
+   notice or background work starts that turn.
+3. The final message is the answer only if the turn completed, nothing is pending, the operator typed nothing in it, and
+   the reply mode is `auto`. A reply that goes to several tasks says so. Mode `nag` reminds the agent once of each task;
+   `manual` does nothing. The final message belongs to the host whose message came first in the turn. Any other host
+   gets it only if it may peek at the agent.
+4. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
+   An agent without hooks must have been seen working first, since many programs never show that they work; it then has
+   to stay idle for `SETTLED_S`. An unconfirmed task ends likewise, but late evidence still lets a turn answer it.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from fleettrio._util.answers import shorten
+from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.hook_delivery import HOOK, POLL
+from fleettrio.core.inbound.inbox import Inbox
+from fleettrio.core.model.actions import Action, AutoReply, RecordInbox, Resolve
+from fleettrio.core.model.calls import Unanswered
+from fleettrio.core.model.depth import Depths, HopContext
+from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnEnded, TurnSeen, WorkEnded, WorkStarted
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.requests import ReplyReminderRequested
+from fleettrio.core.model.rows import AUTO, COMMAND_TRANSPORTS, InboxRow, InboxState
+from fleettrio.core.model.timers import Timers
+from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL
+from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
+from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING, TaskState, Trigger
+from fleettrio.core.tasks.turns import Turn, Turns
+from fleettrio.core.tasks.waiting import WaitingTasks
+from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
+
+__all__ = ("GRACE_S", "SHARED_REPLY_HEADER", "TaskTracker")
+
+SETTLED_S = 2.0
+"""How long an agent without hooks must stay idle. A screen can look idle briefly between two steps of a turn."""
+GRACE_S = 10.0
+"""How long a hook event may be late."""
+MAX_TYPED_TURNS = 8
+MAX_WORK = 256
+"""Subagents and background commands remembered per agent."""
+NAG = "nag"
+SHARED_REPLY_HEADER = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
+_DONE = "done"
+
+
+class _Agent(msgspec.Struct):
+    turn: str = ""
+    """The running turn, if the harness named one."""
+    typed: list[str] = msgspec.field(default_factory=list)
+    """The latest turns in which the operator typed."""
+    work: dict[str, str | None] = msgspec.field(default_factory=dict)
+    """The turn in which each subagent and background command began, or None once that turn is over."""
+    has_hooks: bool = False
+    is_working: bool = False
+
+
+class TaskTracker:
+    """Turns deliveries and the events of agents into the triggers of `core.tasks.states`."""
+
+    def __init__(
+        self,
+        roster: Roster,
+        inbox: Inbox,
+        timers: Timers,
+        depths: Depths,
+        turns: Turns,
+        tasks: OpenTasks,
+        waiting: WaitingTasks,
+        *,
+        reply_mode: Callable[[Gid], str],
+        may_peek: Callable[[HostId], bool],
+    ) -> None:
+        self._roster = roster
+        self._inbox = inbox
+        self._ledger = inbox.ledger
+        self._timers = timers
+        self._depths = depths
+        self._turns = turns
+        self._tasks = tasks
+        self._waiting = waiting
+        self._agents = defaultdict[Gid, _Agent](_Agent)
+        self._reply_mode = reply_mode
+        self._may_peek = may_peek
+        self.handlers: Handlers = {
+            TurnSeen: self._turn_seen,
+            TurnEnded: self._turn_ended,
+            WorkStarted: self._work_started,
+            WorkEnded: self._work_ended,
+            ReplyReminderRequested: self._remind,
+        }
+        self.timer_handlers: TimerHandlers = {
+            LAPSE_TIMER: lambda name, now: self._lapse(Gid(name[0]), MsgId(name[1]), now)
+        }
+
+    def start(self, rows: Iterable[InboxRow], delivered: Iterable[InboxRow], now: Now) -> None:
+        """Restore the open tasks, whose turns may still be running. Call this after the inbox has started."""
+        entities = self._roster.entities
+        for entity in entities.values():
+            self._agents[entity.gid].is_working = entity.shown and entity.status in ("working", "blocked")
+        for row in sorted((self._ledger.get(row.key) or row for row in rows), key=lambda row: row.at):
+            if not row.wants_reply or row.gid not in entities or (row.answer and not row.pending):
+                continue
+            if row.state is InboxState.UNCONFIRMED:
+                self.on_unconfirmed(row, now)
+            elif row.state is InboxState.INJECTED:
+                self._restore(self._open(row, TaskState.RUNNING if row.turn_id else TaskState.DELIVERED))
+        for row in delivered:
+            if self._waiting.continued_by(row) and not self._ledger.get(row.key):
+                self._ledger.put(row)
+        self._turns.start([task.row for task in self._tasks if task.is_in_turn], entities.values())
+
+    def _restore(self, task: Task) -> None:
+        row, agent = task.row, self._agents[task.row.gid]
+        agent.work.update(dict.fromkeys(task.pending.work))
+        if task.pending.is_between_turns:
+            task.state = TaskState.OVERDUE if row.answer else TaskState.WAITING
+        elif row.turn_id:
+            task.turn = agent.turn = row.turn_id
+            agent.has_hooks = True
+
+    # --- queries
+
+    def is_ending(self, gid: Gid) -> bool:
+        """Return whether a task will lapse unless the agent is seen working."""
+        return any(task.is_ending for task in self._tasks.of(gid))
+
+    def turn_of(self, gid: Gid) -> str:
+        """Return the running turn, or "" if none is known."""
+        return self._agents[gid].turn
+
+    def background_of(self, gid: Gid) -> list[str]:
+        """Return the ids of the subagents and background commands whose end has not been reported."""
+        return [*self._agents[gid].work]
+
+    def unreported(self, gid: Gid) -> list[MsgId]:
+        """Return the messages that start or continue a task, and that no turn has reported receiving."""
+        return [task.pending.carrier or task.row.msg_id for task in self._tasks.of(gid) if not task.turn]
+
+    def unbound(self, gid: Gid) -> list[InboxRow]:
+        """Return those of `unreported` that were delivered for certain."""
+        tasks = (task for task in self._tasks.of(gid) if task.state is TaskState.DELIVERED)
+        return [self._ledger.get((task.pending.carrier or task.row.msg_id, gid)) or task.row for task in tasks]
+
+    def in_progress(self, gid: Gid) -> list[InboxRow]:
+        """Return the tasks that the agent's running turn may be working on."""
+        return [task.row for task in self._tasks.of(gid) if task.is_in_turn and not task.is_ending]
+
+    def working_on(self, gid: Gid) -> list[Task]:
+        """Return the tasks for which the agent is acting. A quick one acts before its transport reports a delivery."""
+        turn = self._agents[gid].turn
+        tasks = [task for task in self._tasks.of(gid) if task.is_in_turn and task.turn in ("", turn)]
+        row = self._inbox.push_delivery.current_injection(gid)
+        if row is None or (tasks and row.when == "now"):
+            return tasks
+        return [task] if (task := self._tasks.get(gid, row.msg_id)) else self._waiting.continued_by(row) or tasks
+
+    def is_typed_in(self, gid: Gid, turn: Turn) -> bool:
+        """Return whether the operator has typed in a turn."""
+        return turn.name in self._agents[gid].typed
+
+    def awaits_turn(self, gid: Gid, msg_id: MsgId) -> bool:
+        """Return whether a delivered task has yet to be reported by a hook."""
+        task = self._tasks.get(gid, msg_id)
+        return task is not None and task.state is TaskState.DELIVERED and self._agents[gid].has_hooks
+
+    # --- delivery
+
+    def on_delivered(self, row: InboxRow, now: Now, turn: str = "") -> list[Action]:
+        """Track a message after its delivery, or after evidence that `turn` received it."""
+        self._turns.on_delivered(row, turn)
+        agent, tasks, actions = self._agents[row.gid], self._tasks.of(row.gid), list[Action]()
+        for other in tasks:
+            if other.is_ending and not agent.has_hooks and other.row.key != row.key:
+                actions += self._lapse(row.gid, other.row.msg_id, now)
+            elif other.state is TaskState.UNCONFIRMED and _starts_turn(row) and row.at > other.row.at:
+                other.is_overtaken = True
+                self._set_deadline(other, GRACE_S, now)
+        task = self._tasks.get(row.gid, row.msg_id)
+        if not (row.state is InboxState.INJECTED or (row.state is InboxState.INJECTING and turn != "")):
+            if task and row.state not in (InboxState.INJECTING, InboxState.UNCONFIRMED):
+                self._tasks.forget(task)
+            return actions
+        if task or (row.wants_reply and not row.answer):
+            return [*actions, *self._deliver(self._open(row), row, turn, now)]
+        return [*actions, *self._continue(self._waiting.continued_by(row), row, turn, now)] if tasks else actions
+
+    def on_sending(self, gid: Gid) -> None:
+        """Track the task that is being written to a model, because what the model sends now is for that task."""
+        row = self._inbox.push_delivery.current_injection(gid)
+        if row and row.wants_reply and not row.answer and self._roster.entities[gid].is_model:
+            self._open(row)
+
+    def on_unconfirmed(self, row: InboxRow, now: Now) -> None:
+        """Track a task that may have been delivered."""
+        entity = self._roster.entities.get(row.gid)
+        if entity and entity.takes == "push" and row.wants_reply and not row.answer:
+            task = self._open(row)
+            if self._tasks.advance(task, Trigger.DOUBT) and entity.status == "idle":
+                self._on_idle(task, now)
+
+    def _open(self, row: InboxRow, state: TaskState = TaskState.INJECTING) -> Task:
+        task = self._tasks.open(row, state)
+        task.worked |= self._agents[row.gid].is_working and not task.is_between_turns
+        return task
+
+    def _deliver(self, task: Task, row: InboxRow, turn: str, now: Now) -> list[Action]:
+        if task.hop or task.pending.carrier or task.state is TaskState.WAITING or row.reason == STILL_RUNNING:
+            return []  # late evidence about its first turn
+        if not task.turn:
+            task.joined = self._joined_by(row, turn)
+        return self._enter_turn(task, turn, now)
+
+    def _continue(self, tasks: list[Task], row: InboxRow, turn: str, now: Now) -> list[Action]:
+        """Give a turn to the tasks whose result or notice `row` is, if that message has started it."""
+        carried = [task for task in tasks if task.pending.carrier == row.msg_id]
+        if not carried or not _starts_turn(row):
+            return []
+        if any(task.is_between_turns for task in carried) and self._is_taken(row.gid, turn):
+            return []
+        return [action for task in carried for action in self._resume(task, turn, now)]
+
+    def _is_taken(self, gid: Gid, turn: str) -> bool:
+        """Return whether a turn is working for the operator or for a task."""
+        others = (task for task in self._tasks.of(gid) if task.is_in_turn and not task.is_ending)
+        return turn in self._agents[gid].typed or any(task.turn in ("", turn) for task in others)
+
+    def _resume(self, task: Task, turn: str, now: Now) -> list[Action]:
+        row, actions = task.row, list[Action]()
+        if task.is_between_turns:
+            task.worked = self._agents[row.gid].is_working
+            actions = self._tasks.withdraw_notice(task, now)
+            task.pending.finished = []
+            self._tasks.advance(task, Trigger.DELIVER)
+        self._depths.resume(row.gid, task.hop or HopContext(row.depth, row.trace_id))
+        self._turns.on_resumed(row, turn)
+        return [*actions, *self._enter_turn(task, turn, now)]
+
+    def _enter_turn(self, task: Task, turn: str, now: Now) -> list[Action]:
+        agent = self._agents[task.row.gid]
+        self._tasks.advance(task, Trigger.DELIVER)
+        if turn and self._tasks.advance(task, Trigger.BIND):
+            task.turn = turn
+            self._set_deadline(task, None if turn == agent.turn else GRACE_S, now)
+        is_withheld = task.turn in agent.typed or not self._may_read(task, task.joined or task.row.from_host)
+        return self._tasks.save(task, now, "" if is_withheld else task.turn)
+
+    def _joined_by(self, row: InboxRow, turn: str) -> HostId | None:
+        """Return the host whose turn a task has joined.
+
+        A hook may have failed to report that host's task, so any earlier open task of another host could be it.
+        """
+        if joined := self._turns.joined_by(row):
+            return joined.from_host
+        tasks = self._tasks.of(row.gid) if row.when == "now" else ()
+        earlier = itertools.takewhile(lambda task: task.row.key != row.key, tasks)
+        hosts = (t.row.from_host for t in earlier if t.is_in_turn and t.turn in ("", turn) and not t.is_ending)
+        return next((host for host in hosts if host != row.from_host), None)
+
+    def _may_read(self, task: Task, first: HostId) -> bool:
+        """Return whether a task may be answered with the final message of a turn that belongs to the host `first`."""
+        return task.row.from_host == first or self._may_peek(task.row.from_host)
+
+    # --- background work
+
+    def _work_started(self, event: WorkStarted, now: Now) -> list[Action]:
+        entity, agent = self._roster.entities.get(event.gid), self._agents[event.gid]
+        if entity is None or not entity.is_model or agent.work.setdefault(event.id, event.turn) != event.turn:
+            return []
+        if len(agent.work) > MAX_WORK:
+            del agent.work[next(iter(agent.work))]
+        tasks = self._tasks_of(event.gid, event.turn)
+        for task in tasks:
+            task.pending.work[event.id] = event.kind
+        return [action for task in tasks for action in self._tasks.save(task, now)]
+
+    def _work_ended(self, event: WorkEnded, now: Now) -> list[Action]:
+        self._agents[event.gid].work.pop(event.id, None)
+        is_free, actions = event.turn is not None and not self._is_taken(event.gid, event.turn), list[Action]()
+        for task in self._tasks.of(event.gid):
+            if task.pending.work.pop(event.id, None):
+                task.pending.reminders = 0
+                task.pending.finished += [event.id] if task.is_between_turns else []
+            elif event.id not in task.pending.finished:
+                continue
+            if is_free and task.is_between_turns:
+                actions += self._resume(task, event.turn or "", now)
+            else:
+                actions += self._waiting.review(task, now)
+        return actions
+
+    # --- turns
+
+    def _turn_seen(self, event: TurnSeen, now: Now) -> list[Action]:
+        agent = self._agents[event.gid]
+        agent.turn, agent.has_hooks = event.turn, True
+        self._turns.on_seen(event.gid, event.turn, now)
+        for task in self._tasks.of(event.gid):
+            if task.state is TaskState.RUNNING:
+                self._set_deadline(task, None if task.turn == event.turn else GRACE_S, now)
+        return []
+
+    def on_prompt_typed(self, event: PromptTyped, now: Now) -> list[Action]:
+        """Withhold the final message of a turn in which the operator typed."""
+        agent = self._agents[event.gid]
+        if not event.is_queued and event.turn not in agent.typed:
+            agent.typed = [*agent.typed, event.turn][-MAX_TYPED_TURNS:]
+        # A queued prompt may yet join this turn, which a restarted daemon could not tell.
+        return [action for task in self._tasks_of(event.gid, event.turn) for action in self._tasks.save(task, now, "")]
+
+    def on_agent_seen(self, event: AgentSeen, now: Now) -> list[Action]:
+        """Apply an observation of the agent's state."""
+        self._turns.on_status(event.gid, event.status, now)
+        agent, tasks = self._agents[event.gid], self._tasks.of(event.gid)
+        if event.status in ("away", "stopping", "gone"):
+            del self._agents[event.gid]
+            return self._end(tasks, Trigger.ABORT, "session", now)
+        if event.status != "blocked":
+            agent.is_working = event.observed and event.status == "working"
+        for task in tasks if event.observed else ():
+            if task.is_between_turns or task.state is TaskState.INJECTING:
+                continue
+            if event.status == "idle":
+                self._on_idle(task, now)
+            elif event.status in ("working", "blocked") and task.turn in ("", agent.turn) and not task.is_overtaken:
+                task.worked = True
+                self._set_deadline(task, None, now)
+        return []
+
+    def _on_idle(self, task: Task, now: Now) -> None:
+        agent, entity = self._agents[task.row.gid], self._roster.entities[task.row.gid]
+        is_unconfirmed, is_run_here = task.state is TaskState.UNCONFIRMED, entity.transport in COMMAND_TRANSPORTS
+        if agent.has_hooks or (is_unconfirmed and entity.session and not is_run_here):  # only hooks name a session
+            self._set_deadline(task, GRACE_S, now)
+        elif task.worked or (is_unconfirmed and is_run_here):
+            self._set_deadline(task, SETTLED_S, now)
+
+    def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
+        agent = self._agents[event.gid]
+        actions = self._inbox.hook_delivery.on_turn_ended(event.gid, event.turn, now) if event.how == _DONE else []
+        self._turns.end(event.gid, event.turn)
+        turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
+        how = "typed" if turn in agent.typed and event.how == _DONE else event.how
+        is_shared = turn not in agent.typed and self._reply_mode(event.gid) == AUTO
+        output = event.final_output if is_shared else None
+        if turn in agent.typed:
+            agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
+        if turn == agent.turn:
+            agent.turn, agent.is_working = "", False
+        if agent.work:
+            agent.work = {work: None if began == event.turn else began for work, began in agent.work.items()}
+        first, ids = (tasks[0].joined or tasks[0].row.from_host) if tasks else HostId(""), iter(event.ids)
+        header = SHARED_REPLY_HEADER % len(tasks) if len(tasks) > 1 else b""
+        for task in tasks:
+            may_read = self._may_read(task, first)
+            if event.problem:
+                actions += self._tasks.end(task, Trigger.FAIL, _failure(event, output if may_read else None), now)
+            elif how == _DONE and output is not None and not may_read:
+                actions += self._tasks.end(task, Trigger.FAIL, "joined", now)
+            elif how == _DONE and task.pending.has_work:
+                actions += self._suspend(task, output, now)
+            elif how == _DONE and output is not None and (msg_id := next(ids, None)):
+                actions += self._tasks.answer(task, AutoReply(msg_id, header + output), now)
+            else:
+                actions += self._tasks.end(task, Trigger.FAIL, how, now)
+        return actions
+
+    def _suspend(self, task: Task, output: bytes | None, now: Now) -> list[Action]:
+        task.hop = task.hop or self._depths.current(task.row.gid)
+        return self._waiting.suspend(task, output, now)
+
+    def interrupted(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
+        """End the tasks of a turn that this host has interrupted. The harness may report that late, or not at all."""
+        if self._turns.current(gid, now) is turn:
+            self._turns.end(gid)
+        for row in filter(None, (self._ledger.get((msg_id, gid)) for msg_id in turn.messages)):
+            if row.wants_reply and not row.answer and row.state in (InboxState.INJECTING, InboxState.INJECTED):
+                self._open(row)
+        tasks = [task for task in self._tasks.of(gid) if {task.row.msg_id, task.pending.carrier} & turn.messages.keys()]
+        return self._end(tasks, Trigger.ABORT, "interrupt", now)
+
+    def _remind(self, event: ReplyReminderRequested, now: Now) -> list[Action]:
+        agent = self._agents[event.gid]
+        actions = self._inbox.hook_delivery.on_turn_ended(event.gid, agent.turn, now)
+        is_wanted = agent.turn not in agent.typed and self._reply_mode(event.gid) == NAG
+        unanswered = self._tasks_of(event.gid, agent.turn) if is_wanted else ()
+        tasks = [task for task in unanswered if not (task.is_reminded or task.pending.has_work)]
+        for task in tasks:
+            task.is_reminded = True
+        return [*actions, Resolve(event.call, Unanswered(tuple(map(self._tasks.row, tasks))))]
+
+    def _tasks_of(self, gid: Gid, turn: str) -> list[Task]:
+        return [task for task in self._tasks.of(gid) if task.is_in_turn and turn in ("", task.turn)]
+
+    def _set_deadline(self, task: Task, seconds: float | None, now: Now) -> None:
+        """Start the timer after which the task lapses, unless it is running. None cancels it."""
+        name = (LAPSE_TIMER, task.row.gid, task.row.msg_id)
+        task.is_ending = seconds is not None
+        if seconds is None:
+            self._timers.cancel(name)
+        else:
+            self._timers.set_if_unset(name, Seconds(now.mono + seconds))
+
+    def _lapse(self, gid: Gid, msg_id: MsgId, now: Now) -> list[Action]:
+        task = self._tasks.get(gid, msg_id)
+        assert task is not None
+        how = "unreported" if task.turn else "unproven" if self._agents[gid].has_hooks else _DONE
+        if task.state is TaskState.UNCONFIRMED:
+            return self._tasks.end(task, Trigger.GIVE_UP, "unproven", now)
+        if how == _DONE and task.pending.has_work:
+            return self._suspend(task, None, now)
+        return self._tasks.end(task, Trigger.FAIL, how, now)
+
+    def _end(self, tasks: Iterable[Task], trigger: Trigger, how: str, now: Now) -> list[Action]:
+        return [action for task in tasks for action in self._tasks.end(task, trigger, how, now)]
+
+    def undo(self, action: RecordInbox) -> None:
+        """Roll back a write that the store failed to make."""
+        if action.before and action.row.state is InboxState.INJECTING and action.before.state is InboxState.WAITING:
+            self._turns.on_delivered(action.before, "")
+            if task := self._tasks.get(action.row.gid, action.row.msg_id):
+                self._tasks.forget(task)
+        self._tasks.undo(action)
+
+    def on_store_recovered(self, now: Now) -> list[Action]:
+        """Record what happened to tasks while the store was failing. Call this after the inbox has recovered."""
+        return [*self._tasks.on_store_recovered(now), *self._waiting.start(now)]
+
+
+def _starts_turn(row: InboxRow) -> bool:
+    """Return whether a message was given to an idle agent, rather than to a turn that was running."""
+    return row.when == "idle" and row.via not in (HOOK, POLL) and row.state is not InboxState.WAITING
+
+
+def _failure(event: TurnEnded, output: bytes | None) -> str:
+    """Describe a failed turn, with as much of its unfinished output as a receipt holds."""
+    detail = f"{END_DETAILS['error']}: {event.problem}"
+    if output:
+        detail += f"; it had written: {' '.join(output.decode('utf-8', 'replace').split())}"
+    return shorten(detail, MAX_SINGLE_DETAIL)

@@ -1,0 +1,317 @@
+"""A task outlives a turn that ends with pending work, and the turn that follows that work answers it."""
+
+import pytest
+
+from fleettrio.core.model import actions as do
+from fleettrio.core.model import events as ev
+from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.model.rows import Waits
+from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
+from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING, TRANSITIONS, TaskState, Trigger
+from fleettrio.core.tasks.waiting import MAX_REMINDERS, REMIND_S, RESUME_S
+from tests.support.core.builders import pair
+from tests.support.core.models import Model
+
+
+class Scene:
+    """alpha's operator has given a task to a worker on beta, whose first turn is running."""
+
+    def __init__(self, **worker):
+        self.world, self.alpha, self.beta = pair()
+        self.replies = []
+        record = self.alpha._record
+        self.alpha._record = lambda action: (self._note(action), record(action))
+        self.worker = Model(self.world, self.beta, "worker", **worker)
+        self.task = self.give()
+
+    def _note(self, action):
+        if isinstance(action, do.StoreMessage) and action.row.re:
+            self.replies.append((action.row.re, action.body))
+
+    def give(self):
+        task = self.alpha.send("worker@beta")
+        assert self.worker.take().msg_id == task
+        return task
+
+    def restart(self):
+        self.beta.start()
+        self.beta.open()
+        self.world.settle()
+
+    @property
+    def sent(self):
+        return self.alpha.sent(self.task)
+
+    @property
+    def answer(self):
+        """The task's only reply, without its progress, or None."""
+        bodies = [body for re, body in self.replies if re == self.task]
+        assert len(bodies) <= 1
+        return bodies[0].partition(PROGRESS_HEADER)[0] if bodies else None
+
+    @property
+    def waits(self):
+        return self.beta.gateway.roster.entities[self.worker.gid].waits
+
+
+@pytest.fixture(params=[True, False], ids=["hooks", "stream"])
+def scene(request):
+    return Scene(has_hooks=request.param)
+
+
+def test_every_open_state_can_end():
+    assert set(TRANSITIONS) == set(TaskState)
+    for state in set(TaskState) - {TaskState.ANSWERED, TaskState.ENDED}:
+        assert TRANSITIONS[state][Trigger.REPLY] is TaskState.ANSWERED
+        assert TRANSITIONS[state][Trigger.ABORT] is TaskState.ENDED
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_turn_after_a_subagent_gives_the_answer(scene, restarts):
+    scene.worker.start("a")
+    scene.worker.end(b"Started.")
+    if restarts:
+        scene.restart()
+    scene.worker.wait(60)
+    assert (scene.answer, scene.sent.progress, scene.waits) == (None, "Started.", Waits.WORK)
+    assert scene.sent.waits_for
+    assert scene.worker.queued() == []
+    scene.worker.notified("a")
+    if restarts:
+        scene.restart()
+    scene.worker.end(b"42")
+    assert scene.replies == [(scene.task, b"42" + PROGRESS_HEADER + b"Started.")]
+    assert (scene.sent.waits_for, scene.waits) == ("", Waits.NOTHING)
+
+
+def test_a_task_waits_for_all_of_its_work(scene):
+    scene.worker.start("a")
+    scene.worker.start("b")
+    scene.worker.end(b"Started.")
+    scene.worker.notified("b")
+    scene.worker.end(b"One left.")
+    assert (scene.answer, scene.sent.progress) == (None, "Started.\n\nOne left.")
+    scene.worker.notified("a")
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+def test_work_that_ends_within_the_turn_holds_nothing(scene):
+    scene.worker.start("a")
+    scene.worker.run(ev.WorkEnded(scene.worker.gid, "a"))
+    scene.worker.end(b"42")
+    assert scene.replies == [(scene.task, b"42")]
+
+
+def test_a_client_that_starts_no_turn_is_woken(scene):
+    scene.worker.start("a")
+    scene.worker.end(b"Started.")
+    scene.worker.run(ev.WorkEnded(scene.worker.gid, "a"))
+    scene.worker.wait(RESUME_S)
+    assert scene.worker.take().trace_id == scene.sent.trace_id
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+def test_the_notice_is_withdrawn_if_the_client_continues_by_itself(scene):
+    scene.worker.start("a")
+    scene.worker.end(b"Started.")
+    scene.worker.run(ev.WorkEnded(scene.worker.gid, "a"))
+    scene.worker.wait(RESUME_S)
+    assert len(scene.worker.queued()) == 1
+    scene.worker.notified("a")
+    scene.worker.end(b"42")
+    assert (scene.answer, scene.worker.queued()) == (b"42", [])
+
+
+def test_another_task_has_its_own_turn_even_if_the_work_ends_in_it(scene):
+    scene.worker.start("a")
+    scene.worker.end(b"Started.")
+    other = scene.give()
+    scene.worker.start("a")
+    scene.worker.run(ev.WorkEnded(scene.worker.gid, "a", scene.worker.turn))
+    scene.worker.end(b"for the other")
+    assert scene.replies == [(other, b"for the other")]
+    scene.worker.wait(RESUME_S)
+    scene.worker.take()
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+def test_a_server_of_an_earlier_task_holds_no_later_one(scene):
+    scene.worker.start("server", ev.COMMAND)
+    scene.worker.end(b"Serving.")
+    scene.worker.wait(1)
+    scene.worker.take()
+    scene.beta.reply(scene.task, "worker", b"It is up.")
+    scene.worker.end(b"Replied.")
+    assert (scene.answer, scene.waits) == (b"It is up.", Waits.NOTHING)
+    scene.task = scene.give()
+    scene.worker.start("server", ev.COMMAND)
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_command_that_never_ends_is_reported_and_a_later_answer_arrives(scene, restarts):
+    scene.worker.start("server", ev.COMMAND)
+    scene.worker.end(b"Serving.")
+    scene.worker.wait(1)
+    for reminder in range(MAX_REMINDERS):
+        scene.worker.take()
+        scene.worker.end(b"Serving.")
+        scene.worker.wait(REMIND_S * 2**reminder - 5)
+        assert (scene.worker.queued(), outcome_of(scene.sent)) == ([], Outcome.DELIVERED)
+        scene.worker.wait(5)
+    scene.worker.take()
+    scene.worker.end(b"Serving.")
+    assert (outcome_of(scene.sent), scene.sent.reason, scene.sent.progress) == (
+        Outcome.ENDED,
+        STILL_RUNNING,
+        "Serving.",
+    )
+    assert (scene.answer, scene.waits) == (None, Waits.NOTHING)
+    if restarts:
+        scene.restart()
+    scene.worker.notified("server")
+    scene.worker.end(b"42")
+    assert (scene.answer, outcome_of(scene.sent)) == (b"42", Outcome.ANSWERED)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("host", ["alpha", "beta"])
+def test_the_reply_to_a_request_continues_the_task(scene, host, restarts):
+    helper = Model(scene.world, getattr(scene, host), "helper")
+    request = scene.worker.send(f"helper@{host}")
+    scene.worker.end(b"Waiting.")
+    if restarts:
+        scene.restart()
+    helper.take()
+    scene.worker.wait(30)
+    assert (scene.answer, scene.waits) == (None, Waits.REQUESTS)
+    helper.end(b"6 x 7")
+    assert scene.worker.take().re == request
+    if restarts:
+        scene.restart()
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+def test_a_reply_that_is_still_unread_keeps_the_task_open(scene):
+    helper = Model(scene.world, scene.alpha, "helper")
+    scene.worker.send("helper@alpha")
+    helper.take()
+    helper.end(b"6 x 7")
+    scene.worker.end(b"Waiting.")
+    assert scene.answer is None
+    scene.worker.take()
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+def test_a_reply_that_a_call_has_returned_holds_nothing(scene):
+    helper = Model(scene.world, scene.alpha, "helper")
+    scene.beta.await_answer(scene.worker.send("helper@alpha"), "worker")
+    helper.take()
+    helper.end(b"6 x 7")
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+def test_a_request_that_fails_continues_the_task(scene):
+    helper = Model(scene.world, scene.alpha, "helper")
+    scene.worker.send("helper@alpha")
+    scene.worker.end(b"Waiting.")
+    helper.take()
+    helper.end(None, "error")
+    scene.worker.wait(RESUME_S)
+    scene.worker.take()
+    scene.worker.end(b"It failed.")
+    assert scene.answer == b"It failed."
+
+
+@pytest.mark.parametrize(
+    ("to", "fields", "holds"),
+    [
+        ("human@beta", {}, False),
+        ("human@beta", {"is_call": True}, True),
+        ("lead@alpha", {}, False),
+        ("lead@alpha", {"is_call": True}, True),
+        ("human@alpha", {"is_call": True}, False),
+        ("helper@alpha", {}, True),
+        ("helper@alpha", {"any": True}, True),
+        ("helper@alpha", {"wants_reply": False}, False),
+    ],
+)
+def test_which_requests_keep_a_task_open(to, fields, holds):
+    scene = Scene()
+    Model(scene.world, scene.alpha, "helper")
+    scene.worker.send(to, **fields)
+    scene.worker.end(b"text")
+    assert scene.answer == (None if holds else b"text")
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_a_message_to_the_sender_counts_only_if_that_is_not_waiting(is_idle):
+    world, alpha, beta = pair()
+    boss, worker = Model(world, alpha, "boss"), Model(world, beta, "worker")
+    boss.run(ev.AgentSeen(boss.gid, "working", True))
+    task = boss.send("worker@beta")
+    if is_idle:
+        boss.end(b"Sent.")
+        boss.wait(2)
+    worker.take()
+    worker.send("boss@alpha")
+    worker.end(b"text")
+    assert outcome_of(alpha.sent(task)) is (Outcome.DELIVERED if is_idle else Outcome.ANSWERED)
+
+
+def test_a_script_gets_no_pending_work():
+    scene = Scene(harness="", has_hooks=False)
+    Model(scene.world, scene.alpha, "helper")
+    scene.worker.send("helper@alpha")
+    scene.worker.end(b"text")
+    assert scene.answer == b"text"
+
+
+def test_every_turn_of_a_task_has_its_trace_and_depth(scene):
+    scene.worker.start("a")
+    first = scene.worker.send("lead@alpha")
+    scene.worker.end(b"Started.")
+    scene.alpha.send("worker@beta", sender="lead", trace_id="ab" * 16)
+    scene.worker.take()
+    scene.worker.end(b"other")
+    scene.worker.notified("a")
+    rows = [scene.alpha.row(msg_id, "lead") for msg_id in (first, scene.worker.send("lead@alpha"))]
+    assert len({(row.trace_id, row.depth) for row in rows}) == 1
+
+
+def test_a_waiting_task_ends_with_the_session(scene):
+    scene.worker.start("a")
+    scene.worker.end(b"Started.")
+    scene.worker.run(ev.AgentSeen(scene.worker.gid, "away"))
+    assert (scene.sent.detail, scene.sent.progress, scene.sent.waits_for) == (END_DETAILS["session"], "Started.", "")
+
+
+def test_an_answer_outlasts_a_full_disk(scene):
+    scene.beta.store_broken = True
+    scene.worker.end(b"42")
+    scene.beta.store_broken = False
+    scene.beta.run(ev.StoreRecovered())
+    scene.beta.open()
+    scene.world.settle()
+    assert scene.answer == b"42"
+
+
+def test_an_unconfirmed_task_ends_but_late_evidence_lets_a_turn_answer_it(scene):
+    scene.worker.end(b"first")
+    gid, scene.task = scene.worker.gid, scene.alpha.send("worker@beta")
+    scene.world.settle()
+    scene.beta.ready(scene.task, "worker")
+    scene.restart()
+    scene.worker.end(b"not for the task")
+    scene.worker.wait(15)
+    assert (scene.answer, outcome_of(scene.sent), scene.sent.answer) == (None, Outcome.UNCONFIRMED, "ended")
+    scene.worker.run(ev.HookDeliveryObserved(gid, (scene.task,), scene.worker.turn))
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
