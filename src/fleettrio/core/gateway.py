@@ -120,6 +120,7 @@ class Gateway:
         if self.components.backlog.due:
             actions += self.components.backlog.flush(now)
         if self.pools.queues:
+            self.components.waiting_tasks.announce(now)  # a member may have begun to wait in this batch
             actions += self.pools.hand_out(now)
         actions += [
             *self.components.inbox.intake.end_batch(now),

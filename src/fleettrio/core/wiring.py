@@ -393,6 +393,7 @@ class Components:
             self.calls,
             self.timers,
             restored.jobs_of(TASK),
+            is_for_task=self.task_requests.is_for_task,
         )
         self.scheduler = Scheduler(
             me,

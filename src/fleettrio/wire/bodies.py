@@ -124,6 +124,8 @@ class EntityPresence(Body, frozen=True, kw_only=True):
     repo: Annotated[str, a_line] = ""
     head: Annotated[str, a_line] = ""
     rev: Annotated[int, a_number]
+    waits: Annotated[str, a_word] = ""
+    """`requests` if the agent is between turns and waits only for replies, `work` for any other pending work."""
 
     def lives_on(self, fleet_id: FleetId, host: HostId) -> bool:
         """Return whether the entity belongs to `host`, that is, whether its gid derives from that host and its salt."""

@@ -2,6 +2,7 @@
 
 import itertools
 
+from fleettrio.core.fleet.presence import ECHO_TIMEOUT_S
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import InboxState
@@ -26,7 +27,7 @@ class Model:
     def wait(self, seconds):
         """Let time pass on every host, which keep hearing from each other."""
         while seconds > 0:
-            self.world.clock.advance(step := min(seconds, 20))
+            self.world.clock.advance(step := min(seconds, ECHO_TIMEOUT_S))
             seconds -= step
             for host in self.world.hosts:
                 host.run(ev.LinkActive(host.clock.now.mono), ev.HeartbeatDue())

@@ -74,7 +74,7 @@ class AgentRegistry:
         known = self._roster.entities.get(entity.gid)
         if known is not None and known.status == "stopping":
             return [_stopping_error(event.call, known)]
-        entity = self._roster.put(_with_left_keys(entity, known))
+        entity = self._roster.put(_returning(entity, known) if known else entity)
         self._presence.changed(entity.gid, now)
         actions: list[Action] = [RecordEntity(entity), WatchEntity(entity, present=True)]
         if known is None or queue_owner(known) != queue_owner(entity):
@@ -194,9 +194,8 @@ def _stopping_error(call: CallId, entity: Entity) -> Fail:
     return Fail(call, FAILED, "stopping", text, "try again shortly, or use another name")
 
 
-def _with_left_keys(entity: Entity, known: Entity | None) -> Entity:
-    """Return `entity` with `left` set to the broadcast keys that the broker has yet to unbind from its inbox."""
-    if known is None:
-        return entity
+def _returning(entity: Entity, known: Entity) -> Entity:
+    """Keep an agent's pending work, and the broadcast keys that the broker has yet to unbind from its inbox."""
     previous_keys = {*known.left, *queue_owner(known).broadcast_keys}
-    return msgspec.structs.replace(entity, left=tuple(sorted(previous_keys - {*queue_owner(entity).broadcast_keys})))
+    left = tuple(sorted(previous_keys - {*queue_owner(entity).broadcast_keys}))
+    return msgspec.structs.replace(entity, left=left, waits=known.waits)

@@ -26,7 +26,7 @@ from fleettrio.core.model.actions import Ack, Action, Fail, ForgetPeer, RecordPe
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
 from fleettrio.core.model.requests import ForgetRequested
-from fleettrio.core.model.rows import Peer, PeerEntity
+from fleettrio.core.model.rows import Peer, PeerEntity, Waits
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.errors import FAILED
 from fleettrio.ids import FleetId, Gid, HostId, Now, Seconds, Tag, TraceId, WallMs
@@ -267,4 +267,5 @@ def _peer_entity(host: HostId, entry: EntityPresence) -> PeerEntity:
         repo=entry.repo,
         head=entry.head,
         rev=entry.rev,
+        waits=Waits(entry.waits) if entry.waits in ("", Waits.REQUESTS) else Waits.WORK,
     )

@@ -19,7 +19,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, control, presence
 from fleettrio.core.model.events import ControlLocked, HeartbeatDue, ProcessStalled
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import CloneCleared
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import Entity, Waits
 from fleettrio.core.model.timers import Timers
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Now, Seconds, TraceId, WallMs
@@ -237,7 +237,7 @@ def entry_of(entity: Entity) -> EntityPresence:
         role=entity.role,
         takes=entity.takes,
         groups=entity.groups,
-        status=entity.status,
+        status=entity.listed_status,
         since=entity.since,
         harness=entity.harness,
         wakes=entity.wakes,
@@ -245,6 +245,7 @@ def entry_of(entity: Entity) -> EntityPresence:
         repo=entity.repo,
         head=entity.head,
         rev=entity.rev,
+        waits=(Waits.WORK if entity.waits and entity.status != "idle" else entity.waits).value,
     )
 
 

@@ -476,6 +476,11 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """Derived from its tasks (`core.tasks.waiting`), so the stored value may be out of date."""
 
     @property
+    def listed_status(self) -> str:
+        """The status that people and other hosts see. An agent with pending work is idle only for delivery."""
+        return "working" if self.waits and self.status == "idle" else self.status
+
+    @property
     def is_model(self) -> bool:
         """Whether this is a model's client that keeps a conversation and can be woken, rather than a script."""
         return self.takes == "push" and bool(self.harness) and self.transport != "process"
@@ -533,6 +538,7 @@ class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
     head: str = ""
     rev: int = 0
     waits: Waits = Waits.NOTHING
+    """`REQUESTS` only while the agent is idle, which its status does not show."""
 
 
 class SpawnState(enum.StrEnum):

@@ -22,7 +22,7 @@ Invariants:
 from __future__ import annotations
 
 import bisect
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -85,7 +85,10 @@ class Pools:
         calls: CallRegistry,
         timers: Timers,
         jobs: Iterable[ScheduledJob],
+        *,
+        is_for_task: Callable[[Gid, MsgId], bool],
     ) -> None:
+        self._is_for_task = is_for_task
         self._me = me
         self._roster = roster
         self.members = members
@@ -266,6 +269,8 @@ class Pools:
         return actions
 
     def _may_take(self, member: Target, task: _Task) -> bool:
+        if self.members.waits(member) and not self._is_for_task(task.job.sender, task.job.id):
+            return False
         is_unsupported = task.has_files and self._outbound.recipients.check_files(NO_CALL, member.host)
         return member.gid not in task.tried and not is_unsupported
 

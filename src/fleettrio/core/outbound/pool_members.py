@@ -4,6 +4,9 @@ A member is free if its host is reachable, it is idle, and it has no task from t
 counting after `HOLD_S` even without a reply, since not every agent reports the end of its work. The member's status
 then decides, and at worst a second task waits in its inbox, from where it can be withdrawn.
 
+A member with pending work is not free, however long that takes. But one that is idle and waits only for replies can
+take a task that was sent for another task. Otherwise a pool whose members all ask that pool would deadlock.
+
 A member whose tasks fail rests for 1 s, and twice as long after each further failure. Otherwise a broken agent would be
 free more often than the others, and fail most of a batch.
 """
@@ -18,7 +21,7 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.presence import DEBOUNCE_S
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.outcome import Outcome, outcome_of
-from fleettrio.core.model.rows import Entity, PeerEntity, SentRow
+from fleettrio.core.model.rows import Entity, PeerEntity, SentRow, Waits
 from fleettrio.core.model.timers import EARLIEST, NEVER
 from fleettrio.core.state.outcomes import is_open
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
@@ -40,6 +43,8 @@ class _Record(msgspec.Struct):
     busy_until: Seconds = EARLIEST
     finished_at: Seconds = EARLIEST
     rest_s: float = 0.0
+    is_between_turns: bool = False
+    """Its host has reported that `task` has pending work."""
 
 
 _NO_RECORD = _Record()
@@ -59,9 +64,18 @@ class Members:
         return [target for target in found.values() if target.gid != sender and target.host not in self._roster.bridged]
 
     def free(self, addresses: Iterable[str], sender: Gid, now: Now) -> list[Target]:
-        """Return the free members: first those known to be running, and among them the longest without a task."""
+        """Return the members that can take a task, including those for which `waits` holds.
+
+        First come those known to be running, among them those that wait for nothing, then the longest without a task.
+        """
         free = [target for target in self.of(addresses, sender) if self._is_free(target, now)]
-        return sorted(free, key=lambda target: (not self.is_running(target, now), self._record(target).busy_until))
+        return sorted(
+            free, key=lambda one: (not self.is_running(one, now), self.waits(one), self._record(one).busy_until)
+        )
+
+    def waits(self, target: Target) -> bool:
+        """Return whether a member has pending work."""
+        return bool(self._entity(target).waits)
 
     def is_running(self, target: Target, now: Now) -> bool:
         """Return whether a free member would take a task now. A pull client is idle whether or not it is running."""
@@ -83,6 +97,8 @@ class Members:
     def may_be_working(self, row: SentRow, now: Now) -> bool:
         """Return whether the member that may have received a task may still be working on it."""
         entity = self._roster.entities.get(row.gid) or self._roster.remote_entities.get(row.gid)
+        if entity is not None and entity.waits:  # its tasks may overlap, so the end of another proves nothing
+            return True
         if entity is None or self._records.get(row.gid, _NO_RECORD).finished_at > now.mono - HOLD_S:
             return False
         return entity.takes == "pull" or entity.status in ("working", "blocked") or not self.is_reachable(row, now)
@@ -91,7 +107,7 @@ class Members:
         """Update the member that has the task of `row`."""
         record = self._records.get(row.gid) or self._new_record(row.gid)
         if is_open(row):
-            record.task, record.busy_until = row.msg_id, NEVER
+            record.task, record.busy_until, record.is_between_turns = row.msg_id, NEVER, False
             return
         is_finished = bool(row.answered_by or row.answer)
         if is_finished:
@@ -107,15 +123,18 @@ class Members:
             wait_s = 0.0
         else:
             wait_s = record.rest_s = min(2 * record.rest_s or 1.0, MAX_REST_S)
-        record.busy_until = Seconds(now.mono + wait_s)
+        record.busy_until, record.is_between_turns = Seconds(now.mono + wait_s), bool(row.waits_for)
 
     def clear(self) -> None:
         self._records.clear()
 
     def _is_free(self, target: Target, now: Now) -> bool:
         entity, record = self._entity(target), self._record(target)
-        if now.mono < record.busy_until or entity.full or not self.is_reachable(target, now):
+        is_held = now.mono < record.busy_until and not (record.is_between_turns and entity.waits)
+        if is_held or entity.full or not self.is_reachable(target, now):
             return False
+        if entity.waits:
+            return entity.waits is Waits.REQUESTS and (isinstance(entity, PeerEntity) or entity.status == "idle")
         may_lag = isinstance(entity, PeerEntity) and now.mono < record.finished_at + STATUS_LAG_S
         return entity.status == "idle" or (entity.status == "working" and may_lag)
 

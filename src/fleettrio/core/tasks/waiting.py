@@ -121,9 +121,13 @@ class WaitingTasks:
         """Finish a batch: apply its messages to the tasks' requests, and announce the agents that wait."""
         changed = {task.row.key: task for task in self._requests.observe(actions)}
         saved = [action for task in changed.values() for action in self.review(task, now)]
+        self.announce(now)
+        return saved
+
+    def announce(self, now: Now) -> None:
+        """Bring `Entity.waits` up to date."""
         while self._tasks.changed:
             self._announce(self._tasks.changed.popitem()[0], now)
-        return saved
 
     def _announce(self, gid: Gid, now: Now) -> None:
         tasks = [task for task in self._tasks.of(gid) if task.state is not TaskState.OVERDUE]

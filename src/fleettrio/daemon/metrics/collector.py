@@ -127,7 +127,7 @@ def _histogram(name: str, text: str, durations: Durations) -> Histogram:
 
 def _inboxes(gateway: Gateway, wall: WallMs) -> _Metrics:
     roster, ledger = gateway.roster, gateway.ledger
-    statuses = Counter(entity.status for entity in (*roster.entities.values(), *roster.starting.values()))
+    statuses = Counter(entity.listed_status for entity in (*roster.entities.values(), *roster.starting.values()))
     yield Metric("agents", "Local agents, scripts and the operator.", _bounded(statuses, _AGENT_STATUSES), "status")
     queues = {entity.name: ledger.queue(gid) for gid, entity in roster.entities.items()}
     full = {entity.name for gid, entity in roster.entities.items() if ledger.is_full(gid)}

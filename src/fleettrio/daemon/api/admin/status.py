@@ -148,7 +148,7 @@ class FleetView:
             role=entity.role,
             takes=entity.takes,
             groups=list(entity.groups),
-            status=entity.status,
+            status=entity.listed_status,
             since=entity.since,
             harness=entity.harness,
             path=", ".join(transports),
@@ -290,6 +290,8 @@ class StatusMethods:
                 FAILED, "no-such-target", f"unknown host or agent {params.target!r}", target.hint, target.tool_hint
             )
         name, status = (agent.name, agent.status) if agent else ("", "")
+        if isinstance(agent, Entity):
+            status = agent.listed_status
         if host == me.host:
             return schema.Pong(host, 0.0, gateway.settings.version, 0, True, name, status)
         self._check_reachable(host)
