@@ -92,7 +92,7 @@ class Gateway:
         actions += self.components.waiting_tasks.start(now)
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
-        actions += [*self.pools.start(now, restored.sent), *self.files.start(now)]
+        actions += [*self.pools.start(now, restored.sent), *self.files.start(now), *self.components.cascade.start(now)]
         self.components.listeners.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
@@ -136,6 +136,8 @@ class Gateway:
             notifications += self.components.alerts.observe(records, effects, now)
             self.components.interrupt_warnings.observe(records, effects, now)
             notifications += self.components.nudges.observe(records, now)
+            if self.components.cascade.requests:
+                self.components.cascade.observe(records, now)
         notifications += self.files.observe(records, now)
         if not notifications:
             return [*records, *effects]

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from fleettrio.core.agents.cascade import CASCADE, Cascade
 from fleettrio.core.agents.listeners import Listeners
 from fleettrio.core.agents.registry import AgentRegistry
 from fleettrio.core.agents.spawn import Spawns
@@ -129,6 +130,7 @@ class Components:
             self.trust.check,
             self.pauses.check,
             self.steering.check,
+            self.cascade.check,
             self.loop_guard.check,
             self.file_receiver.check,
             self.inbox.drift_checks.check,
@@ -292,8 +294,10 @@ class Components:
             self.inbox,
             self.turns,
             self.task_tracker,
+            self.tasks,
             self.timers,
             self.trust,
+            on_interrupted=self._task_interrupted,
         )
 
     def _build_tasks(self, settings: Settings) -> None:
@@ -408,6 +412,20 @@ class Components:
             self.timers,
             self.clock_guard,
             restored.jobs_of(SEND, REMIND),
+        )
+        self.cascade = Cascade(
+            me,
+            self.roster,
+            self.inbox,
+            self.outbox,
+            self.loader,
+            self.timers,
+            self.tasks,
+            self.steering,
+            self.outbound,
+            self.pools,
+            restored.jobs_of(CASCADE),
+            warn=self.scheduler.warn,
         )
 
     def _build_asks(self, settings: Settings) -> None:
@@ -538,6 +556,7 @@ class Components:
             PROMPT: self.spawn_client,
             NUDGE: self.nudges,
             CANCEL: self.rpc,
+            CASCADE: self.cascade,
         }
         return StoreFailureHandler(
             self.inbox,
@@ -564,6 +583,7 @@ class Components:
                 self.stops.recovered,
                 self.bridge.start,
                 self.pools.start,
+                self.cascade.start,
                 self.files.start,
                 self.peer_tracker.records.on_store_recovered,
                 self.encryption.record,
@@ -584,6 +604,9 @@ class Components:
     def _notify(self, to: Gid, cause: str, text: str, step: HopContext, now: Now) -> list[Action]:
         return self.scheduler.warn(to, cause, text, step, now)
 
+    def _task_interrupted(self, task: Task, now: Now) -> list[Action]:
+        return self.cascade.on_interrupted(task, now)
+
     def _receipt_refused(self, host: HostId, now: Now) -> None:
         self.reconciler.receipt_refused(host, now)
 
@@ -594,6 +617,7 @@ class Components:
         return self.alerts.on_heartbeat(peer, now)
 
     def _peer_online(self, host: HostId, now: Now) -> list[Action]:
+        self.cascade.peer_online(host, now)
         requests = self.file_receiver.peer_online(host, now)
         return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now), *requests]
 

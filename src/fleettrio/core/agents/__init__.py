@@ -4,4 +4,5 @@
 - `spawn`, `stop`: serving SPAWN and STOP requests.
 - `spawn_client`: sending those requests for local clients.
 - `steering`: seeing, interrupting and answering agents.
+- `cascade`: ending the requests of an interrupted task.
 """

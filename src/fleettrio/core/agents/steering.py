@@ -11,11 +11,16 @@ Rules:
    For the same reason, an interrupt is refused while a message is being typed into it.
 4. The tasks of an interrupted turn end as soon as its transport has seen it end.
 5. A request for a local agent follows the same rules, without the broker.
+6. A task that is between two turns ends at once, without the transport, and whatever turn is running. If no turn is,
+   the id of the newest such task stands for a turn, which comprises all those that the requester may end.
+7. The requests of a task end with it (`core.agents.cascade`).
 """
 
 from __future__ import annotations
 
+import functools
 import itertools
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -27,14 +32,17 @@ from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, AppendJournal, Fail, Resolve, Steer
+from fleettrio.core.model.calls import NO_CALL
 from fleettrio.core.model.envelopes import GatewayIdentity, control, human_of
 from fleettrio.core.model.events import Steered
 from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
 from fleettrio.core.model.kinds import ANSWER_KINDS
 from fleettrio.core.model.requests import SteerRequested
-from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, SentRow
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, InboxState, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.recent import Recent
+from fleettrio.core.tasks.open_tasks import OpenTasks, Task
+from fleettrio.core.tasks.states import TaskState, Trigger
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.turns import Turn, Turns
 from fleettrio.errors import NO_BROKER
@@ -53,7 +61,10 @@ BRIDGE_S = 5.0
 MAX_JOBS = 32
 """The number of requests that this host carries out at a time."""
 _READS = (PEEK, TURN)
+_NO_OWN_TASK = "it is not working on a task of yours"
 _INTERRUPTING = Hold("its turn is being interrupted")
+
+_Then = Callable[[SteeredBody, Now], list[Action]]
 
 
 class _Request(msgspec.Struct, frozen=True):
@@ -64,6 +75,8 @@ class _Request(msgspec.Struct, frozen=True):
     trace_id: TraceId
     body: SteerBody
     call: int | None = None
+    then: _Then | None = None
+    """Takes the response to a request that this gateway has made by itself."""
 
 
 class Steering:
@@ -78,8 +91,11 @@ class Steering:
         inbox: Inbox,
         turns: Turns,
         tasks: TaskTracker,
+        open_tasks: OpenTasks,
         timers: Timers,
         trust: Trust,
+        *,
+        on_interrupted: Callable[[Task, Now], list[Action]],
     ) -> None:
         self._me = me
         self._roster = roster
@@ -88,6 +104,8 @@ class Steering:
         self._inbox = inbox
         self._turns = turns
         self._tasks = tasks
+        self._open_tasks = open_tasks
+        self._on_interrupted = on_interrupted
         self._timers = timers
         self._trust = trust
         self._sent: dict[MsgId, _Request] = {}
@@ -96,9 +114,10 @@ class Steering:
         """When each local caller last asked to interrupt a task or, without naming one, an agent."""
         self._job_ids = itertools.count(1)
         self._jobs: dict[int, _Request] = {}
-        self._interrupting: dict[Gid, Turn] = {}
+        self._interrupting: dict[Gid, tuple[Turn, list[Task]]] = {}
+        """With the agent's tasks at the time, since the harness may report their end before the transport does."""
         self.handlers: Handlers = {SteerRequested: self._on_client_call, Steered: self._on_steered}
-        self.timer_handlers: TimerHandlers = {"steer": lambda name, _: self._on_timeout(MsgId(name[0]))}
+        self.timer_handlers: TimerHandlers = {"steer": lambda name, now: self._on_timeout(MsgId(name[0]), now)}
 
     def check(self, row: InboxRow, _: Now) -> Hold | None:
         """Hold the messages of an agent that is being interrupted. A delivery policy for `core.inbound.gate`."""
@@ -112,35 +131,45 @@ class Steering:
         return any(at and max(row.ts, now.wall - 1_000 * (ACT_S + BRIDGE_S)) <= at for at in times)
 
     def _on_client_call(self, event: SteerRequested, now: Now) -> list[Action]:
-        host, request = event.host, _Request(event.host, event.msg_id, event.trace_id, event.body, event.call)
-        if event.body.op == INTERRUPT:
-            self._asked_at.put((MsgId(event.body.task or event.body.agent), event.body.by), now.wall)
+        return self._ask(_Request(event.host, event.msg_id, event.trace_id, event.body, event.call), now)
+
+    def interrupt_request(self, row: SentRow, msg_id: MsgId, then: _Then, now: Now) -> list[Action]:
+        """Interrupt the work on a message in the name of its sender. `then` gets the response, or the failure."""
+        body = SteerBody(op=INTERRUPT, agent=row.gid, by=row.sender, task=row.msg_id)
+        return self._ask(_Request(row.to_host, msg_id, row.trace_id, body, NO_CALL, then), now)
+
+    def _ask(self, request: _Request, now: Now) -> list[Action]:
+        host, body = request.host, request.body
+        assert request.call is not None
+        if body.op == INTERRUPT:
+            self._asked_at.put((MsgId(body.task or body.agent), body.by), now.wall)
         if host == self._me.host:
             return self._serve(request, now)
-        if refused := self._immediate.check_sendable(event.call, Kind.STEER, host, now):
-            return [refused]
-        self._sent[event.msg_id] = request
-        wait_s = (READ_S if event.body.op in _READS else ACT_S) + (BRIDGE_S if host in self._roster.bridged else 0)
-        self._timers.set(("steer", event.msg_id), Seconds(now.mono + wait_s))
-        envelope = control(self._me, Kind.STEER, host, trace_id=event.trace_id, now=now)
-        envelope = msgspec.structs.replace(envelope, msg_id=event.msg_id)
-        return [self._links.publish(ForControl(), envelope, event.body.to_bytes())]
+        if refused := self._immediate.check_sendable(request.call, Kind.STEER, host, now):
+            return _failed(request, refused, now)
+        self._sent[request.msg_id] = request
+        wait_s = (READ_S if body.op in _READS else ACT_S) + (BRIDGE_S if host in self._roster.bridged else 0)
+        self._timers.set(("steer", request.msg_id), Seconds(now.mono + wait_s))
+        envelope = control(self._me, Kind.STEER, host, trace_id=request.trace_id, now=now)
+        envelope = msgspec.structs.replace(envelope, msg_id=request.msg_id)
+        return [self._links.publish(ForControl(), envelope, body.to_bytes())]
 
-    def on_response(self, message: VerifiedEnvelope, _: Now) -> list[Action]:
+    def on_response(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         """Complete the call that waits for this response, if it comes from the host that was asked."""
         body, request = SteeredBody.from_bytes(message.body), self._sent.get(message.envelope.re or MsgId(""))
         if request is None or request.call is None or request.host != message.envelope.host:
             return []
         del self._sent[request.msg_id]
         self._timers.cancel(("steer", request.msg_id))
-        return [Resolve(request.call, body, needs_commit=False)]
+        return self._respond(request, body, now)
 
-    def _on_timeout(self, msg_id: MsgId) -> list[Action]:
+    def _on_timeout(self, msg_id: MsgId, now: Now) -> list[Action]:
         request = self._sent.pop(msg_id)
         assert request.call is not None
         doubt = "" if request.body.op in _READS else "; the request may or may not have been carried out"
         text = f"{request.host} did not respond in time{doubt}"
-        return [Fail(request.call, NO_BROKER, "host-silent", text, f"`fleettrio ping {request.host}`")]
+        failure = Fail(request.call, NO_BROKER, "host-silent", text, f"`fleettrio ping {request.host}`")
+        return _failed(request, failure, now)
 
     # --- incoming requests
 
@@ -159,16 +188,22 @@ class Steering:
             turn = self._authorise(request, now)
         except Refused as refused:
             return self._respond(request, SteeredBody(reason=refused.reason, detail=refused.detail), now)
+        if isinstance(turn, list):
+            if body.op == TURN:
+                return self._respond(request, SteeredBody(result={"turn": turn[-1].row.msg_id}), now)
+            ended = self._end_waiting(request, turn, now)
+            response = SteeredBody(result={"tasks": [task.row.msg_id for task in turn]})
+            return [*ended, *self._end_requests(turn, now), *self._respond(request, response, now)]
         if turn and body.op == TURN:
             return self._respond(request, SteeredBody(result={"turn": turn.id}), now)
         if turn:
-            self._interrupting[body.agent] = turn
+            self._interrupting[body.agent] = turn, [*self._open_tasks.of(body.agent)]
         job = next(self._job_ids)
         self._jobs[job] = request
         return [Steer(job, request.host, msgspec.structs.replace(body, turn=turn.id if turn else ""))]
 
-    def _authorise(self, request: _Request, now: Now) -> Turn | None:
-        """Raise `Refused` unless the request can be carried out. Return the turn, if it is about one."""
+    def _authorise(self, request: _Request, now: Now) -> Turn | list[Task] | None:
+        """Raise `Refused` unless the request can be carried out. Return the turn or waiting tasks that it is about."""
         body, host = request.body, request.host
         if body.op not in STEER_GRANTS:
             raise Refused("unknown-kind", f"this version does not support {body.op!a}")
@@ -179,7 +214,8 @@ class Steering:
         grant, is_operator = STEER_GRANTS[body.op], body.by == human_of(self._me.fleet_id, host)
         is_granted = is_operator and self._trust.may_steer(host, grant)
         if grant == "interrupt":
-            return self._turn_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)
+            waiting = self._waiting_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)
+            return waiting or self._turn_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)
         if not is_operator:
             raise Refused("not-a-person", "only an operator can do that")
         if not is_granted:
@@ -192,6 +228,33 @@ class Steering:
             return "not-granted", f"{host} does not have the `{grant}` grant"
         return "steering-off", f"{self._me.host} refuses steering from other hosts"
 
+    def _not_own(self, request: _Request, text: str, *, is_operator: bool) -> Refused:
+        if not is_operator:
+            return Refused("not-yours", text)
+        reason, lack = self._lack_of("interrupt", request.host)
+        return Refused(reason, f"{text}, and {lack}")
+
+    def _waiting_to_interrupt(self, request: _Request, now: Now, *, is_operator: bool, is_granted: bool) -> list[Task]:
+        """Return the tasks between two turns that the request is about, if any."""
+        body, tasks = request.body, self._waiting(request.body.agent)
+        ids = [task.row.msg_id for task in tasks]
+        if body.op == INTERRUPT and body.task:
+            tasks = [task for task in tasks if task.row.msg_id == body.task]
+        elif body.op == INTERRUPT:
+            tasks = tasks[: ids.index(MsgId(body.turn)) + 1] if body.turn in ids else []
+        elif self._turns.current(body.agent, now):
+            tasks = []
+        own = [task for task in tasks if is_granted or _is_own(task.row, request, is_operator=is_operator)]
+        if tasks and not own:
+            raise self._not_own(request, _NO_OWN_TASK, is_operator=is_operator)
+        carriers = (self._inbox.rows.get((task.pending.carrier, body.agent)) for task in own if task.pending.carrier)
+        if any(row and row.state is InboxState.INJECTING for row in carriers):
+            raise Refused(NOT_STARTED, "the message that continues the task is still being delivered")
+        return own
+
+    def _waiting(self, gid: Gid) -> list[Task]:
+        return [task for task in self._open_tasks.of(gid) if task.state is TaskState.WAITING]
+
     def _turn_to_interrupt(self, request: _Request, now: Now, *, is_operator: bool, is_granted: bool) -> Turn:
         body = request.body
         turn = self._turns.current(body.agent, now)
@@ -201,10 +264,7 @@ class Steering:
         if body.op == INTERRUPT and not body.task and (turn is None or turn.id != body.turn):
             raise Refused(TURN_OVER, "that turn is not running")
         if not is_granted and (text := self._why_not_own(request, turn, is_operator=is_operator)):
-            if is_operator:
-                reason, lack = self._lack_of("interrupt", request.host)
-                raise Refused(reason, f"{text}, and {lack}")
-            raise Refused("not-yours", text)
+            raise self._not_own(request, text, is_operator=is_operator)
         if turn is None:
             raise Refused("no-turn", "it is not running a turn")
         if self._turns.is_receiving(self._roster.entities[body.agent]):
@@ -214,15 +274,12 @@ class Steering:
         return turn
 
     def _why_not_own(self, request: _Request, turn: Turn | None, *, is_operator: bool) -> str:
-        """Say why a turn is not the requester's alone, or return "". An operator owns all its host's messages."""
-
-        def is_own(row: InboxRow) -> bool:
-            return row.from_host == request.host and (is_operator or row.sender == request.body.by)
-
+        """Say why a turn is not the requester's alone, or return ""."""
+        is_own = functools.partial(_is_own, request=request, is_operator=is_operator)
         gid, received = request.body.agent, turn.messages.values() if turn else ()
         own = [row for row in received if is_own(row) and row.kind not in ANSWER_KINDS]
         if turn is None or not own:
-            return "it is not working on a task of yours"
+            return _NO_OWN_TASK
         affected = (*self._tasks.in_progress(gid), *filter(None, map(self._turns.joined_by, own)))
         if self._tasks.is_typed_in(gid, turn) or not all(map(is_own, affected)):
             return "it is working for someone else in the same turn"
@@ -240,15 +297,34 @@ class Steering:
         if body.op != INTERRUPT:
             noted = [] if response.reason or body.op == PEEK else [self._journal(request, None)]
             return [*noted, *self._respond(request, response, now)]
-        turn, actions = self._interrupting.pop(body.agent), list[Action]()
+        (turn, earlier), actions = self._interrupting.pop(body.agent), list[Action]()
         writing = self._inbox.push_delivery.current_injection(body.agent)
+        known = {task.row.msg_id: task for task in (*earlier, *self._open_tasks.of(body.agent))}
+        tasks = [task for msg_id, task in known.items() if {msg_id, task.pending.carrier} & turn.messages.keys()]
+        suspended = [task for task in tasks if task.state is TaskState.WAITING]
         if not response.reason:
-            response = SteeredBody(result={"tasks": list(turn.messages)})
+            is_unexplained = not turn.messages and not self._tasks.is_typed_in(body.agent, turn)
+            waiting = self._waiting(body.agent) if is_unexplained else []  # their work may be what kept it busy
+            response = SteeredBody(result={"tasks": [*turn.messages, *(task.row.msg_id for task in waiting)]})
             actions = [self._journal(request, row) for row in turn.messages.values() or (None,)]
             actions += [*self._confirm(body.agent, turn, now), *self._tasks.interrupted(body.agent, turn, now)]
+            actions += [*self._end_waiting(request, waiting, now), *self._end_requests([*tasks, *waiting], now)]
+        elif response.reason == TURN_OVER and suspended:
+            response = SteeredBody(result={"tasks": [task.row.msg_id for task in suspended]})
+            actions = [*self._end_waiting(request, suspended, now), *self._end_requests(suspended, now)]
         elif response.reason == TURN_OVER and writing and writing.msg_id in turn.messages:
             response = SteeredBody(reason=NOT_STARTED, detail="the message is still being delivered")
         return [*actions, *self._respond(request, response, now), *self._inbox.intake.release([body.agent], now)]
+
+    def _end_waiting(self, request: _Request, tasks: Iterable[Task], now: Now) -> list[Action]:
+        actions: list[Action] = []
+        for task in tasks:
+            actions += [self._journal(request, task.row), *self._open_tasks.end(task, Trigger.ABORT, "interrupt", now)]
+        return actions
+
+    def _end_requests(self, tasks: Iterable[Task], now: Now) -> list[Action]:
+        ended = [task for task in tasks if task.state is TaskState.ENDED]
+        return [action for task in ended for action in self._on_interrupted(task, now)]
 
     def _confirm(self, gid: Gid, turn: Turn, now: Now) -> list[Action]:
         """Count a message as delivered if the interrupted run was started for it, whether or not it read it."""
@@ -263,9 +339,20 @@ class Steering:
         return AppendJournal(body.op, msg_id, body.agent, trace_id, host, body.request, f"by {by}")
 
     def _respond(self, request: _Request, response: SteeredBody, now: Now) -> list[Action]:
+        if request.then is not None:
+            return request.then(response, now)
         if request.call is not None:
             return [Resolve(request.call, response, needs_commit=False)]
         if not self._links.link_for(request.host, Kind.STEERED).is_open:
             return []
         envelope = control(self._me, Kind.STEERED, request.host, trace_id=request.trace_id, now=now, re=request.msg_id)
         return [self._links.publish(ForControl(), envelope, response.to_bytes())]
+
+
+def _is_own(row: InboxRow, request: _Request, *, is_operator: bool) -> bool:
+    """Return whether a message is the requester's. An operator owns all its host's messages."""
+    return row.from_host == request.host and (is_operator or row.sender == request.body.by)
+
+
+def _failed(request: _Request, failure: Fail, now: Now) -> list[Action]:
+    return request.then(SteeredBody(reason=failure.reason, detail=failure.message), now) if request.then else [failure]

@@ -9,7 +9,7 @@ import msgspec
 
 from fleettrio._util.answers import shorten
 from fleettrio.core.model.events import COMMAND
-from fleettrio.ids import MsgId
+from fleettrio.ids import Gid, MsgId
 
 __all__ = ("Pending", "Request")
 
@@ -27,6 +27,8 @@ class Request(msgspec.Struct, omit_defaults=True):
     """Whether it keeps the task open (`core.tasks.requests`)."""
     result: MsgId | None = None
     """The reply, or the notice that none will come, once that is in the agent's inbox."""
+    gid: Gid | None = None
+    """The gid in the key of its outbox row."""
 
 
 class Pending(msgspec.Struct, omit_defaults=True):

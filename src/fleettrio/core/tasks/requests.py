@@ -94,7 +94,8 @@ class Requests:
             for task in self._working_on(row.sender):
                 counts = self._counts(task, row, is_awaited=is_awaited or bool(decode_envelope(row.header).call))
                 to = row.pool or self._roster.address(row.gid, row.to_host)
-                task.pending.requests.setdefault(name_of(row), Request(to, counts, reply[0] if reply else None))
+                request = Request(to, counts, reply[0] if reply else None, row.gid)
+                task.pending.requests.setdefault(name_of(row), request)
                 changed.append(task)
         return changed
 
@@ -138,9 +139,15 @@ class Requests:
     def _on_outcome(self, row: SentRow) -> list[Task]:
         name = name_of(row)
         tasks = [task for task in self._tasks.of(row.sender) if name in task.pending.requests]
-        if not tasks or may_get_reply(self._outbox.latest(row)):
+        if not tasks:
             return []
+        row = self._outbox.latest(row)
+        moved = [task for task in tasks if task.pending.requests[name].gid != row.gid]
+        for task in moved:
+            task.pending.requests[name].gid = row.gid
+        if may_get_reply(row):
+            return moved
         finished = [task for task in tasks if not task.pending.requests[name].result]
         for task in finished:
             del task.pending.requests[name]
-        return finished
+        return [*moved, *finished]

@@ -18,6 +18,7 @@ from itertools import compress, groupby
 from operator import itemgetter, ne
 from typing import Generic, NamedTuple, TypeVar, assert_never
 
+from fleettrio.core.agents.cascade import CASCADE
 from fleettrio.core.agents.spawn_client import PROMPT
 from fleettrio.core.model.actions import (
     AppendJournal,
@@ -152,7 +153,7 @@ class Statements:
                 self._add("bus", _BUS, (msg_id, gid, b"", b"", b"", body))
             case DropBody(msg_id=msg_id, gid=gid):
                 self._add("bus", _DROP_BODY, (msg_id, gid))
-            case RecordJob(row=job) if job.what in (TASK, PROMPT):  # no journal entry: its outbox row has the history
+            case RecordJob(row=job) if job.what in (TASK, PROMPT, CASCADE):  # its outbox row has the history
                 self._add("due", _JOB, JOB.values(job))
             case RecordKey(key=key, sender=sender, msg_ids=msg_ids):
                 self._add("idempotency", _KEY, (key, sender, json.dumps(msg_ids), at))
