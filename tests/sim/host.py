@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from fleettrio.core.control import pause
 from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import RestoredState, Settings
+from fleettrio.core.inbound import budgets
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.events import TrustChanged
 from fleettrio.core.model.rows import Entity, SentRow, Spawnable
@@ -194,19 +195,14 @@ class Host:
             paused=contents.settings.get(pause.SETTING, ""),
             receipt_delay_s=RECEIPT_DELAY_S,
             refused_copies=stored_copies(contents.settings),
+            budgets=contents.settings.get(budgets.SETTING, ""),
             opens=contents.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,
         )
-        restored = RestoredState(
-            entities=tuple(known.values()),
-            inbox=contents.inbox,
-            sent=contents.sent,
-            peers=contents.peers,
-            remote_entities=contents.peer_entities,
-            spawns=contents.spawns,
-            claims=contents.claims,
-            jobs=contents.jobs,
-            resend_bodies=contents.resend_bodies,
-            seq=contents.next_seq - 1,
-        )
-        return settings, restored
+        derived = {
+            "entities": tuple(known.values()),
+            "remote_entities": contents.peer_entities,
+            "seq": contents.next_seq - 1,
+        }
+        stored = {name: getattr(contents, name) for name in RestoredState.__struct_fields__ if name not in derived}
+        return settings, RestoredState(**derived, **stored)
