@@ -10,13 +10,14 @@ import abc
 import enum
 import hashlib
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, ClassVar
 
 import msgspec
 
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.reports import Report
+from fleettrio.integrations.harnesses.work import WorkReport
 
 __all__ = ("CommandDialect", "Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
 
@@ -28,6 +29,8 @@ class EventType(enum.StrEnum):
     """The kinds of hook event."""
 
     SESSION_STARTED = "session-began"
+    COMPACTED = "compacted"
+    """The conversation was replaced by a summary. The session and its turn go on."""
     PROMPT = "prompt"
     TOOL_USE = "at-work"
     """The agent is about to use a tool, or has just used one."""
@@ -81,6 +84,7 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the hook's output can approve or deny the request."""
     is_allowed: bool | None = None
     """The answer to a request, if the event reports one."""
+    work: WorkReport | None = None
 
 
 class Fields:
@@ -118,6 +122,11 @@ class Fields:
         value = self._values.get(name)
         return value if isinstance(value, dict) else None
 
+    def objects(self, name: str) -> list[Fields] | None:
+        """Return the objects in an array field, or None."""
+        value = self._values.get(name)
+        return [Fields(one) for one in value if isinstance(one, dict)] if isinstance(value, list) else None
+
 
 class Dialect(abc.ABC):
     """The hook input and output formats of one harness."""
@@ -137,6 +146,10 @@ class Dialect(abc.ABC):
     """
     whole_output: Callable[[bytes, float, str], str | None] | None = None
     """Likewise complete an output of which the hook may report only the end."""
+    work_told: Callable[[bytes, float, Collection[str]], list[str]] | None = None
+    """Select the background work of whose end the model was told by a time, from a transcript's tail."""
+    work_over: Callable[[str, Collection[str]], list[str]] | None = None
+    """Select the background work that has ended, from the transcript's path, if no hook reports that. May block."""
 
     def read(self, data: bytes) -> HookEvent:
         """Parse hook input. Raises `Unreadable` unless it is a JSON object."""

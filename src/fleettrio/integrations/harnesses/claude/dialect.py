@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from fleettrio.integrations.harnesses.claude.work import work_in
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.final_message import whole_output
 
@@ -49,7 +50,8 @@ class Claude(CommandDialect):
         if event.name == "Notification":
             kind = _NOTIFICATION_TYPES.get(fields.text("notification_type"), EventType.OTHER)
         if event.name == "SessionStart" and fields.text("source") == "compact":
-            kind = EventType.OTHER  # compaction does not start a new session
+            kind = EventType.COMPACTED
         reason = fields.text("reason") if event.name == "SessionEnd" else ""
         is_clear, is_exit = reason in ("clear", "resume"), reason in ("prompt_input_exit", "logout")
-        return msgspec.structs.replace(event, kind=kind, is_clear=is_clear, is_exit=is_exit)
+        work = work_in(event.name, fields)
+        return msgspec.structs.replace(event, kind=kind, is_clear=is_clear, is_exit=is_exit, work=work)

@@ -47,7 +47,7 @@ class Qwen(CommandDialect):
                 is_idle = fields.text("notification_type") == "idle_prompt"
                 return msgspec.structs.replace(event, kind=EventType.IDLE if is_idle else EventType.OTHER, turn="")
             case "SessionStart" if fields.text("source") == "compact":
-                return msgspec.structs.replace(event, kind=EventType.OTHER)
+                return msgspec.structs.replace(event, kind=EventType.COMPACTED)
             case "SessionEnd":
                 return msgspec.structs.replace(event, is_clear=fields.text("reason") == "clear")
         return event

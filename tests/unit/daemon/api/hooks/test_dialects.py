@@ -72,7 +72,7 @@ def test_notification_type_determines_the_event_type(kind: str, expected: EventT
 
 
 def test_compacting_or_clearing_does_not_end_the_agent() -> None:
-    assert parse(Claude(), "SessionStart", source="compact").kind is EventType.OTHER
+    assert parse(Claude(), "SessionStart", source="compact").kind is EventType.COMPACTED
     assert parse(Claude(), "SessionEnd", reason="clear").is_clear
     assert not parse(Claude(), "SessionEnd", reason="prompt_input_exit").is_clear
     assert parse(Claude(), "SessionEnd", reason="prompt_input_exit").is_exit
