@@ -29,7 +29,7 @@ from fleettrio.client.effects import Operation
 from fleettrio.client.errors import CallFailed
 from fleettrio.client.link import ATTACH_HINT, REQUEST_LIMIT
 from fleettrio.client.pool import Channel, Pool, Use
-from fleettrio.client.tracker import Tracker
+from fleettrio.client.tracker import Change, Tracker
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema import InboxMessage, MessageView, NotSent
 from fleettrio.schema.messages import Ack, Watch, Watched
@@ -82,7 +82,7 @@ class Batch:
         self.unsent: collections.deque[Task] = collections.deque()
         self.unsent_bytes = 0
         self.finished: collections.deque[Task] = collections.deque()
-        self.holds: collections.deque[MessageView] = collections.deque()
+        self.changes: collections.deque[Change] = collections.deque()
         self.questions: collections.deque[InboxMessage] = collections.deque()
         """These three are for the caller to drain."""
         self._pool = pool
@@ -217,7 +217,10 @@ class Batch:
         watched: Watched = yield from channel.call("watch", params)
         for msg_id in ids:
             del self._unwatched[msg_id]
-        self.holds += watched.holds
+        for view in watched.changes or watched.holds:  # an earlier release reports only holds
+            for task in self._tasks.get(view.msg_id, ()):
+                task.tracker.update(view)
+                self.changes += task.tracker.changes()
         self.questions += watched.questions
         for outcome in watched.outcomes:
             for task in list(self._tasks.get(outcome.message.msg_id, ())):

@@ -115,7 +115,8 @@ class MessageError(ClientError):
     """A message did not have the outcome that the call requires.
 
     `id` is the message's id, or empty if the daemon assigned none or did not report it. `key` is the idempotency key
-    of the call. `deliveries` has the last known status for each recipient.
+    of the call. `deliveries` has the last known status for each recipient, and `progress` is what they wrote without
+    answering.
     """
 
     def __init__(
@@ -125,6 +126,7 @@ class MessageError(ClientError):
         self.reason = reason or self.reason
         self.id = deliveries[0].msg_id if deliveries else ""
         self.deliveries = tuple(view for view in deliveries if not view.is_head)
+        self.progress = "\n\n".join(view.progress for view in self.deliveries if view.progress)
         self.key = key
 
 

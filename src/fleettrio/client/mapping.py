@@ -21,9 +21,10 @@ from fleettrio.client.errors import (
 )
 from fleettrio.client.pool import Pool
 from fleettrio.client.results import wait_error
+from fleettrio.client.tracker import Change
 from fleettrio.errors import NO_BROKER
 from fleettrio.limits import MAX_POLL_S
-from fleettrio.schema import InboxMessage, MessageView
+from fleettrio.schema import InboxMessage
 
 __all__ = ("Mapping",)
 
@@ -41,7 +42,7 @@ class Mapping:
         key: str,
         deadline: float,
         on_question: Callable[[InboxMessage], object] | None,
-        on_hold: Callable[[MessageView], object],
+        report: Callable[[Change], Operation[None]],
     ) -> None:
         self._batch = Batch(pool, key=key, questions=on_question is not None)
         self._close = weakref.finalize(self, pool.discard)
@@ -52,7 +53,7 @@ class Mapping:
         self._is_prepared = False
         self._deadline = deadline
         self._on_question = on_question
-        self._on_hold = on_hold
+        self._report = report
         self._tasks: collections.deque[Task] = collections.deque()
         self._has_stepped = False
         self._has_timed_out = False
@@ -96,8 +97,8 @@ class Mapping:
         sends = left_s > 0 or not self._has_stepped
         has_more = yield from batch.step(min(left_s, MAX_POLL_S), self._deadline, sends=sends)
         self._has_stepped = True
-        while batch.holds:
-            yield Invoke(self._on_hold, batch.holds.popleft())
+        while batch.changes:
+            yield from self._report(batch.changes.popleft())
         while batch.questions and self._on_question is not None:
             yield Invoke(self._on_question, batch.questions.popleft())
         if not left_s and not has_more:

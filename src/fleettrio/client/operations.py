@@ -45,7 +45,7 @@ from fleettrio.client.files import AttachOptions, Files, split_options
 from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
-from fleettrio.client.tracker import Tracker
+from fleettrio.client.tracker import Change, Tracker
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
 from fleettrio.limits import MAX_POLL_S
@@ -62,7 +62,7 @@ __all__ = ("RECONNECT_S", "AttachOptions", "BaseClient", "BroadcastOptions", "Ma
 M = TypeVar("M", bound=BaseMessage[Any])
 K = TypeVar("K", bound=BaseClaim[Any])
 
-OnHold = Callable[[MessageView], object]
+OnStatus = Callable[[MessageView], object]
 
 RECONNECT_S = 60.0
 """The longest poll that the daemon allows."""
@@ -96,7 +96,8 @@ class MapOptions(SendOptions, total=False):
 
     timeout_s: float | None
     on_question: Callable[[Any], object] | None
-    on_hold: OnHold | None
+    on_hold: OnStatus | None
+    on_change: OnStatus | None
     key: str
 
 
@@ -104,12 +105,17 @@ class _Awaited:
     """The state of one wait for a reply, which outlives its connections."""
 
     def __init__(
-        self, key: str, deadline: float, on_question: Callable[[Any], object] | None, on_hold: OnHold | None = None
+        self,
+        key: str,
+        deadline: float,
+        on_question: Callable[[Any], object] | None,
+        on_hold: OnStatus | None = None,
+        on_change: OnStatus | None = None,
     ) -> None:
         self.key = key
         self.deadline = deadline
         self.on_question = on_question
-        self.on_hold = on_hold or _log_hold
+        self.report = functools.partial(_report, on_hold, on_change)
         self.tracker = Tracker("answer")
         self.from_inbox: InboxMessage | None = None
 
@@ -236,16 +242,18 @@ class Operations(Generic[M, K]):
         *,
         timeout_s: float | None = 600.0,
         on_question: Callable[[M], object] | None = None,
-        on_hold: OnHold | None = None,
+        on_hold: OnStatus | None = None,
+        on_change: OnStatus | None = None,
         key: str = "",
         **options: Unpack[SendOptions],
     ) -> Operation[M]:
         """Send a message and return its reply, already acknowledged. Raise `ReplyTimeout` after `timeout_s`.
 
         `on_question` is called with each question that the caller receives meanwhile, and `on_hold` with the
-        message's status when it or its reply is held. By default, a hold is logged as a warning.
+        message's status when it or its reply is held. By default, a hold is logged as a warning. `on_change` is called
+        with the status whenever the message waits for something else, or has more `progress`.
         """
-        awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question, on_hold)
+        awaited = _Awaited(key or _new_key(), _deadline(timeout_s), on_question, on_hold, on_change)
         options.setdefault("wants_reply", True)
         attach, fields = split_options(options)
         params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **fields)
@@ -266,10 +274,11 @@ class Operations(Generic[M, K]):
         *,
         timeout_s: float | None = 600.0,
         on_question: Callable[[M], object] | None = None,
-        on_hold: OnHold | None = None,
+        on_hold: OnStatus | None = None,
+        on_change: OnStatus | None = None,
     ) -> Operation[M]:
         """Return the reply to a message that the caller sent earlier, like `request`."""
-        awaited = _Awaited("", _deadline(timeout_s), on_question, on_hold)
+        awaited = _Awaited("", _deadline(timeout_s), on_question, on_hold, on_change)
         views = (yield from self.pool.call("wait", status_request([msg_id]))).messages
         return (yield from self._await_reply(awaited, views))
 
@@ -280,7 +289,8 @@ class Operations(Generic[M, K]):
         *,
         timeout_s: float | None = None,
         on_question: Callable[[M], object] | None = None,
-        on_hold: OnHold | None = None,
+        on_hold: OnStatus | None = None,
+        on_change: OnStatus | None = None,
         key: str = "",
         **options: Unpack[SendOptions],
     ) -> Mapping:
@@ -298,7 +308,7 @@ class Operations(Generic[M, K]):
             key=key,
             deadline=_deadline(timeout_s),
             on_question=(lambda question: on_question(self._message(question))) if on_question else None,
-            on_hold=on_hold or _log_hold,
+            report=functools.partial(_report, on_hold, on_change),
         )
 
     def next_result(self, mapping: Mapping, return_exceptions: bool) -> Operation[M | ClientError | None]:
@@ -367,8 +377,8 @@ class Operations(Generic[M, K]):
                 assert on_question is not None
                 yield Invoke(on_question, self._message(question))
                 self.pool.check_process()
-            for held in tracker.changes(lambda view: view.reason if view.state == "held" else ""):
-                yield Invoke(awaited.on_hold, held)
+            for change in tracker.changes():
+                yield from awaited.report(change)
                 self.pool.check_process()
             has_time = time.monotonic() < awaited.deadline
         self._returned.append(reply.msg_id)
@@ -594,6 +604,15 @@ def _decision(agent: str, request: str, *, incomplete: bool = False) -> Decide:
 
 def _log_failure(line: str) -> None:
     logging.getLogger("fleettrio.client").warning("a sent message failed: %s", line)
+
+
+def _report(on_hold: OnStatus | None, on_change: OnStatus | None, change: Change) -> Operation[None]:
+    if change.is_hold:
+        yield Invoke(on_hold or _log_hold, change.view)
+    if on_change:
+        yield Invoke(on_change, change.view)
+    elif change.has_new_reason and not change.is_hold:
+        logging.getLogger("fleettrio.client").info("message %s: %s", change.view.short, change.view.sentence)
 
 
 def _log_hold(view: MessageView) -> None:

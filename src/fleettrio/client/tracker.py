@@ -7,6 +7,7 @@ Rules:
 1. A finished message's `exit_code` is its result. It is 0 for an answered message only if its reply is here.
 2. Of the copies that compete for one claim, only the winner counts.
 3. The worst status decides the result of the whole wait, even that of an unfinished message whose delivery is in doubt.
+4. Each change in what a message waits for, and each piece of its progress, is reported once.
 
 `cli.quick` depends on this module, so it must not import anything that is slow to load.
 """
@@ -17,15 +18,18 @@ from fleettrio.errors import FAILED, WAITING, is_failure, worst_code
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Iterable, Sequence
 
     from fleettrio.schema import InboxMessage, MessageView, Waited
 
-__all__ = ("NO_BODY", "Tracker", "ViewKey", "contest_of", "losers", "view_key")
+__all__ = ("NO_BODY", "Change", "Tracker", "ViewKey", "contest_of", "is_queued", "losers", "view_key")
 
 ViewKey = tuple[str, str]
 NO_BODY = "no-body"
 """Reason code: the message was answered, but the daemon cannot supply the reply."""
+_QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown", "queued", "scheduled"})
+_OVERLAP = 200
+"""The number of characters by which the end of the known progress is found in a text whose middle was cut."""
 
 
 def view_key(view: MessageView) -> ViewKey:
@@ -57,6 +61,26 @@ def losers(views: Iterable[MessageView]) -> set[str]:
     return lost
 
 
+def is_queued(view: MessageView) -> bool:
+    """Return whether a message has yet to be delivered, for a cause that its status text gives."""
+    return view.state in _QUEUED and view.kind not in ("SPAWN", "STOP", "ASK")
+
+
+class Change:
+    """News about an awaited message: it waits for something else, or its recipient has written more `progress`."""
+
+    __slots__ = ("has_new_reason", "progress", "view")
+
+    def __init__(self, view: MessageView, has_new_reason: bool, progress: str) -> None:
+        self.view = view
+        self.has_new_reason = has_new_reason
+        self.progress = progress
+
+    @property
+    def is_hold(self) -> bool:
+        return self.has_new_reason and self.view.state == "held" and bool(self.view.reason)
+
+
 class Tracker:
     """The statuses and replies of the messages that one caller awaits."""
 
@@ -66,7 +90,9 @@ class Tracker:
         """The last known status of each message that has been reported."""
         self.open = {key for key, view in self.views.items() if _may_change(view)}
         self.replies: list[InboxMessage] = []
-        self._reported: dict[ViewKey, str] = {}
+        self._reasons: dict[ViewKey, tuple[str, str]] = {}
+        self._progress: dict[ViewKey, str] = {}
+        """These two are what `changes` has reported."""
 
     @property
     def ids(self) -> list[str]:
@@ -90,10 +116,23 @@ class Tracker:
     def awaits(self, view: MessageView) -> bool:
         return view_key(view) in self.open
 
-    def changes(self, describe: Callable[[MessageView], str]) -> list[MessageView]:
-        """Return the pending messages whose description is not empty, and differs from that of the previous call."""
-        before, self._reported = self._reported, {view_key(view): describe(view) for view in self.pending}
-        return [self.views[key] for key, text in self._reported.items() if text and text != before.get(key)]
+    def changes(self, *, with_queued: bool = False) -> list[Change]:
+        """Return the news since the previous call. With `with_queued`, the ordinary causes of queueing count too.
+
+        The end of a reason is news as well. A reply contains its task's progress, so that is not reported any more.
+        """
+        changes = []
+        for key, view in self.views.items():
+            if view.answered_by:
+                continue
+            before = self._reasons.get(key, ("", ""))
+            reason = self._reasons[key] = _reason_of(view, with_queued) if key in self.open else before
+            has_new_reason = reason != before and any((*reason, before[0]))
+            progress = _added(self._progress.get(key, ""), view.progress)
+            self._progress[key] = view.progress
+            if has_new_reason or progress:
+                changes.append(Change(view, has_new_reason, progress))
+        return changes
 
     def update(self, view: MessageView) -> None:
         """Record the status of a message, unless it is finished."""
@@ -133,6 +172,20 @@ class Tracker:
         if any(view.claim and view.answered_by for view in self.views.values()):
             lost = losers(self.views.values())  # a batch has no status yet for a copy that is still queued
             self.open = {key for key in self.open if key in self.views and key[0] not in lost}
+
+
+def _reason_of(view: MessageView, with_queued: bool) -> tuple[str, str]:
+    """Return what a message waits for, as a code and a text. A longer elapsed time is not a new reason."""
+    code = view.wait_reason or (view.reason if view.state == "held" else "")  # an earlier release reports only holds
+    text = view.sentence if with_queued and is_queued(view) else view.detail if code else ""
+    return code, view.waits_for or "".join(char for char in text if not char.isdigit())
+
+
+def _added(known: str, progress: str) -> str:
+    """Return the part of a task's progress that follows `known`."""
+    if progress.startswith(known):
+        return progress[len(known) :].strip()
+    return (progress.partition(known[-_OVERLAP:])[2] or progress).strip()
 
 
 def _may_change(view: MessageView) -> bool:

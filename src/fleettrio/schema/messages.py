@@ -102,6 +102,19 @@ class MessageView(msgspec.Struct, kw_only=True):
     """Why the message was sent unencrypted, for display. A broadcast has it only on its parent record."""
     files: list[FileView] = []
     """The attachments. Set only on the sender's and the recipient's own hosts."""
+    waits_for: str = ""
+    """For a task between two turns, a description of its pending work."""
+    progress: str = ""
+    """The sanitised final messages of a task's turns that did not answer it. This is not a reply.
+
+    Beyond 4,096 characters, `[…]` replaces the middle, except in the recipient's record from `show`.
+    """
+    wait_reason: str = ""
+    """Why an awaited message has no outcome yet, unless it is merely queued or being worked on. Set only by waits.
+
+    It is the reason of a hold, or `blocked`, `away`, `offline`, `no-broker`, `no-member`, `unknown`, `unconfirmed` or
+    `pending-work`.
+    """
 
 
 # Requests with fields newer than release 0.1.0 omit their defaults, because its daemon may still be running.
@@ -163,7 +176,11 @@ class Waited(msgspec.Struct):
     """The progress of a wait."""
 
     done: bool
-    """If false, the wait is not over: call `wait` again. A call also returns within a second if a message is held."""
+    """If false, the wait is not over: call `wait` again.
+
+    A call also returns within a second if a message is held, or if its `wait_reason`, `waits_for` or `progress` differs
+    from that in the connection's previous result.
+    """
     messages: list[MessageView]
     """The current status of the awaited messages."""
     answers: list[InboxMessage]
@@ -212,6 +229,8 @@ class Watched(msgspec.Struct):
     holds: list[MessageView]
     """Messages that have become held, or whose reply has. They are still awaited."""
     questions: list[InboxMessage]
+    changes: list[MessageView] = []
+    """Messages whose `wait_reason`, `waits_for` or `progress` has changed, including `holds`."""
 
 
 class Pull(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):

@@ -159,6 +159,10 @@ class SentStatus(msgspec.Struct, omit_defaults=True):
     answered_by: str = ""
     """This and `recipient` are set only by commands that wait for the outcome."""
     encrypted: bool | None = None
+    waits_for: str = ""
+    progress: str = ""
+    wait_reason: str = ""
+    """The last three are set only by commands that wait, for a message without a reply."""
 
 
 class NotSent(msgspec.Struct):

@@ -34,6 +34,10 @@ class TaskView(msgspec.Struct, kw_only=True):
     """The sanitised start of the body: 2,000 characters of the current task, and 200 of a queued one."""
     since: int
     """When the agent received the message or, if it is queued, when it arrived."""
+    waits_for: str = ""
+    """For a task between two turns, a description of its pending work."""
+    progress: str = ""
+    """The sanitised final messages of its earlier turns: 4,096 characters for the current task, and 400 for another."""
 
 
 class DialogView(msgspec.Struct, kw_only=True):
@@ -61,7 +65,12 @@ class Peeked(msgspec.Struct, kw_only=True):
     turn: str = ""
     """The id of the running turn, to pass to `interrupt`. Empty if no turn is running."""
     task: TaskView | None = None
-    """The message that the agent is working on. Null if there is none, as in a turn that its operator started."""
+    """The message that the agent is working on or, between turns, the oldest task that waits for pending work.
+
+    Null if there is none, as in a turn that its operator started.
+    """
+    waiting: list[TaskView] = []
+    """The first 20 of the other tasks that wait for pending work."""
     queued: int = 0
     """The number of messages that are queued for the agent, from any host."""
     queue: list[TaskView] = []

@@ -105,7 +105,7 @@ def _changed_lines(old: Peeked, new: Peeked) -> list[str]:
     edits = difflib.SequenceMatcher(a=before.output, b=after.output, autojunk=False).get_opcodes()
     return [
         *after.state * ((old.status, old.paused, old.turn) != (new.status, new.paused, new.turn)),
-        *after.task * (old.task != new.task),
+        *after.task * ((old.task, old.waiting) != (new.task, new.waiting)),
         *(after.queue or ["queued: 0"]) * ((old.queued, old.queue) != (new.queued, new.queue)),
         *(line for edit, _, _, start, end in edits if edit != "equal" for line in after.output[start:end]),
         *after.dialog * (before.dialog != after.dialog),
@@ -115,4 +115,5 @@ def _changed_lines(old: Peeked, new: Peeked) -> list[str]:
 def _without_times(peeked: Peeked) -> Peeked:
     """Clear the times, which vary with the estimate of the other host's clock."""
     task = peeked.task and replace(peeked.task, since=0)
-    return replace(peeked, since=0, task=task, queue=[replace(queued, since=0) for queued in peeked.queue])
+    queue, waiting = ([replace(each, since=0) for each in tasks] for tasks in (peeked.queue, peeked.waiting))
+    return replace(peeked, since=0, task=task, queue=queue, waiting=waiting)

@@ -38,7 +38,8 @@ def format_peeked(peeked: Peeked) -> Sections:
     state = [one_line(f"{peeked.agent}: {peeked.status} for {_age(peeked.since)}{paused}", 200)]
     if peeked.turn and "interrupt" in peeked.may:
         state.append(f"  to interrupt: {command_line('interrupt', peeked.agent, '--turn', peeked.turn)}")
-    return Sections(state, _task(peeked.task), _queue(peeked), quote(peeked.output), _dialog(peeked))
+    tasks = [line for task in (peeked.task, *peeked.waiting) for line in _task(task)]
+    return Sections(state, tasks, _queue(peeked), quote(peeked.output), _dialog(peeked))
 
 
 def command_line(*arguments: str) -> str:
@@ -55,9 +56,17 @@ def decision_command(method: str, agent: str, dialog: DialogView) -> str:
 def _task(task: TaskView | None) -> list[str]:
     if task is None:
         return []
-    lines = quote(task.text)
-    more = [f"  {len(lines) - _TASK_LINES} more lines; use --json to see them"] * (len(lines) > _TASK_LINES + 1)
-    return [f"task {_label(task)}:", *(lines[:_TASK_LINES] if more else lines), *more]
+    waits = [one_line(f"it waits for {task.waits_for}", 200)] if task.waits_for else []
+    progress = ["its progress:", *_excerpt(task.progress, from_end=True)] if task.progress else []
+    return [f"task {_label(task)}:", *_excerpt(task.text), *waits, *progress]
+
+
+def _excerpt(text: str, *, from_end: bool = False) -> list[str]:
+    lines = quote(text)
+    if len(lines) <= _TASK_LINES + 1:
+        return lines
+    more = f"  {len(lines) - _TASK_LINES} more lines; use --json to see them"
+    return [more, *lines[-_TASK_LINES:]] if from_end else [*lines[:_TASK_LINES], more]
 
 
 def _queue(peeked: Peeked) -> list[str]:

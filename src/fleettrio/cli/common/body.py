@@ -14,13 +14,14 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import BinaryIO
 
-    from fleettrio.schema import FileView, InboxMessage
+    from fleettrio.schema import FileView, InboxMessage, MessageView
 
 __all__ = (
     "BODY_LIMIT",
     "describe_files",
     "file_lines",
     "flush",
+    "format_progress",
     "quote_body",
     "read_body",
     "read_optional_body",
@@ -120,6 +121,16 @@ def quote_body(body: bytes | str, short_id: str = "") -> str:
         lines.append(f"altered for display: {', '.join(changed)}")
         lines.append(f"exact bytes: fleettrio show {short_id} --body > FILE")
     return "\n".join(lines)
+
+
+def format_progress(view: MessageView, text: str, *, is_person: bool) -> str:
+    """Format a task's progress, or a part of it: quoted for a person, and framed for an agent."""
+    if is_person:
+        return f"{view.short}: progress from {one_line(view.recipient, 140)} (not the reply):\n{quote_body(text)}"
+    from fleettrio.transports.nonces import new_nonce  # not at start-up: most tasks have none
+    from fleettrio.transports.text.progress import frame_progress
+
+    return frame_progress(view.short, view.recipient, text, new_nonce())
 
 
 def warn_if_incomplete(replies: Sequence[InboxMessage]) -> None:

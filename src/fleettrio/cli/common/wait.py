@@ -4,6 +4,7 @@
 - Ctrl-C and `--timeout` end the wait without cancelling the message. Only a question is withdrawn.
 - Standard output carries only the replies: framed if the caller is an agent, otherwise unchanged.
 - An incoming question is printed to standard error with the command that answers it, and the wait continues.
+- Each change in what a message waits for is printed to standard error, and so is its progress.
 - After a daemon restart, only the wait is repeated, never the send.
 """
 
@@ -12,11 +13,19 @@ from __future__ import annotations
 import sys
 import time
 
-from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_if_incomplete, with_text, write_body
+from fleettrio.cli.common.body import (
+    file_lines,
+    flush,
+    format_progress,
+    quote_body,
+    warn_if_incomplete,
+    with_text,
+    write_body,
+)
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json, warn
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
-from fleettrio.client.tracker import Tracker, view_key
+from fleettrio.client.tracker import Tracker, is_queued, view_key
 from fleettrio.errors import worst_code
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.states import state_label, state_word
@@ -28,11 +37,13 @@ if TYPE_CHECKING:
 
     from fleettrio.client.effects import Operation
     from fleettrio.client.link import Link
+    from fleettrio.client.tracker import Change
     from fleettrio.schema import InboxMessage, MessageView, Waited
 
 __all__ = (
     "Waiter",
     "describe",
+    "print_changes",
     "print_question",
     "print_retry_hints",
     "reconnect",
@@ -41,10 +52,8 @@ __all__ = (
     "worst_exit",
 )
 
-"""The maximum duration of one `wait` call in the socket API."""
 _REFRESH_S = 2.0
 """Interval between status updates on a terminal, and anywhere while a message is queued."""
-_QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown", "queued", "scheduled"})
 _INBOX_FULL = frozenset({"partly", "inbox-full"})
 _CONTROL_KINDS = frozenset({"SPAWN", "STOP"})
 """Requests addressed to a host. They get no reply, and their outcome is shown as full status text."""
@@ -102,6 +111,21 @@ def print_question(question: InboxMessage) -> None:
     sys.stderr.flush()
 
 
+def print_changes(changes: Sequence[Change], *, is_person: bool) -> None:
+    """Print new progress and reasons to standard error. Messages that wait for the same thing share a line."""
+    alike: dict[tuple[str, ...], list[MessageView]] = {}
+    for change in changes:
+        view = change.view
+        if change.progress:
+            print(format_progress(view, change.progress, is_person=is_person), file=sys.stderr)
+        if change.has_new_reason:
+            alike.setdefault((view.recipient, view.state, view.wait_reason, view.reason, view.waits_for), []).append(
+                view
+            )
+    for view, *others in alike.values():
+        note(f"{view.short}{f' and {len(others)} more' if others else ''}: {one_line(view.sentence, 600)}")
+
+
 def wait_for(client: Link, sent: Sequence[MessageView], until: str, timeout_s: float, *, as_json: bool) -> int:
     """Wait for the `sent` messages, print the results and return the exit code (6 if any is still pending)."""
     wait = Waiter(client, sent, until, as_json=as_json)
@@ -128,12 +152,6 @@ def reconnect(client: Link, line: ProgressLine, deadline: float) -> None:
     note("reconnected")
 
 
-def _why_queued(view: MessageView) -> str:
-    """Return the status of a queued message without its digits, because a longer elapsed time is not a new reason."""
-    is_queued = view.state in _QUEUED and view.kind not in (*_CONTROL_KINDS, "ASK")
-    return "".join(char for char in view.sentence if not char.isdigit()) if is_queued else ""
-
-
 class Waiter:
     """Prints the progress of a wait. Call `run`, then `finish` to report the outcome."""
 
@@ -156,7 +174,7 @@ class Waiter:
         warn_unencrypted(tracker.views.values(), self._warnings)
         while tracker.open and has_time:
             self._show_state()
-            is_shown = self.line.is_enabled or any(map(_why_queued, tracker.pending))
+            is_shown = self.line.is_enabled or any(map(is_queued, tracker.pending))
             try:
                 waited = self._call(max(0.0, min(_REFRESH_S if is_shown else MAX_POLL_S, deadline - time.monotonic())))
             except DaemonEnded:
@@ -201,8 +219,7 @@ class Waiter:
             self._cursor = waited.cursor
             if not self._as_json:
                 self._confirm(self._cursor)
-        for view in self._tracker.changes(_why_queued):
-            note(f"{view.short}: {one_line(view.sentence, 600)}")
+        print_changes(self._tracker.changes(with_queued=True), is_person=self._client.welcome.is_person)
 
     def _print_answer(self, answer: InboxMessage) -> None:
         elapsed = _duration(time.monotonic() - self._started)
@@ -240,6 +257,8 @@ class Waiter:
     def finish(self) -> int:
         """Print the final status of the messages and return the exit code."""
         tracker = self._tracker
+        unseen = [change for change in tracker.changes(with_queued=True) if change.progress]  # if it never waited
+        print_changes(unseen, is_person=self._client.welcome.is_person)
         if self._as_json:
             progress = {"done": not tracker.open, "messages": list(tracker.views.values())}
             print_json({**progress, "answers": with_text(tracker.replies), "cursor": self._cursor, "questions": []})
@@ -252,7 +271,7 @@ class Waiter:
             elif view in failed:
                 print_error(f"{view.short} to {view.recipient}: {view.sentence}", f"fleettrio show {view.short}")
             elif tracker.awaits(view):
-                is_explained = state_word(view.state, view.reason) == "held" and _why_queued(view)
+                is_explained = state_word(view.state, view.reason) == "held" and is_queued(view)
                 status = state_label(view.state, view.reason) if is_explained else view.sentence
                 note(f"still waiting: {view.short} to {view.recipient}: {status}")
             elif tracker.until == "delivered" and not self._as_json:

@@ -24,7 +24,7 @@ from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.output import ProgressLine, note, print_error, write_json
-from fleettrio.cli.common.wait import print_question
+from fleettrio.cli.common.wait import print_changes, print_question
 from fleettrio.cli.messages.send_lines import FAILURE_HINT, LineResult, bad_line, parse_line, read_batches
 from fleettrio.client.batch import Batch, Task, not_sent, status_request
 from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
@@ -37,6 +37,7 @@ from fleettrio.errors import FAILED, UNKNOWN, WAITING, is_failure, worst_code
 from fleettrio.ids import MsgId, short_id
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxMessage, MessageView, NotSent, SentStatus
+from fleettrio.states import state_word
 
 __all__ = ("send_and_wait", "wait")
 
@@ -75,7 +76,7 @@ def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
     and the "msg_id" to pass to `fleettrio files`.
     """
     with connect() as client:
-        runner = _Runner(timeout, as_json=as_json or not sys.stdout.isatty())
+        runner = _Runner(timeout, as_json=as_json or not sys.stdout.isatty(), is_person=client.welcome.is_person)
         contests: dict[object, list[MessageView]] = {}
         lines: dict[int, list[MessageView]] = {}
         for number, message_id in enumerate(ids, 1):
@@ -94,19 +95,23 @@ def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
 
 def send_and_wait(stream: BinaryIO, until: str, timeout_s: float) -> int:
     """Send every line of `stream`, print the results and return the exit code of the worst outcome."""
-    connect().close()  # fail before any input is read
-    return _Runner(timeout_s, as_json=True, stream=stream, until=until).run()
+    with connect() as client:  # fail before any input is read
+        is_person = client.welcome.is_person
+    return _Runner(timeout_s, as_json=True, is_person=is_person, stream=stream, until=until).run()
 
 
 class _Runner:
     """Feeds a batch from the input, if there is one, and prints its results."""
 
-    def __init__(self, timeout_s: float, *, as_json: bool, stream: BinaryIO | None = None, until: str = "") -> None:
+    def __init__(
+        self, timeout_s: float, *, as_json: bool, is_person: bool, stream: BinaryIO | None = None, until: str = ""
+    ) -> None:
         token = os.environ.get(TOKEN_VARIABLE, "")
         self._pool = Pool(resolve_paths(os.environ).socket, token, RECONNECT_S, threading.Semaphore)
         self.batch = Batch(self._pool, framed=True)
         self.total = 0
         self._as_json = as_json
+        self._is_person = is_person
         self._stream = stream
         """The input, until it ends."""
         self._lines = read_batches(stream) if stream else iter(())
@@ -117,7 +122,7 @@ class _Runner:
         self._deadline = self._started + timeout_s
         self._codes: list[int] = []
         """The exit code of each printed result."""
-        self._failed = 0
+        self._failed = self._cancelled = 0
         self._printed: list[str] = []
         """The ids of the printed messages that are not acknowledged yet."""
 
@@ -189,28 +194,29 @@ class _Runner:
 
     def _print_progress(self) -> None:
         batch = self.batch
-        if batch.finished or batch.holds or batch.questions:
+        if batch.finished or batch.changes or batch.questions:
             self._line.clear()
+        print_changes([*batch.changes], is_person=self._is_person)
+        batch.changes.clear()
         while batch.finished:
             self._print_result(batch.finished[0])
             batch.finished.popleft()
         while batch.questions:
             print_question(question := batch.questions.popleft())
             self._printed.append(question.msg_id)
-        holds: dict[tuple[str, str], list[MessageView]] = {}
-        while batch.holds:
-            view = batch.holds.popleft()
-            holds.setdefault((view.recipient, view.reason), []).append(view)
-        for view, *others in holds.values():
-            note(f"{view.short}{f' and {len(others)} more' if others else ''}: {one_line(view.sentence, 600)}")
         done = len(self._codes)
         bar = "#" * (_BAR_WIDTH * done // max(1, self.total))
-        count = f"{done}/{self.total}{'+' if self._stream else ''}{f', {self._failed} failed' if self._failed else ''}"
+        count = f"{done}/{self.total}{'+' if self._stream else ''}"
+        count += f", {self._failed} failed" * bool(self._failed) + f", {self._cancelled} cancelled" * bool(
+            self._cancelled
+        )
         self._line.show(f"[{bar:-<{_BAR_WIDTH}}] {count}  {format_duration(int(time.monotonic() - self._started))}")
 
     def _print_result(self, task: Task) -> None:
         sent, tracker = task.sent, task.tracker
         error = sent.error if task.request is None else _MAYBE_SENT if task.attempts else _NOT_SENT
+        if not tracker.replies:
+            print_changes([change for change in tracker.changes() if change.progress], is_person=self._is_person)
         if self._as_json:
             replies = [_reply_fields(reply) for reply in tracker.replies]
             write_json(msgspec.json.encode(LineResult(task.number, _statuses(task), error, sent.warnings, replies)))
@@ -225,7 +231,12 @@ class _Runner:
         warn_if_incomplete(tracker.replies)
         self._printed += [reply.msg_id for reply in tracker.replies]
         self._codes.append(error.exit_code if error else tracker.exit_code)
-        self._failed += is_failure(self._codes[-1])
+        if is_failure(self._codes[-1]):
+            is_cancelled = not error and all(
+                _is_cancelled(view) for view in tracker.outcomes if is_failure(view.exit_code)
+            )
+            self._cancelled += is_cancelled
+            self._failed += not is_cancelled
 
     def _finish(self) -> int:
         """Print the results that remain, and return the exit code."""
@@ -241,6 +252,8 @@ class _Runner:
         run(self._pool.close())
         if self._failed and self._as_json:
             note(f"{self._failed} of {self.total} failed; {FAILURE_HINT}")
+        if self._cancelled and self._as_json:
+            note(f"{self._cancelled} of {self.total} cancelled")
         if (unknown := self._codes.count(UNKNOWN)) and self._as_json:
             note(f"{unknown} of {self.total} may or may not have been delivered")
         if ids := sorted({msg_id for task in unfinished for msg_id in task.tracker.ids}):
@@ -249,6 +262,10 @@ class _Runner:
         if self._stream:
             note(f"the input after line {self._last_line} was not read")
         return worst_code(set(self._codes)) or (WAITING if unfinished or self._stream else 0)
+
+
+def _is_cancelled(view: MessageView) -> bool:
+    return state_word(view.state, view.reason) in ("cancelled", "superseded")
 
 
 def _reply_fields(reply: InboxMessage) -> dict[str, object]:
@@ -271,6 +288,9 @@ def _statuses(task: Task) -> list[SentStatus]:
             recipient=view.recipient,
             answered_by=view.answered_by or "",
             encrypted=view.encrypted,
+            waits_for=view.waits_for,
+            progress="" if view.answered_by else view.progress,
+            wait_reason=view.wait_reason,
         )
         for view in task.tracker.outcomes
     ]

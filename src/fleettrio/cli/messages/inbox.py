@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import click
 
-from fleettrio.cli.common.body import file_lines, flush, quote_body, write_body
+from fleettrio.cli.common.body import file_lines, flush, format_progress, quote_body, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import print_details, print_messages
 from fleettrio.cli.common.options import DURATION, json_option
@@ -140,11 +140,17 @@ def show(message_id: str, framed: bool, body: bool, as_json: bool) -> int:
                 write_body(found.body)
             return 0
         shown: Shown = client.call("show", Show(message_id))
-        requests = [] if as_json else _requests(client, shown.messages)
+        texts = [] if as_json else [*_progress(client, shown.messages), *_requests(client, shown.messages)]
     code = print_details(shown, as_json=as_json)
-    for request in requests:
-        print(f"\n{request}")
+    for text in texts:
+        print(f"\n{text}")
     return code
+
+
+def _progress(client: Client, messages: Sequence[MessageView]) -> list[str]:
+    """Format each recipient's progress. Its own record, which comes last, has all of it."""
+    views = {view.gid: view for view in messages if view.progress}.values()
+    return [format_progress(view, view.progress, is_person=client.welcome.is_person) for view in views]
 
 
 def _print_framed(message: Framed, *, as_json: bool) -> int:

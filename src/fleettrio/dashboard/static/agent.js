@@ -67,13 +67,23 @@ const taskLine = (task, label) =>
   h("span", { class: "hint" }, "from ", agentLink(task.from), ` · ${label} ${age(task.since)} · `,
     h("a", { href: conversationUrl(task.trace_id) }, "conversation"));
 
+const taskState = ({ msg_id: id, waits_for: waitsFor, progress }) => [
+  waitsFor && explanation("waits-for", "It waits for ", name(waitsFor), "."),
+  progress && [explanation("progress", "Its progress, which is not the reply:"), h("pre", { dir: "auto", "data-key": `progress ${id}` }, progress)],
+];
+
+const waitingTasks = ({ waiting = [] }) =>
+  waiting.map((task) => card(`waiting ${task.msg_id}`, [heading("Waiting task"), taskLine(task, "open for")],
+    h("div", { class: "preview", "data-key": "text" }, name(task.text)), taskState(task)));
+
 function currentTask({ task, turn, may }, isLive) {
   // A turn that received a task from this host can be interrupted without a grant.
   const mayInterrupt = may.includes("interrupt") || task?.from.endsWith(`@${state.daemon.host}`);
   return card("task",
     [heading("Current task"), task && taskLine(task, "running for"), turn && h("div", { class: "actions", "data-key": "interrupt" }, interruptButton(turn, mayInterrupt && isLive))],
     task ? h("pre", { dir: "auto", "data-key": task.msg_id }, task.text) : explanation("no-task", turn ? "Its turn was not started by a message." : "None."),
-    task && !turn && explanation("no-turn", "It has no running turn that could be interrupted."),
+    task && taskState(task),
+    task && !turn && !task.waits_for && explanation("no-turn", "It has no running turn that could be interrupted."),
     turn && !mayInterrupt && missingGrant("interrupt", "interrupt a task that another host sent"));
 }
 
@@ -115,7 +125,7 @@ function content(agent) {
     !isLive && peekProblem(peek, problem),
     h("div", { class: `columns${peek && !isLive ? " stale" : ""}`, "data-key": "columns" },
       h("div", {}, (peek || problem) && dialog(agent, peek, isLive),
-        peek ? [currentTask(peek, isLive), outputCard(agent, peek.output)] : !problem && card("loading", null, empty("Loading…")),
+        peek ? [currentTask(peek, isLive), waitingTasks(peek), outputCard(agent, peek.output)] : !problem && card("loading", null, empty("Loading…")),
         queue(agent, peek)),
       h("div", {}, history(state))),
   ];

@@ -67,6 +67,7 @@ function entryContent({ id, records, steps }) {
     ?? records.find((one) => one.direction === "in") ?? records[0];
   // While both agree on the state, the sender's text is that of `show`, and says what the recipient is doing.
   const { sentence } = records.find((one) => one.direction === "out" && one.gid === main.gid && word(one) === word(main)) ?? main;
+  const progress = !main.answered_by && records.find((one) => one.progress && one.gid === main.gid)?.progress;
   const mine = records.find((one) => one.direction === "in" && one.recipient === state.unread.owner);
   const isRepliable = mine && KINDS_WITH_TEXT.includes(mine.kind) && canReply(mine);
   const isUnread = isRepliable && mine.state === "waiting" && !mine.reason;
@@ -81,6 +82,8 @@ function entryContent({ id, records, steps }) {
       h("div", { class: "actions" },
         isRepliable && button("Reply", "compose-reply", id, `to ${mine.sender}`),
         isUnread ? button("Mark read", "mark-read", id) : cancelButton(records))),
+    progress && h("div", { class: "body", "data-key": "progress" },
+      h("div", { class: "hint" }, "Progress from ", name(main.recipient), ", which is not the reply:"), h("pre", { dir: "auto" }, progress)),
     h("div", { class: "entry-foot" }, path(id, steps), hasText(records) && sourceButtons(id)),
     state.expanded.has(`steps ${id}`) && stepTable(steps, main.ts),
   ];

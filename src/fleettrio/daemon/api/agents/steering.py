@@ -80,7 +80,7 @@ class SteeringMethods:
         peer = self._roster.peers.get(host)
         offset_ms = round(peer.offset_ms, -3) if peer else 0  # whole seconds, so that repeated results are equal
         peeked.since -= offset_ms
-        for task in filter(None, (peeked.task, *peeked.queue)):
+        for task in filter(None, (peeked.task, *peeked.waiting, *peeked.queue)):
             task.since -= offset_ms
         if peeked.dialog and not connection.is_background:
             self._seen.record(gid, await _viewer(connection), peeked.dialog.request, is_displayed=params.displayed)

@@ -7,14 +7,18 @@ from typing import Any
 
 import msgspec
 
+from fleettrio.core.inbound.push import SCREEN
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.mcp.context import Call, ToolResult
+from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.runtime.tasks.framing import frame_metadata
 from fleettrio.errors import is_failure
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.integrations.harnesses import find_integration
 from fleettrio.schema import InboxMessage, MessageView
+from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import frame
+from fleettrio.transports.text.progress import frame_progress
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 
@@ -26,6 +30,7 @@ __all__ = (
     "budget_for",
     "max_messages",
     "messages_result",
+    "needs_operator",
     "page",
     "report",
     "sent_entries",
@@ -42,6 +47,10 @@ DEFAULT_BUDGET = 60_000
 """Size of all messages in one result (see `size_of`) for a client whose limit is not known."""
 MIN_MESSAGE_BUDGET = 1_000
 """Reserved for each message of a result."""
+_PROGRESS_SHARE = 4
+"""The progress of all tasks gets one part in this many of a result."""
+_MIN_PROGRESS = 50
+"""A shorter piece is not worth its frame."""
 
 
 def budget_for(call: Call) -> int:
@@ -122,19 +131,38 @@ def wakes(call: Call) -> bool:
     return entity is not None and entity.takes == "push" and entity.wakes
 
 
-def sent_entries(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any]]:
-    """Describe the current state of sent messages."""
+def needs_operator(view: MessageView) -> bool:
+    """Return whether a message or its reply is held until an operator acts. Only then is a model told `held`."""
+    return view.state == "held" and view.reason in (*NEEDS_OPERATOR, SCREEN)
+
+
+def sent_entries(call: Call, views: Sequence[MessageView]) -> list[dict[str, Any]]:
+    """Describe the current state of sent messages. A reply contains its task's progress, so that is left out."""
+    unanswered = [view for view in views if view.progress and not view.answered_by]
+    room = budget_for(call) // (_PROGRESS_SHARE * len(unanswered)) if unanswered else 0
     return [
         {
             "id": view.short,
             "to": view.recipient,
-            "state": view.state,
+            "state": "queued" if view.state == "held" and not needs_operator(view) else view.state,
             "says": call.interface.qualify(one_line(view.sentence, 400)),
             **({"reply": short_id(MsgId(view.answered_by))} if view.answered_by else {}),
             **({"encrypted": False} if view.encrypted is False else {}),
+            **{name: value for name in ("wait_reason", "waits_for") if (value := getattr(view, name))},
+            **({"progress": _progress(call, view, room)} if view.progress and not view.answered_by else {}),
         }
         for view in views
     ]
+
+
+def _progress(call: Call, view: MessageView, room: int) -> str:
+    """Frame a task's progress, or as much of its end as fits in `room`."""
+    text, length = view.progress, len(view.progress)
+    while size_of(call, framed := frame_progress(view.short, view.recipient, text, new_nonce())) > room:
+        if (length := length * 3 // 4) < _MIN_PROGRESS:
+            return call.interface.qualify(f'to read its progress: fleet_poll(re=["{view.short}"], wait_s=0)')
+        text = f"[…]\n{view.progress[-length:]}"
+    return framed
 
 
 def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
@@ -174,5 +202,7 @@ def _failure_lines(data: dict[str, Any]) -> list[str]:
 
 
 def _lines(data: dict[str, Any]) -> list[str]:
-    sent = [f"{entry['id']} to {entry['to']}: {entry['says']}" for entry in data.get("sent", ())]
-    return [*sent, *([data["next"]] if "next" in data else [])]
+    lines = []
+    for entry in data.get("sent", ()):
+        lines += [f"{entry['id']} to {entry['to']}: {entry['says']}", entry.get("progress")]
+    return [line for line in (*lines, data.get("next")) if line]

@@ -9,19 +9,19 @@ from typing import Any
 import trio
 
 from fleettrio.client.tracker import Tracker
-from fleettrio.core.inbound.push import SCREEN
 from fleettrio.daemon.api.mcp.context import Call, ToolResult
 from fleettrio.daemon.api.mcp.formatting import (
     MIN_MESSAGE_BUDGET,
     budget_for,
     messages_result,
+    needs_operator,
     report,
     sent_entries,
     timeout_result,
     wakes,
     with_warnings,
 )
-from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
+from fleettrio.ids import Gid
 from fleettrio.schema import InboxMessage, MessageView, Waited
 from fleettrio.wire.envelope import Kind
 
@@ -30,6 +30,8 @@ __all__ = ("wait_for",)
 _HELD = "Held until an operator acts: {ids}. Do not resend or poll for it; tell the user why, as given in its status."
 _REPLY_OVERHEAD = 600
 """An estimate of the size of a reply's frame."""
+_MAX_WAITING = 8
+"""The number of a batch's messages for which a result says what they wait for."""
 
 
 async def wait_for(call: Call, ids: list[str], until: str, wait_s: float, *, gathers: bool = False) -> ToolResult:
@@ -73,7 +75,7 @@ class _Progress:
         self._cursor = max(self._cursor, waited.cursor)
         has_enough = self.room < MIN_MESSAGE_BUDGET if self._gathers else bool(waited.answers)
         pending = self.tracker.pending
-        self.is_over = has_enough or bool(waited.questions) or not pending or any(map(_needs_operator, pending))
+        self.is_over = has_enough or bool(waited.questions) or not pending or any(map(needs_operator, pending))
 
     async def result(self) -> ToolResult:
         """Format the outcome: replies, questions that must be answered first, holds, or a timeout.
@@ -91,13 +93,17 @@ class _Progress:
             for view in views
             if view.exit_code or (view.state == "held" and view.reason) or view.answered_by in omitted
         ]
+        waiting = [view for view in pending if (view.wait_reason or view.progress) and view not in noteworthy]
+        noteworthy += waiting[:_MAX_WAITING]
         sent: dict[str, Any] = {"sent": sent_entries(self._call, noteworthy if self._gathers else views)}
         steps = []
-        if free := [view for view in pending if not _needs_operator(view)]:
+        if self._gathers and (unlisted := len(waiting[_MAX_WAITING:])):
+            steps.append(f"{unlisted} more are delayed or have progress; poll an id by itself for its status.")
+        if free := [view for view in pending if not needs_operator(view)]:
             done = "Scheduled" if all(view.state == "scheduled" for view in free) else "Sent"
             steps.append("More replies are pending." if messages else f"{done}. Do not resend.")
             steps.append(self._next_step(free))
-        if held := sorted({view.short for view in pending if _needs_operator(view)}):
+        if held := sorted({view.short for view in pending if needs_operator(view)}):
             sent["held"] = held
             steps.append(_HELD.format(ids=", ".join(held)))
         next_step = self._call.interface.qualify(" ".join(steps))
@@ -113,10 +119,13 @@ class _Progress:
         if self.tracker.until != "answer":
             return f"To check later, call fleet_trace with id {', '.join(ids)}."
         poll = f"fleet_poll(re={json.dumps(ids)}{', all=true' if self._gathers else ''})"
-        if wakes(self._call) and not any(view.kind == Kind.ASK for view in pending):
-            return f"You can end your turn; replies will wake you. Or keep waiting: {poll}"
-        return f"To keep waiting: {poll}"
-
-
-def _needs_operator(view: MessageView) -> bool:
-    return view.state == "held" and view.reason in (*NEEDS_OPERATOR, SCREEN)
+        if not wakes(self._call) or any(view.kind == Kind.ASK for view in pending):
+            return f"To keep waiting: {poll}"
+        gateway = self._call.context.executor.gateway
+        tasks = [task for task in gateway.tasks.of(Gid(self._call.caller.gid)) if task.is_in_turn]
+        if not all(task.pending.has_work for task in tasks):
+            return f"If you end your turn, your last message answers your own task. To keep waiting: {poll}"
+        stays = "your own task stays open, and " if tasks else ""
+        return (
+            f"You can end your turn: {stays}any outcome, a reply or a failure, will wake you. Or keep waiting: {poll}"
+        )

@@ -116,7 +116,7 @@ class InspectMethods:
             inbox, sent = [r for r in inbox if gid in (r.gid, r.sender)], [r for r in sent if gid in (r.gid, r.sender)]
             if not inbox and not sent:
                 raise CallError(FAILED, "not-yours", f"you did not send or receive {params.id}", *FIND_RECEIVED_ID)
-        views = await self._viewer.sent(sent) + await self._viewer.received(inbox)
+        views = await self._viewer.sent(sent) + await self._viewer.received(inbox, is_whole=True)
         ids = sorted({view.msg_id for view in views})
         return schema.Shown(views, await self._viewer.journal([MsgId(i) for i in ids]))
 

@@ -6,7 +6,7 @@ between.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 import trio
@@ -19,14 +19,15 @@ from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
-from fleettrio.daemon.api.messages.watch import HOLD_CHECK_S, Watcher
+from fleettrio.daemon.api.messages.watch import CHECK_S, Watcher
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.server.results import abandon_on_cancel, result_within
+from fleettrio.daemon.api.views.awaited import ORDINARY, Awaited, Status
 from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.api.views.files import file_views, hold_notes
-from fleettrio.daemon.api.views.holds import hold_of, with_hold
+from fleettrio.daemon.api.views.holds import hold_of
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed, CallGroup
@@ -57,6 +58,8 @@ class WaitMethods:
         self._viewer = viewer
         self._digests = Digests(executor)
         self._watchers: dict[str, Watcher] = {}
+        self._told: dict[str, dict[Key, Status]] = {}
+        """For each session, the statuses in its last `wait` result that were not ordinary."""
 
     def methods(self) -> dict[str, Handler]:
         return {"wait": self.wait, "watch": self.watch, "pull": self.pull, "confirm": self.confirm, "ack": self.ack}
@@ -72,7 +75,7 @@ class WaitMethods:
                 call, connection.session, gid, waited_for, params.until, params.questions, params.max_answers
             )
         )
-        result = await self._result_unless_stalled(group, call, waited_for, params.limit_s, connection)
+        result = await self._result_unless_stalled(group, call, waited_for, params, connection)
         is_framed = params.framed and not caller.is_operator
         is_done = isinstance(result, calls.WaitResult) and not result.questions
         if result is None:
@@ -83,6 +86,8 @@ class WaitMethods:
         assert isinstance(result, calls.WaitResult)
         async with abandon_on_cancel(self._executor, (call,), connection):
             rows = in_order([*(row for row in rows if row.is_head), *result.rows])
+            if params.limit_s:  # otherwise the client only reads the status, and has yet to wait
+                self._told[connection.session] = self._awaited().statuses(rows)
             earlier = await self._earlier_replies(rows, result.answers) if params.until == "answer" else []
             is_last = is_done and not result.answers  # otherwise the next call offers the replies that are queued
             queued = {reply.msg_id for reply in earlier if reply.state is InboxState.WAITING and not is_last}
@@ -106,17 +111,18 @@ class WaitMethods:
         if (watcher := self._watchers.get(connection.session)) is None:
             watcher = self._watchers[connection.session] = Watcher(self._executor, connection.session)
         await watcher.add(gid, rows, params.until, questions=params.questions)
-        finished, held, questions = await watcher.progress(min(params.limit_s, MAX_POLL_S))
+        finished, changed, questions = await watcher.progress(min(params.limit_s, MAX_POLL_S))
         offered = [key for result in finished for key in result.answers]
         rows = [row for result in finished for row in result.rows]
         loaded = await self._load_messages(offered, is_framed=is_framed)
         loaded += await self._load_again(await self._earlier_replies(rows, offered), is_framed)
         replies = {reply.msg_id: reply for reply in loaded}
-        views = await self._views(rows, caller)
+        views, changes = await self._views(rows, caller), await self._views(changed, caller)
         return Watched(
             [Outcome(view, replies.get(view.answered_by or "")) for view in views],
-            await self._views(held, caller),
+            [view for view in changes if view.state == "held" and view.reason and view.reason == view.wait_reason],
             await self._load_messages(questions, is_framed=is_framed),
+            changes,
         )
 
     async def pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled:
@@ -175,6 +181,7 @@ class WaitMethods:
         """Requeue the messages that a disconnected client was offered but did not acknowledge."""
         if watcher := self._watchers.pop(connection.session, None):
             watcher.close()
+        self._told.pop(connection.session, None)
         await self._executor.handle(ask.CallEnded(None, connection.session, gone=True))
 
     # --- helpers
@@ -185,17 +192,17 @@ class WaitMethods:
         return [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
 
     async def _result_unless_stalled(
-        self, group: CallGroup, call: int, rows: Sequence[SentRow], limit_s: float, connection: Connection
+        self, group: CallGroup, call: int, rows: Sequence[SentRow], params: schema.Wait, connection: Connection
     ) -> object:
         """Wait like `result_within`, but time out early if the client should hear of one of `rows` first."""
         executor, results = self._executor, list[tuple[int, object]]()
-        deadline = trio.current_time() + min(limit_s, MAX_POLL_S)
+        deadline, told = trio.current_time() + min(params.limit_s, MAX_POLL_S), self._told.get(connection.session, {})
         try:
             async with abandon_on_cancel(executor, (call,), connection):
                 while not results:
-                    with trio.move_on_at(min(deadline, trio.current_time() + HOLD_CHECK_S)):
+                    with trio.move_on_at(min(deadline, trio.current_time() + CHECK_S)):
                         results = await group.next_results()
-                    if not results and (trio.current_time() >= deadline or any(map(self._has_news, rows))):
+                    if not results and (trio.current_time() >= deadline or self._has_news(rows, params.until, told)):
                         await executor.handle(ask.CallTimedOut(call, connection.session))
                         results = await group.next_results()
         finally:
@@ -204,19 +211,24 @@ class WaitMethods:
             raise CallFailed(result)
         return result
 
-    def _has_news(self, row: SentRow) -> bool:
-        """Return whether a message or its reply is held, or whether it has won a claim and so outdates its copies."""
-        gateway, now = self._gateway, self._executor.clock.now()
-        row = gateway.outbox.latest(row)
-        return bool(claim_of(row) if row.answered_by else hold_of(row, gateway, now))
+    def _has_news(self, rows: Sequence[SentRow], until: str, told: Mapping[Key, Status]) -> bool:
+        """Return whether a message is held, has a new status, or has won a claim and so outdates its copies."""
+        gateway, now, awaited = self._gateway, self._executor.clock.now(), self._awaited()
+        return any(
+            (claim_of(row) if row.answered_by else hold_of(row, gateway, now))
+            or (calls.is_awaited(row, until) and awaited.status(row) != told.get(row.key, ORDINARY))
+            for row in map(gateway.outbox.latest, rows)
+        )
+
+    def _awaited(self) -> Awaited:
+        return Awaited(self._gateway, self._executor.clock.now())
 
     async def _views(self, rows: Sequence[SentRow], caller: Caller) -> list[schema.MessageView]:
-        """Build the views of awaited messages, which also show a hold on the reply."""
+        """Build the views of awaited messages, which say what each waits for."""
         rows = [self._with_reply_recorded(row) for row in rows]
-        views, now = await self._viewer.sent(rows, tools=caller.uses_tools), self._executor.clock.now()
+        views, awaited = await self._viewer.sent(rows, tools=caller.uses_tools), self._awaited()
         return [
-            with_hold(view, row, self._gateway, now, tools=caller.uses_tools)
-            for view, row in zip(views, in_order(rows), strict=True)
+            awaited.view(view, row, tools=caller.uses_tools) for view, row in zip(views, in_order(rows), strict=True)
         ]
 
     def _with_reply_recorded(self, row: SentRow) -> SentRow:

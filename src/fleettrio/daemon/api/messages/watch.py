@@ -12,18 +12,18 @@ from collections.abc import Iterable
 import trio
 
 from fleettrio.core.model.actions import Fail
-from fleettrio.core.model.calls import WaitResult
+from fleettrio.core.model.calls import WaitResult, is_awaited
 from fleettrio.core.model.requests import WaitRequested
 from fleettrio.core.model.rows import Key, SentRow
-from fleettrio.daemon.api.views.holds import Held, hold_of
+from fleettrio.daemon.api.views.awaited import ORDINARY, Awaited, Status
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import Gid
 
-__all__ = ("HOLD_CHECK_S", "Watcher")
+__all__ = ("CHECK_S", "Watcher")
 
-HOLD_CHECK_S = 0.5
-"""The interval at which awaited messages are checked for holds."""
+CHECK_S = 0.5
+"""The interval at which awaited messages are checked for a change in what they wait for."""
 _MAX_RESULTS = 64
 """Keeps a response with replies of the largest size within what a client accepts."""
 
@@ -36,9 +36,9 @@ class Watcher:
         self._session = session
         self._group = executor.calls.group()
         self._open: dict[int, WaitRequested] = {}
-        self._holds: dict[int, str] = {}
-        """The reason that was last reported for each held message."""
-        self._check_at = trio.current_time() + HOLD_CHECK_S
+        self._seen: dict[int, tuple[SentRow, Status]] = {}
+        """The row and the status of each message at the last check. The core keeps a delivered row only briefly."""
+        self._check_at = trio.current_time() + CHECK_S
         self._finished: collections.deque[WaitResult] = collections.deque()
 
     async def add(self, gid: Gid, rows: Iterable[SentRow], until: str, *, questions: bool) -> None:
@@ -47,15 +47,15 @@ class Watcher:
             await self._executor.handle(*events)
 
     async def progress(self, limit_s: float) -> tuple[list[WaitResult], list[SentRow], list[Key]]:
-        """Wait up to `limit_s`, and return the finished messages, the newly held ones and the caller's questions."""
+        """Wait up to `limit_s`, and return the finished messages, the changed ones and the caller's questions."""
         deadline = trio.current_time() + limit_s
         while True:
             results = []
             with trio.move_on_at(trio.current_time() if self._finished else min(deadline, self._check_at)):
                 results = await self._group.next_results()
-            questions, held = await self._collect(results), self._new_holds()
-            if self._finished or held or questions or not self._open or trio.current_time() >= deadline:
-                return [self._finished.popleft() for _ in range(len(self._finished))[:_MAX_RESULTS]], held, questions
+            questions, changed = await self._collect(results), self._changes()
+            if self._finished or changed or questions or not self._open or trio.current_time() >= deadline:
+                return [self._finished.popleft() for _ in range(len(self._finished))[:_MAX_RESULTS]], changed, questions
 
     def close(self) -> None:
         """Forget the open calls. The core ends them with the session."""
@@ -72,7 +72,7 @@ class Watcher:
         questions, renewed, failure = list[Key](), [], None
         for call, result in results:
             event = self._open.pop(call)
-            self._holds.pop(call, None)
+            seen = self._seen.pop(call, None)
             if isinstance(result, Fail):
                 failure = result
                 continue
@@ -80,6 +80,7 @@ class Watcher:
             if result.questions:
                 questions += result.questions
                 renewed.append(self._call(event.gid, result.rows, event.until, event.takes_questions))
+                self._seen[renewed[-1].call] = result.rows[0], seen[1] if seen else ORDINARY
             else:
                 self._finished.append(result)
         if renewed:
@@ -88,16 +89,17 @@ class Watcher:
             raise CallFailed(failure)
         return questions
 
-    def _new_holds(self) -> list[SentRow]:
-        """Return the messages whose hold is new or has another reason. This runs once per interval, not per reply."""
+    def _changes(self) -> list[SentRow]:
+        """Return the messages whose status has changed. This runs once per interval, not per reply."""
         if trio.current_time() < self._check_at:
             return []
-        self._check_at = trio.current_time() + HOLD_CHECK_S
-        gateway, now = self._executor.gateway, self._executor.clock.now()
-        found: dict[int, tuple[SentRow, Held]] = {}
+        self._check_at = trio.current_time() + CHECK_S
+        gateway, changed = self._executor.gateway, list[SentRow]()
+        awaited = Awaited(gateway, self._executor.clock.now())
         for call, event in self._open.items():
-            row = gateway.outbox.latest(event.rows[0])
-            if held := hold_of(row, gateway, now):
-                found[call] = row, held
-        reported, self._holds = self._holds, {call: held.reason for call, (_, held) in found.items()}
-        return [row for call, (row, held) in found.items() if reported.get(call) != held.reason]
+            row, before = self._seen.get(call) or (event.rows[0], ORDINARY)
+            row = gateway.outbox.latest(row)
+            self._seen[call] = row, (status := awaited.status(row))
+            if status != before and is_awaited(row, event.until):
+                changed.append(row)
+        return changed

@@ -12,6 +12,8 @@ from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import Answer, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.core.receipts.hold_reports import NOT_READY
+from fleettrio.core.state.receipt_queue import progress_of
+from fleettrio.core.tasks.pending import MAX_SUMMARY
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
 from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
 from fleettrio.daemon.api.views.files import file_views, hold_text
@@ -24,7 +26,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
 from fleettrio.ids import HostId, MsgId, WallMs, short_id
 from fleettrio.schema import JournalLine, MessageView, SentStatus
-from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
@@ -101,6 +103,8 @@ def sent_view(
         encrypted=is_encrypted,
         encryption_warning=unencrypted_warning(row, gateway, members) if is_encrypted is False else "",
         files=file_views(row.files) if row.files else [],
+        waits_for=row.waits_for and one_line(row.waits_for, MAX_SUMMARY),
+        progress=row.progress and clean(row.progress),
     )
 
 
@@ -140,8 +144,10 @@ def _progress(row: SentRow, gateway: Gateway) -> tuple[str, str] | None:
     return None
 
 
-def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", *, tools: bool = False) -> MessageView:
-    """Build the view of a received message."""
+def inbox_view(
+    row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", *, tools: bool = False, is_whole: bool = False
+) -> MessageView:
+    """Build the view of a received message. Unless `is_whole`, long progress is cut as it is for the sender."""
     name = gateway.roster.address(row.gid, gateway.settings.me.host)
     reason = row.reason or (gateway.pauses.hold_reason(row) if row.state is InboxState.WAITING else "")
     lacks_files = "" if reason else hold_text(row, gateway)
@@ -172,6 +178,8 @@ def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", 
         to=row.to if row.kind == Kind.BROADCAST else "",
         preview=one_line(row.about, PREVIEW) or preview,
         files=file_views(row.files) if row.files else [],
+        waits_for=row.waits_for and one_line(row.waits_for, MAX_SUMMARY),
+        progress=row.progress and clean(row.progress if is_whole else progress_of(row)),
     )
 
 
@@ -217,7 +225,9 @@ class Viewer:
             views.append(sent_view(row, self._gateway, self._now(), members, tools=tools))
         return views
 
-    async def received(self, rows: Sequence[InboxRow], *, tools: bool = False) -> list[MessageView]:
+    async def received(
+        self, rows: Sequence[InboxRow], *, tools: bool = False, is_whole: bool = False
+    ) -> list[MessageView]:
         """Build views of received messages, with body previews."""
         stored = await self._store.messages([row.key for row in rows]) if rows else []
         return [
@@ -229,6 +239,7 @@ class Viewer:
                 if message and row.kind in MESSAGE_KINDS and not is_ciphertext(row)
                 else "",
                 tools=tools,
+                is_whole=is_whole,
             )
             for row, message in zip(rows, stored, strict=True)
         ]

@@ -17,6 +17,7 @@ from fleettrio.core.inbound.intake import REPLY_FAILED
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
+from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import (
     CALL,
     Answer,
@@ -30,6 +31,7 @@ from fleettrio.core.model.rows import (
 )
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
+from fleettrio.core.tasks.pending import MAX_SUMMARY
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
 from fleettrio.daemon.api.views.files import progress_text
 from fleettrio.daemon.api.views.queued import queued_text
@@ -49,12 +51,22 @@ from fleettrio.daemon.api.views.times import ago, clock, dated, via_label
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.integrations.acp.command import ACP
 from fleettrio.states import is_worth_a_peek, state_word
+from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_trace_id
 from fleettrio.wire.signing import SKEW_MS
 
-__all__ = ("describe_pause", "inbox_status_text", "remote_inbox_status_text", "sent_status_text")
+__all__ = (
+    "NO_BROKER",
+    "describe_pause",
+    "inbox_status_text",
+    "remote_inbox_status_text",
+    "sent_status_text",
+    "why_unreachable",
+)
 
+NO_BROKER, OFFLINE = "no-broker", "offline"
+_AT_RECIPIENT = (SentState.HELD, SentState.INJECTED, SentState.DRAINED, SentState.UNCONFIRMED)
 _BUSY = ("working", "blocked", "away", "stopping")
 _BRIDGE_STAGES = {
     None: "no longer in the bridge's spool",
@@ -69,6 +81,8 @@ _BRIDGE_STAGES = {
 def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
     """Describe the status of a sent message."""
     text = _sent_state(row, recipient, gateway, now, tools)
+    if row.state in _AT_RECIPIENT and (silence := _why_no_reply_can_arrive(row, gateway, now)):
+        text = f"{text}; {silence}"
     is_waiting = row.files and row.state in (SentState.CONFIRMED, SentState.HELD) and not row.recalling
     if not is_waiting or not (progress := progress_text(row, gateway)):
         return text
@@ -76,6 +90,34 @@ def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs
     if is_only_cause and (row.to_host in gateway.roster.bridged or not gateway.roster.is_offline(row.to_host, now)):
         return f"queued at {row.to_host} for {recipient}: {progress}"
     return f"{text}; {progress}"
+
+
+def why_unreachable(host: HostId, gateway: Gateway, now: WallMs) -> str:
+    """Return the code for why nothing can be heard from a host, if so. A bridged host has no known presence."""
+    if not gateway.roster.needs_broker(host):
+        return ""
+    if not gateway.link.is_open:
+        return NO_BROKER
+    return OFFLINE if gateway.roster.is_offline(host, now) else ""
+
+
+def _why_no_reply_can_arrive(row: SentRow, gateway: Gateway, now: WallMs) -> str:
+    is_task = row.wants_reply and row.kind in (Kind.SEND, Kind.BROADCAST) and may_get_reply(row)
+    reason = why_unreachable(row.to_host, gateway, now) if is_task else ""
+    if reason == NO_BROKER:
+        return "no reply can arrive until this host is connected to the broker"
+    return reason and f"no reply can arrive until {row.to_host} is back ({_silence(row.to_host, gateway, now)})"
+
+
+def _silence(host: HostId, gateway: Gateway, now: WallMs) -> str:
+    """Say since when an offline host has been silent."""
+    peer = gateway.roster.peers.get(host)
+    how = "shut down at" if peer and peer.has_left else "unresponsive since"
+    silent = f"{how} {dated(peer.heard_at, now)}" if peer and peer.heard_at else "never seen"
+    if peer and abs(peer.offset_ms) > SKEW_MS:
+        ahead = "ahead of" if peer.offset_ms > 0 else "behind"
+        silent += f": its clock is {abs(peer.offset_ms) / 1000:.0f} s {ahead} ours"
+    return silent
 
 
 def _sent_state(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
@@ -104,8 +146,7 @@ def _sent_state(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, too
         case SentState.INJECTED:
             return _injected(row, recipient, gateway, now, tools)
         case SentState.UNCONFIRMED:
-            why = _reason(UNCONFIRMED, row, recipient)
-            return f"unconfirmed: it may have reached {recipient} ({why}) and will not be resent automatically"
+            return _unconfirmed(row, recipient)
         case SentState.DRAINED:
             return f"read by {recipient} at {clock(row.at)}"
         case SentState.FAILED:
@@ -137,11 +178,12 @@ def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools
         return f"{recipient} ended its turn without answering ({row.detail}); a later reply will still be delivered"
     local = gateway.roster.entities.get(row.gid)
     agent = local or gateway.roster.remote_entities.get(row.gid)
-    if row.wants_reply and agent and agent.status in ("working", "blocked"):
+    is_known = row.wants_reply and not why_unreachable(row.to_host, gateway, now)
+    if is_known and agent and (agent.status == "blocked" or (agent.status == "working" and not row.waits_for)):
         doing = "working on it" if agent.status == "working" else "blocked at a dialog"
         since = max(agent.since, row.at)
         return f"{recipient} is {doing} ({ago(since, now)}){_peek_hint(recipient, agent, since, now, tools)}"
-    return _delivered(row, recipient)
+    return _unfinished(row, recipient) if row.waits_for else _delivered(row, recipient)
 
 
 def _control_request(row: SentRow, _recipient: str) -> str:
@@ -242,13 +284,7 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
     if row.to_host not in gateway.roster.bridged and gateway.link.is_standalone and row.header:
         return f"no receipt from {row.to_host}, to which this host no longer has a broker or a bridge"
     if row.to_host not in gateway.roster.bridged and gateway.roster.is_offline(row.to_host, now):
-        peer = gateway.roster.peers.get(row.to_host)
-        how = "shut down at" if peer and peer.has_left else "unresponsive since"
-        silent = f"{how} {dated(peer.heard_at, now)}" if peer and peer.heard_at else "never seen"
-        if peer and abs(peer.offset_ms) > SKEW_MS:
-            ahead = "ahead of" if peer.offset_ms > 0 else "behind"
-            silent += f": its clock is {abs(peer.offset_ms) / 1000:.0f} s {ahead} ours"
-        return f"queued ({row.to_host} {silent}, expires {dated(row.expires_at, now)})"
+        return f"queued ({row.to_host} {_silence(row.to_host, gateway, now)}, expires {dated(row.expires_at, now)})"
     note = gateway.outbox.progress_note(row.key)
     if note == "absent":
         return f"not received by {row.to_host} yet: still at the broker, or lost (the outcome will be reported)"
@@ -307,12 +343,11 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
             }
             return f"{_delivered(row, name)}; {outcomes.get(row.answer, f'not answered: {row.detail}')}"
         case InboxState.INJECTED:
-            return _delivered(row, name)
+            return _unfinished(row, name) if row.waits_for else _delivered(row, name)
         case InboxState.DRAINED:
             return f"read by {name} at {clock(row.at)}"
         case InboxState.UNCONFIRMED:
-            why = _reason(UNCONFIRMED, row, name)
-            return f"unconfirmed: it may have reached {name} ({why}) and will not be resent automatically"
+            return _unconfirmed(row, name)
         case InboxState.FAILED if is_ciphertext(row):
             return f"failed: {UNREAD}"
         case InboxState.FAILED if row.reason in (HOST_REVOKED, "revoked"):
@@ -396,6 +431,16 @@ def _peek_hint(address: str, agent: Entity | PeerEntity, since: int, now: WallMs
 
 def _delivered(row: SentRow | InboxRow, name: str) -> str:
     return f"delivered to {name} at {clock(row.at)}" + (f" by {via_label(row.via)}" if row.via else "")
+
+
+def _unfinished(row: SentRow | InboxRow, name: str) -> str:
+    return f"{name} has not finished it, and waits for {one_line(row.waits_for, MAX_SUMMARY)}"
+
+
+def _unconfirmed(row: SentRow | InboxRow, name: str) -> str:
+    why = _reason(UNCONFIRMED, row, name)
+    text = f"unconfirmed: it may have reached {name} ({why}) and will not be resent automatically"
+    return text + "; no reply is expected, but a later one will still be delivered" * (row.answer is Answer.ENDED)
 
 
 def _undecided_sent_claim(row: SentRow, gateway: Gateway, now: WallMs) -> str:

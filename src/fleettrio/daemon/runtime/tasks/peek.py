@@ -12,6 +12,7 @@ import trio
 
 from fleettrio.config.paths import Paths
 from fleettrio.core.model.rows import InboxRow
+from fleettrio.core.state.receipt_queue import progress_of
 from fleettrio.daemon.launch.launcher import attach_command
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport
@@ -40,6 +41,9 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
         raise SteeringError("recipient-gone", "there is no such agent")
     turn, queue = gateway.turns.current(gid, executor.clock.now()), gateway.ledger.queue(gid)
     task = next(iter(turn.messages.values() if turn and turn.messages else gateway.tasks_without_turn(gid)), None)
+    waiting = [row for row in map(gateway.tasks.row, gateway.tasks.of(gid)) if row.waits_for]
+    if task is None and turn is None and waiting:
+        task = waiting.pop(0)
     dialog = request or executor.permissions.current(gid)
     if dialog is not None and not dialog.request and entity.status == "working":  # it was answered in the terminal
         dialog = None
@@ -62,7 +66,9 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     )
     queued = [(row, row.arrived_at) for row in itertools.islice(queue.in_order(), MAX_QUEUE)]
     peeked.queue = await _views(queued, QUEUED_CHARS, executor)
+    peeked.waiting = await _views([(row, row.at) for row in waiting[:MAX_QUEUE]], QUEUED_CHARS, executor)
     if task is not None:
+        task = gateway.ledger.get(task.key) or task
         [peeked.task] = await _views([(task, task.at)], TASK_CHARS, executor)
     return {name: value for name, value in msgspec.to_builtins(peeked).items() if value is not None}
 
@@ -93,6 +99,8 @@ async def _views(rows: Sequence[tuple[InboxRow, WallMs]], chars: int, executor: 
             sender=executor.gateway.roster.address(row.sender, row.from_host),
             text=clean(message.body[: 4 * chars + 4])[:chars] if message else "",
             since=since,
+            waits_for=clean(row.waits_for),
+            progress=clean(progress_of(row) if chars == TASK_CHARS else progress_of(row, 2 * chars)),
         )
         for (row, since), message in zip(rows, stored, strict=True)
     ]
