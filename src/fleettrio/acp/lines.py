@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import json
+import os
 import sys
+import time
 
 import trio
 
@@ -11,6 +14,7 @@ __all__ = ("LineReader", "LineTooLong", "emit", "record")
 
 MAX_LINE_BYTES = 32 * 1024 * 1024
 _MAX_RECORD = 8_000
+FULL_DISK_POLL_S = 0.25
 
 
 class LineTooLong(Exception):
@@ -43,9 +47,15 @@ class LineReader:
 
 
 def emit(kind: str, **fields: object) -> None:
-    """Write one line for the daemon. Standard output is a file, so this does not block."""
-    sys.stdout.write(json.dumps({"type": kind, **fields}) + "\n")
-    sys.stdout.flush()
+    """Write one line for the daemon. Standard output is a file, so this blocks only while its disk is full."""
+    line = (json.dumps({"type": kind, **fields}) + "\n").encode()
+    while line:
+        try:
+            line = line[os.write(sys.stdout.fileno(), line) :]
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
+            time.sleep(FULL_DISK_POLL_S)
 
 
 def record(text: str, *, is_fragment: bool = False) -> None:

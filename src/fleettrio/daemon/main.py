@@ -84,6 +84,7 @@ from fleettrio.daemon.runtime.tasks.stall_watch import watch_stalls
 from fleettrio.daemon.runtime.tasks.steering import run_steering
 from fleettrio.daemon.runtime.tasks.store_reads import run_reads
 from fleettrio.daemon.runtime.tasks.sweep import run_sweep
+from fleettrio.daemon.runtime.tasks.turn_reports import report_received
 from fleettrio.daemon.store.files.blobs import Blobs
 from fleettrio.daemon.store.snapshot import StoreContents
 from fleettrio.daemon.store.store import Store, open_store
@@ -178,9 +179,8 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         bridge = _add_bridge(config, rotator.signer(identity.fleet_id), executor, verifier)
         relay = _relay(config, rotator.signer(identity.fleet_id), executor, verifier, contents.settings, trust)
         relay_admin = RelayAdmin(relay, gateway, config.paths, env) if relay else None
-        await executor.start()
         environments = Inheritance(config.paths, env)
-        await _clean_up(gateway.roster.entities, environments, env)
+        await _recover(executor, environments, env, token)
         _tune_memory()
         async with trio.open_nursery() as local:
             local.start_soon(_run_signals, stopping, local.cancel_scope, trust, relay_admin)
@@ -417,8 +417,11 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
     )
 
 
-async def _clean_up(entities: Mapping[Gid, Entity], environments: Inheritance, env: Mapping[str, str]) -> None:
-    """Remove the programs and files that the previous daemon left of agents that no longer exist."""
+async def _recover(executor: Executor, environments: Inheritance, env: Mapping[str, str], token: str) -> None:
+    """Take over the previous daemon's work, and remove the programs and files of agents that no longer exist."""
+    await executor.start()
+    await report_received(executor, env, token)
+    entities = executor.gateway.roster.entities
     with isolated("cleanup"):
         await terminate_orphans(filter(_needs_delivery_task, entities.values()), env)
         environments.keep_only(entities)

@@ -13,6 +13,7 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
+from fleettrio.ids import MsgId
 from fleettrio.integrations.harnesses.reports import AgentState
 
 __all__ = (
@@ -21,6 +22,7 @@ __all__ = (
     "DeliveryOutcome",
     "ManagedTransport",
     "NotReady",
+    "RecoverableTransport",
     "Reserved",
     "Text",
     "Transport",
@@ -37,6 +39,8 @@ class Text(msgspec.Struct, frozen=True):
     """A single line that points to the queued message, for programs that cannot accept a paste."""
     short_id: str
     nonce: str
+    ids: tuple[MsgId, ...] = ()
+    """The messages that it carries, for a `RecoverableTransport`."""
 
     @property
     def tagged_notice(self) -> str:
@@ -118,7 +122,10 @@ class Transport(Protocol):
 
 
 class Turn(msgspec.Struct, frozen=True):
-    """A finished turn. `words` is the agent's final output, if known, and `how` is `done` or `error`."""
+    """A finished turn. `words` is the agent's final output, if known.
+
+    `how` is `done`, `error` or `interrupt`, or else the sender's text for an end that is none of these.
+    """
 
     words: bytes | None
     how: str
@@ -138,3 +145,20 @@ class ManagedTransport(Transport, Protocol):
 
     async def end(self) -> None:
         """Terminate the program, in bounded time, once it is no longer needed. If cancelled, it may keep running."""
+
+
+@runtime_checkable
+class RecoverableTransport(Transport, Protocol):
+    """A transport that runs one turn at a time and records it on disk, so that the next daemon can report it."""
+
+    def received(self) -> tuple[MsgId, ...]:
+        """Return, once, the messages that are known to have reached the program although `deliver` did not say so.
+
+        They belong to the first turn that `turns_over` has yet to return.
+        """
+
+    def turns_over(self) -> list[Turn]:
+        """Return the turns that have ended since the previous call. A new instance repeats the uncommitted ones."""
+
+    def commit_turns(self) -> None:
+        """Record that the results of the turns that `turns_over` has returned are stored."""

@@ -8,6 +8,11 @@ Invariants:
 3. Input lines are written completely. After a partial write the child is terminated, because the next line would be
    appended to the fragment.
 4. Output is bounded. The file is truncated between turns, and excessive output within a turn terminates the child.
+5. The next daemon reads the output again from the start of the first turn whose end was not committed. Until that
+   commit, no message is written and no output is deleted.
+6. The next daemon knows whether a message was written. The last part of its line is one atomic write, which also sets
+   the pipe's modification time. That time is zeroed beforehand.
+7. The child cannot be made to repeat a failed write, so disk space is reserved ahead of its output.
 """
 
 from __future__ import annotations
@@ -16,20 +21,24 @@ import array
 import contextlib
 import errno
 import fcntl
-import json
 import os
+import select
 import subprocess
 import termios
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+import msgspec
 import trio
 
 from fleettrio._util.files import read_tail
+from fleettrio._util.observe import failpoint
 from fleettrio._util.systemd import scope_prefix
 from fleettrio.identity.private_files import make_private_folder
+from fleettrio.ids import MsgId
 from fleettrio.panes.processes import Process, end_process, process_of
+from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.process import TAIL_BYTES, open_output
 from fleettrio.transports.text.stream_dialects import SKIPPED
 
@@ -43,11 +52,27 @@ MAX_READ_BYTES, _CHUNK_BYTES = 4 * 1024 * 1024, 256 * 1024
 """Bytes read per call of `lines`, which blocks the event loop, and per system call."""
 MAX_READ_LINES = 2_000
 """Lines per call of `lines`. The caller parses each, so short lines cost far more than their size suggests."""
+RESERVED_BYTES = 2 * 1024 * 1024
+"""The disk space reserved for further output. It is renewed after each `_CHUNK_BYTES`."""
+MAX_NOTE, _MAX_MESSAGES = 100, 64
+"""Limits that keep the state within `durable_files.RECORD_BYTES`."""
+_HEAD, _TAIL = "head", "tail"
 
 
-STATE_FILE_BYTES = 2_048
-"""Fixed size of the state file, which holds four values and a note of up to `MAX_NOTE` characters."""
-MAX_NOTE = 100
+class _Position(msgspec.Struct, kw_only=True):
+    """Where the next daemon starts to read the output, and the turn that is running there."""
+
+    read: int = 0
+    in_turn: bool = False
+    messages: tuple[MsgId, ...] = ()
+    part: str = ""
+    """The part of the turn's line that was written last, if the line is too long for one atomic write."""
+
+
+class _State(_Position, kw_only=True):
+    pid: int
+    started: int
+    note: str = ""
 
 
 class OutputOverflow(Exception):
@@ -63,14 +88,22 @@ class ChildProcess:
         self._pipe, self._output, self._state_file = folder / "in", folder / "out", folder / "process.json"
         self._partial_line = b""
         self.in_turn = False
-        """Whether the child was sent a message and has not finished the resulting turn."""
+        """Whether a turn is running, as far as the output has been read."""
+        self.turn_end: int | None = None
+        """The position in the output at which the latest turn ended, until that is committed."""
+        self.inherited: tuple[MsgId, ...] = ()
+        """The messages that an earlier daemon wrote for the running turn."""
+        self.has_fragment = False
+        """Whether an earlier daemon wrote only a part of a line. The child must then be terminated."""
         self.has_unread_output = False
         """Whether the last call of `lines` stopped before the end of the output."""
         self.note = ""
         """What the caller has saved about this process."""
         self._process: Process | None = None
-        self._offset = self._saved_offset = 0
-        """Number of output bytes read so far, and where the next daemon starts to read."""
+        self._offset = self._line_end = 0
+        """Number of output bytes read so far, and the end of the latest line that was returned."""
+        self._saved = _Position()
+        self._reserve_at = self._error_bytes = 0
         self._load_state()
 
     @property
@@ -105,49 +138,54 @@ class ChildProcess:
             )
         threading.Thread(target=child.wait, name=f"wait-{child.pid}", daemon=True).start()
         self._process = process_of(child.pid)
-        self._partial_line, self._offset, self.note = b"", 0, ""
-        self._save_state(in_turn=False)
+        self.note, self.has_fragment = "", False
+        self._rewind()
 
-    def begin_turn(self) -> None:
-        """Record that a turn is starting. If that raises `OSError`, the child remains idle."""
-        try:
-            self._save_state(in_turn=True)
-        except OSError:
-            self.in_turn = False
-            raise
+    def _rewind(self) -> None:
+        self._partial_line, self._offset, self._line_end, self._reserve_at = b"", 0, 0, 0
+        self._save(_Position())
+
+    def begin_turn(self, messages: tuple[MsgId, ...], line: bytes) -> None:
+        """Record that `line` is about to start a turn. If that raises `OSError`, the child remains idle."""
+        assert self.turn_end is None
+        self._keep_space()
+        os.utime(self._pipe, ns=(0, 0))
+        part = _HEAD if len(line) > select.PIPE_BUF else ""
+        self._save(_Position(read=self._line_end, in_turn=True, messages=messages[:_MAX_MESSAGES], part=part))
+        self.in_turn = True
 
     def end_turn(self) -> None:
-        """Record that the turn has ended. The child becomes idle even if that raises `OSError`."""
-        self._save_state(in_turn=False)
+        """Note that the turn has ended with the latest line."""
+        self.in_turn, self.turn_end = False, self._line_end
+
+    def commit(self, turn_end: int) -> None:
+        """Make the next daemon skip the output up to a former `turn_end`. It counts even if that raises `OSError`."""
+        if turn_end == self.turn_end:
+            self.turn_end = None
+        self._saved = _Position(read=turn_end)
+        self._save(self._saved)
+        errors = self._folder / "err"
+        if (size := os.stat(errors).st_size) != self._error_bytes:
+            self._error_bytes = size
+            os.close(open_output(errors))  # limits its size and reserves space
 
     def save_note(self, note: str) -> None:
         """Keep `note` for as long as this process runs. It is set even if that raises `OSError`."""
         self.note = note[:MAX_NOTE]
-        self._write_state()
+        self._save(self._saved)
 
-    def _save_state(self, *, in_turn: bool) -> None:
-        self.in_turn, self._saved_offset = in_turn, self._offset - len(self._partial_line)
-        self._write_state()
-
-    def _write_state(self) -> None:
-        """Persist the child's state for the next daemon. Raises `OSError`.
-
-        The file is overwritten by a single fixed-length write. That is atomic except on power loss, which the child
-        does not survive either.
-        """
+    def _save(self, position: _Position) -> None:
+        """Persist the child's state for the next daemon. Raises `OSError`."""
         process = self._process or Process(0, 0)
-        state = {
-            "pid": process.pid,
-            "started": process.started,
-            "in_turn": self.in_turn,
-            "read": self._saved_offset,
-            "note": self.note,
-        }
-        file = os.open(self._state_file, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-        try:
-            os.write(file, json.dumps(state).encode().ljust(STATE_FILE_BYTES))
-        finally:
-            os.close(file)
+        state = _State(pid=process.pid, started=process.started, note=self.note, **msgspec.structs.asdict(position))
+        save_record(self._state_file, msgspec.json.encode(state))
+        self._saved = position
+
+    def _keep_space(self) -> None:
+        if self._offset >= self._reserve_at:
+            with contextlib.suppress(OSError), open(self._output, "r+b", buffering=0) as output:
+                if reserve_space(output.fileno(), RESERVED_BYTES):
+                    self._reserve_at = self._offset + _CHUNK_BYTES
 
     async def write_line(self, line: bytes) -> None:
         """Write `line` to the child's input. Raises `OSError`.
@@ -158,10 +196,17 @@ class ChildProcess:
         remaining = memoryview(line)
         try:
             while remaining:
+                if self._saved.part == _HEAD and len(remaining) <= select.PIPE_BUF:
+                    failpoint("R5-head-written")
+                    os.utime(pipe, ns=(0, 0))
+                    self._save(msgspec.structs.replace(self._saved, part=_TAIL))
                 try:
-                    remaining = remaining[os.write(pipe, remaining) :]
+                    size = len(remaining) - select.PIPE_BUF * (self._saved.part == _HEAD)
+                    remaining = remaining[os.write(pipe, remaining[:size]) :]
                 except BlockingIOError:
                     await trio.lowlevel.wait_writable(pipe)
+            failpoint("R5-line-written")
+            os.utime(pipe)  # for file systems that ignore writes to a pipe
         finally:
             os.close(pipe)
             if 0 < len(remaining) < len(line):
@@ -193,6 +238,7 @@ class ChildProcess:
             for _ in range(MAX_READ_BYTES // _CHUNK_BYTES):
                 if not lines_left or not (chunk := output.read(_CHUNK_BYTES)):
                     break
+                line_end = self._offset - len(self._partial_line)  # where its start would be without `SKIPPED`
                 self._offset += len(chunk)
                 *complete, self._partial_line = (self._partial_line + chunk).split(b"\n", lines_left)
                 lines_left -= len(complete)
@@ -201,13 +247,16 @@ class ChildProcess:
                     self._partial_line = b""
                 elif len(self._partial_line) > MAX_LINE_BYTES:
                     self._partial_line = self._partial_line[:_END_BYTES] + SKIPPED + self._partial_line[-_END_BYTES:]
-                yield from complete
+                for line in complete:
+                    self._line_end = line_end = line_end + len(line) + 1
+                    yield line
             self.has_unread_output = bool(output.read(1))
             is_read = not self._partial_line and not self.has_unread_output
-            if is_read and not self.in_turn and self._offset > TRUNCATE_ABOVE_BYTES:
+            if self.in_turn:
+                self._keep_space()
+            elif is_read and self.turn_end is None and self._offset > TRUNCATE_ABOVE_BYTES:
                 os.truncate(self._output, 0)
-                self._offset = 0
-                self._save_state(in_turn=False)
+                self._rewind()
 
     def tails(self) -> tuple[list[bytes], bytes]:
         """Return the last whole lines of the child's output, and the end of its standard error. Blocks."""
@@ -232,13 +281,19 @@ class ChildProcess:
     def _load_state(self) -> None:
         """Restore the process identity, turn state and output offset that a previous daemon saved."""
         try:
-            state = json.loads(self._state_file.read_bytes())
-            found = Process(int(state["pid"]), int(state["started"]))
-            self.in_turn, self.note = bool(state["in_turn"]), str(state.get("note", ""))
-            self._offset = self._saved_offset = int(state["read"])
-        except (OSError, ValueError, KeyError, TypeError):
+            state = msgspec.json.decode(self._state_file.read_bytes(), type=_State)
+        except (OSError, msgspec.DecodeError):
             return
-        self._process = found if found.pid > 1 else None
+        self._process = Process(state.pid, state.started) if state.pid > 1 else None
+        self._saved = _Position(read=state.read, in_turn=state.in_turn, messages=state.messages, part=state.part)
+        self.in_turn, self.note = state.in_turn, state.note
+        with contextlib.suppress(OSError):
+            if state.read <= self._output.stat().st_size:  # or it was truncated just before a crash
+                self._offset = self._line_end = state.read
+            if state.in_turn and state.part != _HEAD and self._pipe.stat().st_mtime_ns:
+                self.inherited = state.messages
+            elif state.in_turn:
+                self.in_turn = self.has_fragment = bool(state.part)
 
 
 def _closing(files: contextlib.ExitStack, fd: int) -> int:

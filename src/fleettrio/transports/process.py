@@ -7,6 +7,7 @@
 4. The outcome is `submitted` once the command has read the message, fetched it by its id or exited with code 0. If it
    started but did none of these, the outcome is `unconfirmed`.
 5. An interrupt ends the command and every process in its session.
+6. Each run is a turn, which fails unless the command exits with 0. Only the daemon that started it learns the code.
 """
 
 from __future__ import annotations
@@ -28,10 +29,14 @@ import trio
 
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.files import read_tail
+from fleettrio._util.observe import failpoint
+from fleettrio._util.processes import environment_of
 from fleettrio.errors import ConfigError
+from fleettrio.ids import MsgId
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.backoff import Backoff
-from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
+from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
+from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.steering import SteeringError
 
 __all__ = ("ProcessTransport", "find_program", "open_output")
@@ -43,6 +48,19 @@ WATCH_S = 0.25
 OUTPUT_LIMIT = 4 * 1024 * 1024
 """Size in bytes above which the output file is cut down to its last `TAIL_BYTES`."""
 TAIL_BYTES = 64 * 1024
+RESERVED_BYTES = 256 * 1024
+"""The disk space reserved for further output, so that a full disk does not make a program fail."""
+EXIT_UNKNOWN = "the command ended, and its exit code was lost in a daemon restart"
+_ID_VARIABLE = "FLEETTRIO_MSG_ID"
+
+
+class _Run(msgspec.Struct):
+    """The pid file. It is written before the command starts, and again with its process."""
+
+    pid: int = 0
+    started: int = 0
+    short_id: str = ""
+    messages: tuple[MsgId, ...] = ()
 
 
 def find_program(program: str, cwd: str, path: str | None) -> str | None:
@@ -84,8 +102,26 @@ class ProcessTransport:
         self._output_start = 0
         """Where the output of the latest run starts in the file."""
         self._pid_file = output and output.with_suffix(".pid")
-        self._inherited = _read_pid_file(self._pid_file) if self._pid_file else None
-        """The command that an earlier daemon started last."""
+        run = _read_pid_file(self._pid_file) if self._pid_file else None
+        self._inherited = run and (Process(run.pid, run.started) if run.pid else self._find(run))
+        """The command that an earlier daemon started last, until its end is noticed."""
+        self._received = run.messages if run and self._inherited else ()
+        self._unread: tuple[int, tuple[MsgId, ...]] | None = None
+        """The input and the messages of a running command that was too slow to read them."""
+        self._is_in_turn = self._inherited is not None
+        self._is_interrupted = False
+        self._finished: list[Turn] = []
+
+    def _find(self, run: _Run) -> Process | None:
+        """Find and record the process of a run whose daemon was killed before it could do so."""
+        import psutil  # slow to import
+
+        expected = {_ID_VARIABLE: run.short_id, "FLEETTRIO_TOKEN": self._env.get("FLEETTRIO_TOKEN")}
+        for pid in psutil.pids():
+            with contextlib.suppress(OSError):
+                if os.getsid(pid) == pid and [*map(environment_of(pid).get, expected)] == [*expected.values()]:
+                    return self._record(pid, run)
+        return None
 
     async def state(self) -> AgentState:
         """Return `WORKING` while a command is running, and `IDLE` otherwise."""
@@ -105,15 +141,31 @@ class ProcessTransport:
         """Start the command with `text` as its input. It keeps running after this returns, even if the daemon exits."""
         if self._is_running() or reserved.generation != str(self._runs):
             return Delivery.nothing("the command was started for another message since the readiness check")
-        data = text.framed.encode()
-        with tempfile.TemporaryFile(prefix="fleettrio-") as source:
-            source.write(data)
-            source.seek(0)
+        with contextlib.ExitStack() as files:
             try:
-                child = self._start(source, text.short_id)
+                source = files.enter_context(tempfile.TemporaryFile(prefix="fleettrio-", buffering=0))
+                unwritten = memoryview(text.framed.encode())
+                while unwritten:
+                    unwritten = unwritten[source.write(unwritten) :]
+                source.seek(0)
+                child = self._start(source, text)
             except OSError as error:
                 return Delivery.nothing(f"{self._argv[0]} could not be started: {error.strerror}")
-            return await self._wait_until_read(child, source.fileno(), len(data))
+            with trio.move_on_after(self._read_bound_s):
+                return await self._wait_until_read(child, source.fileno())
+            self._unread = os.dup(source.fileno()), text.ids
+        return Delivery.unconfirmed(f"the command did not read the message within {self._read_bound_s:g} s")
+
+    def received(self) -> tuple[MsgId, ...]:
+        received, self._received = self._received, ()
+        return received
+
+    def turns_over(self) -> list[Turn]:
+        finished, self._finished = self._finished, []
+        return finished
+
+    def commit_turns(self) -> None:
+        """Do nothing: the pid file describes the latest run until the next one starts."""
 
     def on_fetched(self, short_id: str) -> None:
         """Record that the agent has fetched a message from the daemon, instead of reading its input."""
@@ -121,7 +173,10 @@ class ProcessTransport:
             self._unfetched = None
 
     async def close(self) -> None:
-        """Do nothing: a running command is left to finish."""
+        """Leave a running command to finish."""
+        if self._unread:
+            os.close(self._unread[0])
+            self._unread = None
 
     async def output(self, lines: int) -> str:
         """Return the end of the latest run's output."""
@@ -141,42 +196,60 @@ class ProcessTransport:
         process = (self._inherited or (self._running and process_of(self._running.pid))) if is_current else None
         if not process:
             raise SteeringError("turn-over", "its command has already exited")
-        self._is_ending = True
+        self._is_ending = self._is_interrupted = True
         try:
             await end_process(process)
         finally:
             self._is_ending = False
 
     def _is_running(self) -> bool:
-        if self._is_ending:
-            return True
-        if self._inherited is not None and not self._inherited.is_alive:
-            self._inherited = None
-        return self._inherited is not None or (self._running is not None and self._running.poll() is None)
+        """Return whether a command is running, and note what it has done since the previous call."""
+        if self._is_ending or not self._is_in_turn:
+            return self._is_ending
+        code = self._running.poll() if self._running else None
+        is_running = self._inherited.is_alive if self._inherited else code is None
+        if self._unread and ((has_read := self._has_read(self._unread[0], code)) or not is_running):
+            (source, messages), self._unread = self._unread, None
+            self._received = messages if has_read else ()
+            os.close(source)
+        if not is_running:
+            self._finished.append(Turn(None, "interrupt") if self._is_interrupted else _turn_of(code))
+            self._inherited, self._is_in_turn, self._is_interrupted = None, False, False
+        return is_running
 
-    def _start(self, source: IO[bytes], short_id: str) -> subprocess.Popen[bytes]:
+    def _start(self, source: IO[bytes], text: Text) -> subprocess.Popen[bytes]:
         """Start the command or raise `OSError`. The output file has mode 0600 because it may contain message text."""
         output = open_output(self._output) if self._output is not None else os.open(os.devnull, os.O_WRONLY)
         try:
-            self._output_start, self._unfetched = os.fstat(output).st_size, short_id
+            self._output_start, self._unfetched = os.fstat(output).st_size, text.short_id
+            self._save(run := _Run(short_id=text.short_id, messages=text.ids))
             child = subprocess.Popen(
                 self._argv,
                 stdin=source,
                 stdout=output,
                 stderr=output,
                 cwd=self._cwd,
-                env={**self._env, "FLEETTRIO_MSG_ID": short_id},
+                env={**self._env, _ID_VARIABLE: text.short_id},
                 start_new_session=True,
             )
         finally:
             os.close(output)
-        self._running = child
+        failpoint("R5-command-started")
+        self._running, self._is_in_turn = child, True
         self._runs += 1
-        if self._pid_file:
-            with contextlib.suppress(OSError):  # the command has started, so the delivery must not fail
-                self._pid_file.write_bytes(msgspec.json.encode(process_of(child.pid)))
+        self._record(child.pid, run)
         threading.Thread(target=self._watch, args=(child,), name=f"wait-{child.pid}", daemon=True).start()
         return child
+
+    def _record(self, pid: int, run: _Run) -> Process:
+        process = process_of(pid) or Process(pid, -1)  # one that has exited matches no start time
+        with contextlib.suppress(OSError):  # the command has started, so the delivery must not fail
+            self._save(msgspec.structs.replace(run, pid=pid, started=process.started))
+        return process
+
+    def _save(self, run: _Run) -> None:
+        if self._pid_file:
+            save_record(self._pid_file, msgspec.json.encode(run))
 
     def _watch(self, child: subprocess.Popen[bytes]) -> None:
         """Reap the child, limiting the size of its output file until it exits. Runs in a thread."""
@@ -185,18 +258,24 @@ class ProcessTransport:
                 self._output_start = max(0, self._output_start - _limit_output(self._output))
             time.sleep(WATCH_S)
 
-    async def _wait_until_read(self, child: subprocess.Popen[bytes], source: int, size: int) -> Delivery:
-        """Wait until the child has read its input, which shows in the file offset that both processes share."""
+    async def _wait_until_read(self, child: subprocess.Popen[bytes], source: int) -> Delivery:
         backoff = Backoff(POLL_S)
-        with trio.move_on_after(self._read_bound_s):
-            while True:
-                status = child.poll()
-                if os.lseek(source, 0, os.SEEK_CUR) >= size or status == 0 or self._unfetched is None:
-                    return Delivery(DeliveryOutcome.SUBMITTED, f"process {child.pid}", saw_work=True)
-                if status is not None:
-                    return Delivery.unconfirmed(f"the command exited with code {status} without reading its input")
-                await backoff.pause()
-        return Delivery.unconfirmed(f"the command did not read the message within {self._read_bound_s:g} s")
+        while not self._has_read(source, code := child.poll()):
+            if code is not None:
+                return Delivery.unconfirmed(f"the command exited with code {code} without reading its input")
+            await backoff.pause()
+        return Delivery(DeliveryOutcome.SUBMITTED, f"process {child.pid}", saw_work=True)
+
+    def _has_read(self, source: int, code: int | None) -> bool:
+        """Return whether the command has its message. Reading shows in the file offset that both processes share."""
+        return code == 0 or self._unfetched is None or os.lseek(source, 0, os.SEEK_CUR) >= os.fstat(source).st_size
+
+
+def _turn_of(code: int | None) -> Turn:
+    if code is None:
+        return Turn(None, EXIT_UNKNOWN)
+    ending = f"exited with code {code}" if code > 0 else f"was ended by signal {-code}"
+    return Turn(None, "error", f"the command {ending}") if code else Turn(None, "done")
 
 
 def _split_assignments(argv: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:
@@ -208,17 +287,20 @@ def _split_assignments(argv: Sequence[str]) -> tuple[tuple[str, ...], dict[str, 
     return command, dict(pair.split("=", 1) for pair in pairs)
 
 
-def _read_pid_file(path: Path) -> Process | None:
+def _read_pid_file(path: Path) -> _Run | None:
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Process)
+        return msgspec.json.decode(path.read_bytes(), type=_Run)
     except (OSError, msgspec.DecodeError):
         return None
 
 
 def open_output(path: Path) -> int:
+    """Open an output file for appending, after limiting its size and with space reserved."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     _limit_output(path)
-    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+    file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+    reserve_space(file, RESERVED_BYTES)
+    return file
 
 
 def _limit_output(path: Path) -> int:

@@ -10,6 +10,7 @@
    command changes.
 5. An interrupt asks the program to end its turn. If it does not support that, or takes longer than `GRACE_S`, it is
    terminated and restarted.
+6. Until a turn that has ended is committed, nothing is delivered and the program is not restarted.
 """
 
 from __future__ import annotations
@@ -22,8 +23,9 @@ from typing import Any
 import msgspec
 import trio
 
-from fleettrio._util.observe import get_logger
+from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.errors import ConfigError
+from fleettrio.ids import MsgId
 from fleettrio.integrations.harnesses.final_message import FinalMessage
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
@@ -44,6 +46,7 @@ REPEAT_S = 0.5
 _MAX_DESCRIBED_LINES = 1_000
 _MAX_FINISHED_TURNS = 64
 """Maximum number of finished turns kept until `turns_over` collects them."""
+_UNCOMMITTED = "the result of the agent's previous turn is not stored yet"
 
 log = get_logger("stream")
 
@@ -71,6 +74,11 @@ class StreamTransport:
         self._dialect = dialect
         self._turn_s = turn_s
         self._finished: list[Turn] = []
+        self._reported_end: int | None = None
+        """The end of the turns that `turns_over` has returned, until they are committed."""
+        self._received = self._child.inherited
+        self._unconfirmed: tuple[MsgId, ...] = ()
+        """The messages of the running turn, while the program has shown no sign of them."""
         self._final = FinalMessage()
         self._was_alive = self._child.is_alive
         self._started_at = float("-inf")
@@ -111,28 +119,45 @@ class StreamTransport:
             return Delivery.nothing("the program has exited since the readiness check")
         if self._child.in_turn:
             return Delivery.nothing("the program has received another message since the readiness check")
+        if self._child.turn_end is not None:
+            return Delivery.nothing(_UNCOMMITTED)
+        line = self._dialect.encode(text)
         try:
-            self._child.begin_turn()
+            self._child.begin_turn(text.ids, line)
         except OSError as error:
             return Delivery.nothing(f"cannot write the program's state file: {error.strerror}")
+        failpoint("R5-turn-recorded")
         self._began, self._accepts_interrupt = False, self._dialect is STREAM_JSON
         written = False
         with trio.move_on_after(self._turn_s):
             try:
                 self._is_writing = True
-                await self._child.write_line(self._dialect.encode(text))
+                await self._child.write_line(line)
                 written = True
             except OSError as error:
                 return Delivery.unconfirmed(f"the program exited during delivery: {error.strerror}")
             finally:
                 self._is_writing = False
             return await self._await_turn()
+        self._unconfirmed = text.ids if written else ()
         failure = "was sent the message but did not start a turn" if written else "did not read the message"
         return Delivery.unconfirmed(f"the program {failure} within {self._turn_s:g} s")
 
+    def received(self) -> tuple[MsgId, ...]:
+        received, self._received = self._received, ()
+        return received
+
     def turns_over(self) -> list[Turn]:
-        finished, self._finished = self._finished, []
+        finished, self._finished, self._reported_end = self._finished, [], self._child.turn_end
         return finished
+
+    def commit_turns(self) -> None:
+        turn_end, self._reported_end = self._reported_end, None
+        try:
+            if turn_end is not None:
+                self._child.commit(turn_end)
+        except OSError as error:  # harmless: the next daemon would merely report these turns again
+            log.warning("cannot save the program's state", program=self._program, problem=str(error))
 
     async def output(self, lines: int) -> str:
         """Return the program's recent output in readable form, followed by the end of its standard error."""
@@ -185,20 +210,24 @@ class StreamTransport:
     async def _await_turn(self) -> Delivery:
         backoff = Backoff(POLL_S)
         while True:
-            finished_before = len(self._finished)
+            is_alive = self._child.is_alive
             await self._poll_output()
             has_read = self._dialect is not STREAM_JSON and self._child.has_read_input()
-            if self._began or len(self._finished) > finished_before or has_read:
+            if self._began or not self._child.in_turn or has_read:
                 return Delivery(DeliveryOutcome.SUBMITTED, self._program, saw_work=True)
-            if not self._child.is_alive:
+            if not is_alive:
                 return Delivery.unconfirmed("the program exited before starting a turn")
             await backoff.pause()
 
     async def _check_ready(self) -> Reserved | NotReady:
+        if self._child.has_fragment:
+            self._child.has_fragment = self._was_alive = False  # not a crash, so the restart is not delayed
+            await self._child.end()
+        generation, is_alive = self._child.generation, self._child.is_alive  # first: it may answer and exit at once
         await self._poll_output()
         if self._is_ending:
             return NotReady(AgentState.WORKING, "the agent's program is being terminated")
-        if not self._child.is_alive:
+        if not (is_alive if generation == self._child.generation else self._child.is_alive):
             return self._restart()
         self._was_alive = True
         if self._child.in_turn:
@@ -224,6 +253,8 @@ class StreamTransport:
         if now < self._not_before:
             wait_s = self._not_before - now
             return NotReady(AgentState.GONE, f"the program exited and will restart in {wait_s:.0f} s", gone=True)
+        if self._child.turn_end is not None:
+            return NotReady(AgentState.WORKING, _UNCOMMITTED)
         if find_program(self._program, self._cwd, self._path) is None:
             return NotReady(AgentState.UNKNOWN, f"the program {self._program} was not found or is not executable")
         try:
@@ -263,16 +294,20 @@ class StreamTransport:
             case Turn() as turn if self._child.in_turn:
                 if turn.words and (whole := self._final.whole(turn.words.decode())):
                     turn = msgspec.structs.replace(turn, words=whole.encode("utf-8", "replace"))
+                self._confirm()
                 self._end_turn(turn)
             case TurnStarted(is_interruptible):
                 self._began = True
+                self._confirm()
                 self._accepts_interrupt |= is_interruptible
 
+    def _confirm(self) -> None:
+        if self._unconfirmed:
+            self._received, self._unconfirmed = self._unconfirmed, ()
+
     def _end_turn(self, turn: Turn) -> None:
-        try:
-            self._child.end_turn()
-        except OSError as error:  # harmless: the next daemon would merely process the end of this turn again
-            log.warning("cannot save the program's state", program=self._program, problem=str(error))
+        self._child.end_turn()
+        self._unconfirmed = ()
         if self._is_interrupting and turn.how == "error":
             turn = Turn(None, "interrupt")
         self._last_end, self._final = turn.how, FinalMessage()

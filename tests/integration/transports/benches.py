@@ -140,7 +140,7 @@ class StreamAgent:
         self._turn_s = 0.4 if situation is Situation.DEAF else 30.0
 
     def open(self) -> StreamTransport:
-        return StreamTransport(
+        return CommittingStream(
             self._argv,
             env={"PATH": os.environ["PATH"], "PYTHONPATH": SOURCE},
             cwd=str(self._folder),
@@ -185,6 +185,16 @@ class StreamAgent:
     def _pid(self) -> int:
         pid: int = StandIn("", "", self._log).events("begun")[-1]["pid"]
         return pid
+
+
+class CommittingStream(StreamTransport):
+    """Commits its finished turns at each readiness check, as the daemon does."""
+
+    async def reserve(self, when):
+        found = await super().reserve(when)
+        self.turns_over()
+        self.commit_turns()
+        return found
 
 
 class StreamBench:

@@ -20,7 +20,7 @@ from fleettrio.ids import Gid
 from fleettrio.testing.agents.room import SOURCE, until
 from fleettrio.testing.transport_case import framed as frame_task
 from fleettrio.transports import process
-from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved, Text
+from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.factory import NullTransport, open_transport, pull_transport
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import unframe
@@ -179,6 +179,32 @@ async def test_a_command_that_never_reads_is_unconfirmed() -> None:
     assert child is not None
     os.kill(child.pid, signal.SIGTERM)
     await wait_until_idle(transport)
+
+
+@pytest.mark.parametrize(
+    ("ending", "how", "number"), [("exit 0", "done", ""), ("exit 3", "error", "3"), ("kill -9 $$", "error", "9")]
+)
+async def test_each_run_is_a_turn_that_says_how_the_command_ended(tmp_path, ending, how, number):
+    argv, output = ["sh", "-c", f"cat >/dev/null; {ending}"], tmp_path / "out.log"
+    transport = ProcessTransport(argv, output=output)
+    await transport.deliver(await reserve(transport), msgspec.structs.replace(framed(), ids=("a",)))
+    await wait_until_idle(transport)
+    await transport.state()
+    assert [(turn.how, turn.detail[-1:]) for turn in transport.turns_over()] == [(how, number)]
+    later = ProcessTransport(argv, output=output)
+    assert await later.state() is AgentState.IDLE
+    assert (later.received(), later.turns_over()) == (("a",), [Turn(None, process.EXIT_UNKNOWN)])
+
+
+@pytest.mark.parametrize(("command", "received"), [("cat", ("a",)), ("true", ())])
+async def test_message_that_is_read_late_is_confirmed(tmp_path, command, received):
+    script = f"while [ ! -e go ]; do sleep 0.01; done; {command}; exit 1"
+    transport = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), read_bound_s=0.05)
+    result = await transport.deliver(await reserve(transport), msgspec.structs.replace(framed(), ids=("a",)))
+    (tmp_path / "go").touch()
+    await wait_until_idle(transport)
+    assert (result.outcome, await transport.state()) == (DeliveryOutcome.UNCONFIRMED, AgentState.IDLE)
+    assert transport.received() == received
 
 
 async def test_the_command_outlives_the_process_that_started_it(tmp_path: Path) -> None:

@@ -88,6 +88,7 @@ async def test_stream_program_is_asked_if_it_can_be_and_otherwise_restarted(
     await program.interrupt(lambda: True)
     assert ("read interrupt" in await program.output(40)) == is_asked
     assert (program.turns_over(), first.is_alive) == ([Turn(None, "interrupt")], not is_restarted)
+    program.commit_turns()
     await deliver(program)
     assert await program.state() is AgentState.WORKING
     assert program.turns_over() == []

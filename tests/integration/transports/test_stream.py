@@ -10,6 +10,7 @@ import sys
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
+import msgspec
 import pytest
 import trio
 
@@ -73,6 +74,7 @@ async def wait_for_turns(transport: StreamTransport) -> list[Turn]:
         while True:
             await transport.state()
             if finished := transport.turns_over():
+                transport.commit_turns()
                 return finished
             await trio.sleep(0.01)
 
@@ -136,6 +138,66 @@ async def test_restarted_daemon_adopts_the_program_and_its_running_turn(agent: S
     assert agent.open("--hold").turns_over() == [], "the turn is not reported again"
 
 
+def message(name, body="work"):
+    return msgspec.structs.replace(framed(body), ids=(name,))
+
+
+async def test_turn_is_reported_again_until_it_is_committed_and_blocks_the_next_message(agent):
+    first = agent.open()
+    reserved = await reserve(first)
+    await first.deliver(reserved, message("a"))
+    await until_state(first, AgentState.IDLE)
+    assert (first.received(), first.turns_over()) == ((), [Turn(b"done", "done")])
+    assert (await first.deliver(reserved, message("b"))).outcome is DeliveryOutcome.NOTHING_WRITTEN
+    second = agent.open()
+    assert (second.received(), await wait_for_turns(second)) == (("a",), [Turn(b"done", "done")])
+    third = agent.open()
+    assert (await third.state(), third.received(), third.turns_over()) == (AgentState.IDLE, (), [])
+
+
+async def test_output_of_an_exited_program_is_kept_until_its_turn_is_committed(agent):
+    argv = ["sh", "-c", """read -r _; echo '{"type": "result", "text": "last words"}'"""]
+    first = agent.open(argv=argv)
+    await first.deliver(await reserve(first), message("a"))
+    await until("the program has exited", lambda: not first._child.is_alive)
+    for _ in range(2):
+        later = agent.open(argv=argv)
+        assert await later.state() is AgentState.WORKING
+        assert later.turns_over() == [Turn(b"last words", "done")]
+    later.commit_turns()
+    assert await later.state() is AgentState.IDLE
+
+
+async def test_message_that_is_read_late_is_confirmed_by_its_result(agent):
+    script = """while [ ! -e go ]; do sleep 0.01; done; read -r _; echo '{"type": "result"}'; read -r _"""
+    transport = agent.open(argv=["sh", "-c", script])
+    transport._turn_s = 0.05
+    assert (await transport.deliver(await reserve(transport), message("a"))).outcome is DeliveryOutcome.UNCONFIRMED
+    assert transport.received() == ()
+    (agent.folder / "go").touch()
+    await wait_for_turns(transport)
+    assert transport.received() == ("a",)
+
+
+async def test_output_that_was_truncated_just_before_a_crash_is_read_from_its_start(agent):
+    first = agent.open("--answer", "w" * 300)
+    await first.deliver(await reserve(first), message("a"))
+    await wait_for_turns(first)
+    os.truncate(agent.folder / "stream" / "out", 0)
+    second = agent.open("--answer", "w" * 300)
+    await second.deliver(await reserve(second), message("b"))
+    assert await wait_for_turns(second) == [Turn(b"w" * 300, "done")]
+
+
+async def test_standard_error_is_limited_between_turns(agent, monkeypatch):
+    monkeypatch.setattr("fleettrio.transports.process.OUTPUT_LIMIT", 1_000)
+    transport = agent.open(argv=["sh", "-c", """read -r _; seq 2000 >&2; echo '{"type": "result"}'; read -r _"""])
+    await transport.deliver(await reserve(transport), framed())
+    await wait_for_turns(transport)
+    errors = (agent.folder / "stream" / "err").read_text()
+    assert (len(errors) <= 1_000, errors.split()[-1]) == (True, "2000")
+
+
 async def test_exited_program_is_gone_until_it_restarts_after_a_delay(
     agent: StreamAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -145,6 +207,7 @@ async def test_exited_program_is_gone_until_it_restarts_after_a_delay(
     os.kill(agent.pids()[0], signal.SIGKILL)
     await until_state(transport, AgentState.GONE)
     assert transport.turns_over() == [Turn(None, "error")], "the interrupted turn has failed"
+    transport.commit_turns()
     readiness = await transport.reserve("idle")
     assert isinstance(readiness, NotReady)
     assert readiness.gone

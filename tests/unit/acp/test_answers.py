@@ -1,8 +1,8 @@
 """The adapter reports a turn's whole answer, whatever else the program sends and in whatever order."""
 
 import contextlib
-import io
 import json
+import tempfile
 import typing
 
 import pytest
@@ -86,9 +86,10 @@ def run(*turns):
                 await trio.sleep(10)
             nursery.cancel_scope.cancel()
 
-    with contextlib.redirect_stdout(io.StringIO()) as written:
+    with tempfile.TemporaryFile("w+") as written, contextlib.redirect_stdout(written):
         trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
-    return [json.loads(line) for line in written.getvalue().splitlines()]
+        written.seek(0)
+        return [json.loads(line) for line in written]
 
 
 def numbered(message, number):

@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import secrets
 
+import msgspec
 import trio
 
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.core.model.actions import Nudge, Reserve
 from fleettrio.core.model.drift import Drift
-from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected, SessionSeen
+from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected
 from fleettrio.core.model.rows import Entity, InboxRow
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.runtime.executor import DeliveryAction, Executor, not_delivered
@@ -25,7 +26,7 @@ from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree, drift_of
 from fleettrio.daemon.runtime.tasks.framing import framed, interface_of
 from fleettrio.daemon.runtime.tasks.isolation import isolated
-from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
+from fleettrio.daemon.runtime.tasks.turn_reports import TurnReports
 from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid
 from fleettrio.transports.acp import AcpTransport
@@ -103,6 +104,7 @@ class _Worker:
         self._gid = gid
         self.transport = transport
         self.managed = transport if isinstance(transport, ManagedTransport) else None  # the check is slow
+        self.turns = TurnReports(gid, transport, executor)
         self._executor = executor
         self._states = executor.agent_states
         self._send, self.work = trio.open_memory_channel[DeliveryAction](4)
@@ -126,7 +128,7 @@ class _Worker:
 
     async def reserve(self, row: InboxRow) -> None:
         """Run the full readiness check for `row`, and keep the result for the next `Inject`."""
-        self.reserved = await reserve(row, self.transport, self._executor)
+        self.reserved = await reserve(row, self.transport, self._executor, self.turns)
 
     def check_ready_nowait(self) -> bool:
         """Reserve the agent if this worker is idle and the transport can confirm readiness without blocking."""
@@ -145,7 +147,7 @@ async def _deliver(
     transport: Transport,
     executor: Executor,
 ) -> None:
-    await _report_state(entity.gid, transport, executor)
+    await _report_state(entity.gid, worker, executor)
     await announce_worktree(entity.gid, executor)
     busy_s = BUSY_POLL_S
     while True:
@@ -154,7 +156,7 @@ async def _deliver(
         request = await worker.next(_poll_interval_s(current, executor, busy_s, idle_s))
         if request is None:
             busy_s = min(1.25 * busy_s, BUSY_POLL_S)
-            await _report_state(entity.gid, transport, executor)
+            await _report_state(entity.gid, worker, executor)
         elif isinstance(request, Nudge):
             await nudge(request, transport, executor)
         elif isinstance(request, Reserve):
@@ -164,20 +166,19 @@ async def _deliver(
         else:
             if worker.managed:  # Report finished turns first, so that their output does not answer this message.
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
-                    await _report_turns(entity.gid, worker.managed, executor)
+                    await worker.turns.report()
                 busy_s = FIRST_POLL_S
             if await write(request.row, worker.reserved, transport, executor) is DeliveryOutcome.UNCONFIRMED:
-                await _report_state(entity.gid, transport, executor)  # it may be working all the same
+                await _report_state(entity.gid, worker, executor)  # it may be working all the same
 
 
-async def _report_state(gid: Gid, transport: Transport, executor: Executor) -> None:
+async def _report_state(gid: Gid, worker: _Worker, executor: Executor) -> None:
     """Report the agent's state. If it changed, also check whether the agent's worktree has moved."""
     states = executor.agent_states
-    seen = await transport.state()
+    seen = await worker.transport.state()
     await states.refresh_file(gid)
     state = states.resolve(gid, seen, executor.clock.now().wall)
-    if isinstance(transport, ManagedTransport):
-        await _report_turns(gid, transport, executor)
+    await worker.turns.report()
     status = _status(state)
     known = executor.gateway.roster.entities.get(gid)
     await executor.handle(
@@ -185,15 +186,6 @@ async def _report_state(gid: Gid, transport: Transport, executor: Executor) -> N
     )
     if known is not None and known.status != status:
         await announce_worktree(gid, executor)
-
-
-async def _report_turns(gid: Gid, transport: ManagedTransport, executor: Executor) -> None:
-    """Report the turns that the program has finished, with their final output, and the session that they ran in."""
-    known = executor.gateway.roster.entities.get(gid)
-    if isinstance(transport, AcpTransport) and known is not None and transport.session not in ("", known.session):
-        await executor.handle(SessionSeen(gid, transport.session, ""))
-    for turn in transport.turns_over():
-        await executor.handle(turn_ended(gid, turn.words, turn.how, executor, problem=turn.detail))
 
 
 def _poll_interval_s(entity: Entity, executor: Executor, busy_s: float, idle_s: float) -> float:
@@ -215,13 +207,15 @@ async def _fail_queued(work: trio.MemoryReceiveChannel[DeliveryAction], executor
         await executor.handle(not_delivered(request, _ENDED))
 
 
-async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | None:
+async def reserve(
+    row: InboxRow, transport: Transport, executor: Executor, turns: TurnReports | None = None
+) -> Reserved | None:
     """Check whether the agent can accept the message, report that to the core, and return the reservation if so."""
     found: Reserved | NotReady | None = None
     drift: Drift | None = None
     is_checked = False
     try:
-        found = await _check_ready(row, transport, executor)
+        found = await _check_ready(row, transport, executor, turns)
         drift = await drift_of(row, executor) if isinstance(found, Reserved) else None
         is_checked = True
     finally:
@@ -240,11 +234,13 @@ async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Re
     return found
 
 
-async def _check_ready(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | NotReady:
+async def _check_ready(
+    row: InboxRow, transport: Transport, executor: Executor, turns: TurnReports | None
+) -> Reserved | NotReady:
     """Run all readiness checks. The state that the harness reports overrides a screen that looks ready."""
     found = await transport.reserve(row.when)
-    if isinstance(transport, ManagedTransport):  # if the program has exited, `away` would end its task without a result
-        await _report_turns(row.gid, transport, executor)
+    if turns:  # if the program has exited, `away` would end its task without a result
+        await turns.report()
     if isinstance(found, NotReady):
         return found
     await executor.agent_states.refresh_file(row.gid)
@@ -256,7 +252,7 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
     with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
         try:
             with isolated("framing", row.gid) as outcome:
-                text = await framed(row, executor)
+                text = msgspec.structs.replace(await framed(row, executor), ids=(row.msg_id,))
             error = outcome.error
         except* StoreError as errors:
             error = f"the body cannot be read: {first_of(errors)}"

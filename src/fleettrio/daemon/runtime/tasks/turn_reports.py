@@ -1,0 +1,86 @@
+"""Report the turns of a program that the daemon runs, so that no crash or store failure loses their results.
+
+Rules:
+1. The replies that the program has spooled are sent first, then comes the evidence that it received its message, and
+   then the end of its turn.
+2. The transport forgets a turn only when the result is in the store. Until then it accepts no message, so a turn that
+   the next daemon reports again cannot answer a later task.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from fleettrio._util.observe import failpoint
+from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, SessionSeen
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
+from fleettrio.errors import StoreError
+from fleettrio.ids import Gid
+from fleettrio.transports.acp import AcpTransport
+from fleettrio.transports.base import ManagedTransport, RecoverableTransport, Transport, Turn
+from fleettrio.transports.factory import open_transport_or_null
+from fleettrio.transports.process import ProcessTransport
+from fleettrio.transports.worker_token import worker_token
+
+__all__ = ("TurnReports", "report_received")
+
+
+async def report_received(executor: Executor, env: Mapping[str, str], operator_token: str) -> None:
+    """Confirm the deliveries that the previous daemon made but did not record, before any timer can end their tasks."""
+    for entity in list(executor.gateway.roster.entities.values()):
+        if entity.transport in COMMAND_TRANSPORTS and executor.gateway.open_task_count(entity.gid):
+            with isolated("delivery", entity.name):
+                transport = open_transport_or_null(entity, env, worker_token(operator_token, entity))
+                if isinstance(transport, RecoverableTransport) and (received := transport.received()):
+                    await executor.handle(HookDeliveryObserved(entity.gid, received))
+
+
+class TurnReports:
+    """Passes the turns of one transport to the core. It does nothing for a transport that observes none."""
+
+    def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
+        self._gid = gid
+        self._executor = executor
+        self._recoverable = transport if isinstance(transport, RecoverableTransport) else None
+        self._source = self._recoverable or (transport if isinstance(transport, ManagedTransport) else None)
+        self._is_uncommitted = False
+
+    async def report(self) -> None:
+        """Report what the transport has observed, and the session that it happened in."""
+        gid, executor, source = self._gid, self._executor, self._source
+        if source is None:
+            return
+        known = executor.gateway.roster.entities.get(gid)
+        if isinstance(source, AcpTransport) and known is not None and source.session not in ("", known.session):
+            await executor.handle(SessionSeen(gid, source.session, ""))
+        received, turns = self._recoverable.received() if self._recoverable else (), source.turns_over()
+        if received:
+            await executor.handle(HookDeliveryObserved(gid, received))
+        is_in_doubt = self._is_uncommitted or bool(executor.gateway.store_error)
+        for turn in turns:
+            failpoint("T1-turn-read")
+            await self._end(turn)
+            failpoint("T2-turn-stored")
+        if self._recoverable and (turns or self._is_uncommitted):
+            self._is_uncommitted = (is_in_doubt and not await self._flush()) or bool(executor.gateway.store_error)
+            if not self._is_uncommitted:
+                self._recoverable.commit_turns()
+
+    async def _end(self, turn: Turn) -> None:
+        gid, executor = self._gid, self._executor
+        if turn.how != "done" or not isinstance(self._source, ProcessTransport):
+            await executor.handle(turn_ended(gid, turn.words, turn.how, executor, problem=turn.detail))
+        elif executor.gateway.open_task_count(gid):  # it lapses in a moment, unless a background process replies
+            await executor.handle(AgentSeen(gid, "idle", observed=True))
+
+    async def _flush(self) -> bool:
+        """Wait for the write of the results that the core kept while the store was failing. Return if it worked."""
+        if self._executor.gateway.store_error:
+            return False
+        try:
+            return await self._executor.store.submit((), self._executor.clock.now().wall).failure() is None
+        except StoreError:
+            return False
