@@ -37,6 +37,7 @@ __all__ = (
     "ClockAccepted",
     "CloseCause",
     "ControlLocked",
+    "ConversationReplaced",
     "DriftChecked",
     "DuplicateArrived",
     "Event",
@@ -349,6 +350,7 @@ class WorkStarted(Event, frozen=True):
     """A `SUBAGENT` or background `COMMAND`, whose end the harness will report, is running during `turn`.
 
     It belongs to the tasks of the turn for which it is first reported. Report it before that turn's `TurnEnded`.
+    A later report can change its kind: a subagent may leave only a command behind.
     """
 
     gid: Gid
@@ -360,12 +362,14 @@ class WorkStarted(Event, frozen=True):
 class WorkEnded(Event, frozen=True):
     """Background work has ended. `turn` is the one that the harness starts to tell the model, or None if there is none.
 
-    An unnamed turn is "", as in `TurnEnded`. If the turn starts later, report the end again then.
+    An unnamed turn is "", as in `TurnEnded`. If the turn starts later, report the end again then. With
+    `is_interim`, the work only reports to the model, and goes on.
     """
 
     gid: Gid
     id: str
     turn: str | None = None
+    is_interim: bool = False
 
 
 class Steered(Event, frozen=True):
@@ -532,10 +536,17 @@ class HookDeliveryObserved(Event, frozen=True):
 
 
 class TurnSeen(Event, frozen=True):
-    """The harness reported that this turn is running."""
+    """The harness reported that this turn is running. `was` is its earlier id, if the harness has changed that."""
 
     gid: Gid
     turn: str
+    was: str = ""
+
+
+class ConversationReplaced(Event, frozen=True):
+    """The agent's model has begun a new conversation, as after `/clear`, and knows nothing of its earlier turns."""
+
+    gid: Gid
 
 
 class PromptTyped(Event, frozen=True):

@@ -29,7 +29,15 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, AutoReply, RecordInbox, Resolve
 from fleettrio.core.model.calls import Unanswered
 from fleettrio.core.model.depth import Depths, HopContext
-from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnEnded, TurnSeen, WorkEnded, WorkStarted
+from fleettrio.core.model.events import (
+    AgentSeen,
+    ConversationReplaced,
+    PromptTyped,
+    TurnEnded,
+    TurnSeen,
+    WorkEnded,
+    WorkStarted,
+)
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ReplyReminderRequested
 from fleettrio.core.model.rows import AUTO, COMMAND_TRANSPORTS, InboxRow, InboxState
@@ -96,6 +104,7 @@ class TaskTracker:
         self.handlers: Handlers = {
             TurnSeen: self._turn_seen,
             TurnEnded: self._turn_ended,
+            ConversationReplaced: self._conversation_replaced,
             WorkStarted: self._work_started,
             WorkEnded: self._work_ended,
             ReplyReminderRequested: self._remind,
@@ -276,18 +285,24 @@ class TaskTracker:
 
     def _work_started(self, event: WorkStarted, now: Now) -> list[Action]:
         entity, agent = self._roster.entities.get(event.gid), self._agents[event.gid]
-        if entity is None or not entity.is_model or agent.work.setdefault(event.id, event.turn) != event.turn:
+        if entity is None or not entity.is_model:
             return []
+        if agent.work.setdefault(event.id, event.turn) == event.turn:
+            tasks = self._tasks_of(event.gid, event.turn)
+        else:
+            tasks = [t for t in self._tasks.of(event.gid) if t.pending.work.get(event.id, event.kind) != event.kind]
         if len(agent.work) > MAX_WORK:
             del agent.work[next(iter(agent.work))]
-        tasks = self._tasks_of(event.gid, event.turn)
         for task in tasks:
             task.pending.work[event.id] = event.kind
-        return [action for task in tasks for action in self._tasks.save(task, now)]
+        return [action for task in tasks for action in self._waiting.review(task, now)]
 
     def _work_ended(self, event: WorkEnded, now: Now) -> list[Action]:
-        self._agents[event.gid].work.pop(event.id, None)
         is_free, actions = event.turn is not None and not self._is_taken(event.gid, event.turn), list[Action]()
+        if event.is_interim:
+            owners = [t for t in self._tasks.of(event.gid) if t.is_between_turns and event.id in t.pending.work]
+            return [action for task in owners if is_free for action in self._resume(task, event.turn or "", now)]
+        self._agents[event.gid].work.pop(event.id, None)
         for task in self._tasks.of(event.gid):
             if task.pending.work.pop(event.id, None):
                 task.pending.reminders = 0
@@ -305,11 +320,20 @@ class TaskTracker:
     def _turn_seen(self, event: TurnSeen, now: Now) -> list[Action]:
         agent = self._agents[event.gid]
         agent.turn, agent.has_hooks = event.turn, True
-        self._turns.on_seen(event.gid, event.turn, now)
+        self._turns.on_seen(event.gid, event.turn, now, was=event.was)
+        actions: list[Action] = []
         for task in self._tasks.of(event.gid):
             if task.state is TaskState.RUNNING:
+                if task.turn == event.was:
+                    task.turn = event.turn
+                    actions += self._tasks.save(task, now, self._tasks.row(task).turn_id and event.turn)
                 self._set_deadline(task, None if task.turn == event.turn else GRACE_S, now)
-        return []
+        return actions
+
+    def _conversation_replaced(self, event: ConversationReplaced, now: Now) -> list[Action]:
+        """End the tasks whose next turn would have to answer them without knowing them."""
+        tasks = [task for task in self._tasks.of(event.gid) if task.is_between_turns or task.pending.carrier]
+        return self._end(tasks, Trigger.ABORT, "session", now)
 
     def on_prompt_typed(self, event: PromptTyped, now: Now) -> list[Action]:
         """Withhold the final message of a turn in which the operator typed."""

@@ -106,8 +106,10 @@ class Turns:
         elif row.when != "now":
             self._begin(gid, now.wall)
 
-    def on_seen(self, gid: Gid, name: str, now: Now) -> None:
-        """Record that a hook of the turn `name` has run."""
+    def on_seen(self, gid: Gid, name: str, now: Now, *, was: str = "") -> None:
+        """Record that a hook of the turn `name` has run. `was` is that turn's earlier name, if it had one."""
+        if was and (turn := self._running.get(gid)) and turn.name == was:
+            turn.name = name
         self._name(gid, name, now.wall)
 
     def on_delivered(self, row: InboxRow, name: str) -> None:

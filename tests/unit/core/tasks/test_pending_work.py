@@ -315,3 +315,39 @@ def test_an_unconfirmed_task_ends_but_late_evidence_lets_a_turn_answer_it(scene)
     scene.worker.run(ev.HookDeliveryObserved(gid, (scene.task,), scene.worker.turn))
     scene.worker.end(b"42")
     assert scene.answer == b"42"
+
+
+def test_an_interim_report_gives_the_task_a_turn_and_leaves_the_work_pending():
+    scene = Scene()
+    worker = scene.worker
+    worker.start("a")
+    worker.end(b"Started.")
+    worker.turn = "interim"
+    worker.run(ev.TurnSeen(worker.gid, worker.turn), ev.WorkEnded(worker.gid, "a", worker.turn, is_interim=True))
+    worker.start("a", ev.COMMAND)
+    worker.end(b"Half done.")
+    worker.wait(1)
+    assert (scene.answer, scene.sent.progress) == (None, "Started.\n\nHalf done.")
+    assert len(worker.queued()) == 1, "only a command is left, which may be a server"
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_task_follows_its_turn_to_a_new_id(restarts):
+    scene = Scene()
+    worker = scene.worker
+    worker.run(ev.TurnSeen(worker.gid, "renamed", was=worker.turn))
+    worker.turn = "renamed"
+    if restarts:
+        scene.restart()
+    worker.wait(60)
+    worker.end(b"42")
+    assert scene.answer == b"42"
+
+
+def test_a_new_conversation_ends_a_waiting_task(scene):
+    scene.worker.start("a")
+    scene.worker.end(b"Started.")
+    scene.worker.run(ev.ConversationReplaced(scene.worker.gid))
+    scene.worker.notified("a")
+    scene.worker.end(b"Some command has finished.")
+    assert (scene.answer, scene.sent.detail) == (None, END_DETAILS["session"])
