@@ -68,7 +68,7 @@ def test_a_long_answer_arrives_whole(client):
     assert answer_to(client, text) == text.encode()
 
 
-def test_an_answer_above_the_body_limit_is_marked(client):
+def test_an_answer_above_the_body_limit_arrives_whole(client):
     text = report(2_700)
-    kept, mark, _ = answer_to(client, text).decode().partition("\n\n[incomplete: ")
-    assert (bool(mark), text.startswith(kept), len(kept.encode()) > 260_000) == (True, True, True)
+    assert len(text.encode()) > 256 * 1024
+    assert answer_to(client, text) == text.encode()

@@ -3,10 +3,25 @@
 `fleettrio-hook` imports this module, so it has no imports.
 """
 
-__all__ = ("MAX_BODY_BYTES", "OUTPUT_LIMIT", "fit_answer", "has_omission", "is_cut_from", "omission", "shorten")
+__all__ = (
+    "ANSWER_FILE",
+    "DEFAULT_BODY_BYTES",
+    "MAX_BODY_BYTES",
+    "MIN_BODY_BYTES",
+    "OUTPUT_LIMIT",
+    "cut_answer",
+    "fit_answer",
+    "has_omission",
+    "is_cut_from",
+    "omission",
+    "shorten",
+)
 
 MAX_BODY_BYTES = 1024 * 1024
 """The highest body limit that a host can set. No answer is cut below this size before it becomes a reply."""
+MIN_BODY_BYTES, DEFAULT_BODY_BYTES = 1024, 256 * 1024
+ANSWER_FILE = "answer.txt"
+"""The name of the attachment that holds an answer which is too long for a body."""
 OUTPUT_LIMIT = "the model reached its output limit (max_tokens)"
 
 
@@ -24,7 +39,12 @@ def fit_answer(answer: bytes, limit: int) -> bytes:
     """Return a UTF-8 answer whole if it has at most `limit` bytes, and otherwise its beginning and a mark."""
     if len(answer) <= limit:
         return answer
-    mark = omission(f"the rest of the answer exceeds the limit of {limit} bytes; ask for it as a file").encode()
+    return cut_answer(answer, limit, f"the rest of the answer exceeds the limit of {limit} bytes; ask for it as a file")
+
+
+def cut_answer(answer: bytes, limit: int, why: str) -> bytes:
+    """Return the beginning of a UTF-8 answer and a mark, in at most `limit` bytes."""
+    mark = omission(why).encode()
     return answer[: limit - len(mark)].decode("utf-8", "ignore").encode() + mark
 
 

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from fleettrio._util.answers import MAX_BODY_BYTES
+from fleettrio._util.answers import DEFAULT_BODY_BYTES, MAX_BODY_BYTES, MIN_BODY_BYTES
 from fleettrio._util.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.config.broker import BrokerSection, CoordinatorSection, broker_problems, coordinator_problems
 from fleettrio.config.decoding import decode_section, suggest
@@ -139,7 +139,7 @@ class BridgeSection(msgspec.Struct, frozen=True):
 class LimitsSection(msgspec.Struct, frozen=True):
     """`[limits]`: limits on message size, queue size and crashes."""
 
-    body_bytes: Annotated[int, msgspec.Meta(ge=1 * _KIB, le=MAX_BODY_BYTES)] = 256 * _KIB
+    body_bytes: Annotated[int, msgspec.Meta(ge=MIN_BODY_BYTES, le=MAX_BODY_BYTES)] = DEFAULT_BODY_BYTES
     """The maximum size of a sent or received message body, in bytes."""
     inbox_messages: Annotated[int, msgspec.Meta(ge=1, le=100_000)] = 1_000
     """The maximum number of messages queued on this host for one agent. Further messages stay on the broker."""

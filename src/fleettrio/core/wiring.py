@@ -62,7 +62,7 @@ from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
-from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow
+from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
@@ -89,7 +89,7 @@ from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import JobOwner, StoreFailureHandler
-from fleettrio.core.tasks.auto_reply import AutoReplier
+from fleettrio.core.tasks.auto_reply import AutoReplier, announced_limit
 from fleettrio.core.tasks.open_tasks import OpenTasks, Task
 from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker
@@ -100,7 +100,9 @@ from fleettrio.wire.envelope import Kind
 
 __all__ = ("Components",)
 
-_ANNOUNCED_KINDS = (*SUPPORTED_KINDS, ANNOUNCED)
+
+def _announced_kinds(settings: Settings) -> tuple[str, ...]:
+    return *SUPPORTED_KINDS, ANNOUNCED, announced_limit(settings.body_limit)
 
 
 class Components:
@@ -229,7 +231,7 @@ class Components:
             self.epochs,
             version=settings.version,
             trace_id=settings.trace_id,
-            kinds=_ANNOUNCED_KINDS,
+            kinds=_announced_kinds(settings),
             profiles=tuple(profile.name for profile in settings.profiles),
             pauses=lambda: self.pauses.announced(),  # noqa: PLW0108 (built later)
         )
@@ -488,7 +490,13 @@ class Components:
 
     def _build_bridge(self, settings: Settings) -> None:
         self.directories = Directories(
-            settings, self.roster, self.links, self.timers, self.epochs, self.encryption, kinds=_ANNOUNCED_KINDS
+            settings,
+            self.roster,
+            self.links,
+            self.timers,
+            self.epochs,
+            self.encryption,
+            kinds=_announced_kinds(settings),
         )
         self.bridge = Bridge(
             self.links.bridge,
@@ -695,6 +703,8 @@ class Components:
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
         if row.pool:
             return self.pools.on_changed(row, now)
+        if row.state is SentState.FAILED and row.kind == Kind.REPLY:
+            return [*self.backlog.on_state_changed(row, now), *self.auto_replier.on_failed(row, now)]
         if row.owes:
             return self.backlog.on_state_changed(row, now)
         return self.spawn_client.on_receipt(row, now) if row.kind == Kind.SPAWN else []

@@ -64,12 +64,14 @@ def test_a_batch_has_the_exact_bytes_of_an_answer(make, host):
 
 
 @pytest.mark.parametrize("options", [["quote report"], ["quote report", "--json"], []], ids=["text", "json", "batch"])
-def test_an_answer_above_the_body_limit_is_marked_and_warned_of(make, host, options):
+@pytest.mark.parametrize(("size", "is_cut"), [(300_000, False), (1_100_000, True)])
+def test_a_long_answer_is_whole_or_else_marked_and_warned_of(make, host, options, size, is_cut):
     agent = make().started()
-    (agent.folder / "report").write_text("x" * 300_000)
+    (agent.folder / "report").write_text("x" * size)
     line = json.dumps({"to": agent.name, "text": "quote report"}).encode()
     done = host.ok("send", "--wait", *([agent.name, *options] if options else ["--lines"]), given=line)
-    assert ("x" * 262_000 in done.text, "[incomplete: " in done.text, "incomplete" in done.err) == (True, True, True)
+    assert "x" * min(size, 1_048_000) in done.text
+    assert ("[incomplete: " in done.text, "incomplete" in done.err) == (is_cut, is_cut)
 
 
 def test_a_turn_that_stops_at_a_limit_gives_its_text_so_far(make):

@@ -11,6 +11,7 @@ Invariants:
 3. The chunks of a small message count as requested, because its sender pushes them.
 4. Nothing is stored but the chunks. After a restart, each open message reserves its files again.
 5. A local message reserves its files too, which finds those that were lost while it was scheduled or queued.
+6. An automatic reply is delivered without a file that fails. Nobody would resend it, and its body says what is missing.
 """
 
 from __future__ import annotations
@@ -213,6 +214,15 @@ class FileReceiver:
         row = self._ledger.rows.get(key)
         if row is None:
             return []
+        if row.auto and row.kind == Kind.REPLY:
+            self._timers.set(("offer", row.gid), now.mono)
+            discard = self._abandon(row, now)
+            return [
+                *self._ledger.change(row, files=b""),
+                discard,
+                *self._want(row, (), now),
+                *self._request(row.from_host, now),
+            ]
         failed = self._ledger.finish_undelivered(row, now, InboxState.FAILED, reason, detail)
         return [*failed, *self._inbox.intake.reply_failed(row, reason, now), *self._ledger.check_full(row.gid, now)]
 

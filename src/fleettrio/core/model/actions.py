@@ -69,6 +69,7 @@ __all__ = (
     "Steer",
     "StoreAction",
     "StoreChunk",
+    "StoreFile",
     "StoreMessage",
     "WatchEntity",
     "may_wait",
@@ -459,6 +460,12 @@ class Notify(msgspec.Struct, frozen=True, kw_only=True):
     """The received message, whose body is included if the operator has asked for that."""
 
 
+class StoreFile(msgspec.Struct, frozen=True):
+    """Keep `data` like a local client's file. A failure has no result: the file is found missing when it is needed."""
+
+    data: bytes
+
+
 class ReserveFiles(msgspec.Struct, frozen=True):
     """Make room for the files of a message from `host`. The result is `FilesReserved`."""
 
@@ -496,7 +503,7 @@ class ReadChunk(msgspec.Struct, frozen=True):
     id: ChunkId
 
 
-FileAction = ReserveFiles | StoreChunk | DiscardFiles | ReadChunk
+FileAction = StoreFile | ReserveFiles | StoreChunk | DiscardFiles | ReadChunk
 
 
 class ProbeStore:

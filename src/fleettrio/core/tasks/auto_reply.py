@@ -1,37 +1,57 @@
-"""Send an agent's final message as the reply to a task."""
+"""Send an agent's final message as the reply to a task.
+
+Rules:
+1. The answer is followed by the task's earlier progress, since that may have been the real report.
+2. The body fits the limits of both hosts. Of a longer text it has the beginning and a mark, and the whole text is
+   attached. The reply does not depend on that file: `core.files.receiving` delivers it without one that fails.
+3. An earlier release announces no limit, and fails a reply together with its file. If it rejects a reply for either
+   reason, it is sent the beginning in a reply that every host accepts.
+"""
 
 from __future__ import annotations
 
+import hashlib
+
 import msgspec
 
-from fleettrio._util.answers import fit_answer
+from fleettrio._util.answers import ANSWER_FILE, DEFAULT_BODY_BYTES, MIN_BODY_BYTES, cut_answer, fit_answer
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, AutoReply, RecordSent
+from fleettrio.core.model.actions import Action, AutoReply, RecordSent, StoreFile
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
-from fleettrio.core.model.rows import InboxRow, SentState
+from fleettrio.core.model.rows import Entity, InboxRow, SentRow, SentState
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.ids import Now
-from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope
+from fleettrio.core.state.outcomes import refusal_reason
+from fleettrio.core.state.recent import Recent
+from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, short_id
+from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, default_lifetime_ms, encode_envelope
+from fleettrio.wire.files import (
+    FILE_CORRUPT,
+    FILE_MISSING,
+    FILES_QUOTA,
+    FILES_UNROUTABLE,
+    AttachedFile,
+    Content,
+    encode_files,
+)
+from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("PROGRESS_HEADER", "AutoReplier")
+__all__ = ("PROGRESS_HEADER", "AutoReplier", "announced_limit")
 
 PROGRESS_HEADER = b"\n\n[earlier progress: the agent wrote the text below while it was waiting for its work]\n"
-_CUT = b"\n[the rest of the progress exceeds the size limit]"
+_LIMIT = "BODY-"
+_TOO_MUCH = ("malformed", FILE_CORRUPT, FILE_MISSING, FILES_QUOTA, FILES_UNROUTABLE)
+"""The reasons for which a host rejects a reply because of its size or its file."""
+_MAX_BEGINNINGS = 256
 
 
-def _with_progress(answer: bytes, progress: bytes, limit: int) -> bytes:
-    """Append the final messages of earlier turns, since one of them may have been the real report."""
-    room = limit - len(answer) - len(PROGRESS_HEADER)
-    if not progress or progress == answer.strip() or room < len(_CUT):
-        return answer
-    if len(progress) > room:
-        progress = progress[: room - len(_CUT)].decode("utf-8", "ignore").encode() + _CUT
-    return answer + PROGRESS_HEADER + progress
+def announced_limit(body_limit: int) -> str:
+    """Return the word by which a host announces its body limit, among the kinds that it supports."""
+    return f"{_LIMIT}{body_limit}"
 
 
 class AutoReplier:
@@ -59,36 +79,82 @@ class AutoReplier:
         self._backlog = backlog
         self._depths = depths
         self._body_limit = body_limit
+        self._beginnings: Recent[bytes] = Recent(_MAX_BEGINNINGS)
+        """For rule 3. After a restart, only the preview in a reply's row is left."""
 
     def send(self, task: InboxRow, reply: AutoReply, now: Now) -> list[Action]:
-        """Send the reply to `task`, followed by its earlier progress. Beyond the body limit it is cut, with a mark."""
-        entity = self._roster.entities.get(task.gid)
-        is_local = task.from_host == self._me.host
-        if entity is None or (is_local and task.sender not in self._roster.entities):
+        """Send the reply to `task`."""
+        entity, host = self._roster.entities.get(task.gid), task.from_host
+        if entity is None or (host == self._me.host and task.sender not in self._roster.entities):
             return []
-        body = _with_progress(fit_answer(reply.text, self._body_limit), task.progress.encode(), self._body_limit)
-        envelope = message(
+        text, progress = reply.text, task.progress.encode()
+        if progress and progress != text.strip():
+            text += PROGRESS_HEADER + progress
+        depth = self._depths.answer_depth(task.gid, task)
+        envelope = self._envelope(entity, task.sender, reply.msg_id, task.trace_id, task.msg_id, depth, now)
+        if len(text) <= MIN_BODY_BYTES:
+            return self._dispatch(envelope, host, text, now)
+        self._beginnings.put((reply.msg_id, task.sender), text[:MIN_BODY_BYTES])
+        can_attach = not self._roster.unsupported_kind_error(host, Kind.CHUNK)
+        limit = self._limit_for(host, can_attach=can_attach)
+        if len(text) <= limit or not can_attach:
+            return self._dispatch(envelope, host, fit_answer(text, limit), now)
+        why = f"the answer exceeds the limit of {limit} bytes; all of it is attached as {ANSWER_FILE}"
+        body = cut_answer(text, limit, f"{why}, unless that file could not be transferred")
+        files = encode_files([AttachedFile(ANSWER_FILE, Content(hashlib.sha256(text).digest(), len(text)))])
+        return [StoreFile(text), *self._dispatch(msgspec.structs.replace(envelope, files=files), host, body, now)]
+
+    def on_failed(self, row: SentRow, now: Now) -> list[Action]:
+        """Send the beginning of an automatic reply that was too much for its recipient's host."""
+        (preview, size), entity = row.preview_and_size, self._roster.entities.get(row.sender)
+        if entity is None or refusal_reason(row.reason) not in _TOO_MUCH or (size <= MIN_BODY_BYTES and not row.files):
+            return []
+        if not (failed := decode_envelope(row.header)).auto:
+            return []
+        command = (
+            f"fleettrio files {short_id(row.msg_id)}" if row.files else f"fleettrio show {short_id(row.msg_id)} --body"
+        )
+        why = f"{row.to_host} did not accept the whole answer; to get it, run `{command}` on {self._me.host}"
+        body = cut_answer(self._beginnings.get(row.key) or preview.encode(), MIN_BODY_BYTES, why)
+        msg_id = new_msg_id(now.wall, row.leaf[:10])
+        envelope = self._envelope(entity, row.gid, msg_id, row.trace_id, row.re, failed.depth, now)
+        return self._dispatch(envelope, row.to_host, body, now)
+
+    def _limit_for(self, host: HostId, *, can_attach: bool) -> int:
+        """Return the size of the largest body for `host`. If that is unknown, an attachment is the safer way."""
+        if host == self._me.host:
+            return self._body_limit
+        peer = self._roster.peers.get(host)
+        for word in peer.kinds if peer else ():
+            if word.startswith(_LIMIT) and (number := word.removeprefix(_LIMIT)).isdecimal():
+                return min(self._body_limit, max(int(number), MIN_BODY_BYTES))
+        return min(self._body_limit, DEFAULT_BODY_BYTES) if can_attach else self._body_limit
+
+    def _envelope(
+        self, entity: Entity, to: Gid, msg_id: MsgId, trace_id: TraceId, re: MsgId | None, depth: int | None, now: Now
+    ) -> Envelope:
+        return message(
             self._me,
             Kind.REPLY,
             entity,
-            task.sender,
-            msg_id=reply.msg_id,
-            trace_id=task.trace_id,
+            to,
+            msg_id=msg_id,
+            trace_id=trace_id,
             expires_in_ms=default_lifetime_ms(Kind.REPLY),
             now=now,
-            re=task.msg_id,
-            depth=self._depths.answer_depth(task.gid, task),
+            re=re,
+            depth=depth,
             auto=True,
         )
-        envelope = self._inbox.loop_guard.stamp(envelope, task.from_host, body, now)
-        header = encode_envelope(envelope)
-        row = sent_row(envelope, header, body, task.sender, task.from_host)
-        if is_local:
+
+    def _dispatch(self, envelope: Envelope, host: HostId, body: bytes, now: Now) -> list[Action]:
+        envelope = self._inbox.loop_guard.stamp(envelope, host, body, now)
+        header, to = encode_envelope(envelope), Gid(envelope.to)
+        row = sent_row(envelope, header, body, to, host)
+        if host == self._me.host:
             row = msgspec.structs.replace(row, state=SentState.CONFIRMED)
             self._outbox.accept(row, now)
-            arrived = self._inbox.intake.receive(
-                VerifiedEnvelope.of_neighbour(envelope, header, body), task.sender, now
-            )
+            arrived = self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), to, now)
             return [RecordSent(row), *arrived]
         if barrier := self._links.barrier(row.to_host, row.kind):
             self._outbox.accept(row, now)

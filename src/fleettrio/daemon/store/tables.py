@@ -167,7 +167,7 @@ LEDGER = MessageTable(
     InboxRow,
     mutable=(
         *("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale"),
-        *("answer", "turn_id", "pending", "waits_for", "progress"),
+        *("answer", "turn_id", "pending", "waits_for", "progress", "files"),
     ),
 )
 OUTBOX = MessageTable(

@@ -272,20 +272,6 @@ def test_final_output_is_sent_as_reply_marked_auto() -> None:
     assert (beta.row(task, "worker").answer, beta.resend_bodies) == ("auto", {})
 
 
-@pytest.mark.parametrize("excess", [0, 1])
-def test_auto_reply_is_whole_up_to_the_body_limit_and_marked_beyond(excess):
-    world, alpha, beta = pair()
-    task = start_task(world, alpha, beta)
-    limit = beta.gateway.settings.body_limit
-    output = b"x" * excess + "é".encode() * (limit // 2)
-    end_turn(beta, output)
-    world.settle()
-    body = alpha.bodies[alpha.sent(task).answered_by, alpha.gid("lead")]
-    kept, mark, _ = body.decode().partition("\n\n[incomplete: ")
-    assert (body == output, bool(mark), output.startswith(kept.encode())) == (not excess, bool(excess), True)
-    assert limit - 2 < len(body) <= limit
-
-
 @pytest.mark.parametrize("is_typed", [False, True])
 def test_failed_turn_reports_its_cause_and_its_output_unless_the_operator_typed(is_typed):
     world, alpha, beta = pair()

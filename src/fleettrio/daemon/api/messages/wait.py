@@ -19,6 +19,7 @@ from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.messages.long_answers import restore_answers
 from fleettrio.daemon.api.messages.watch import CHECK_S, Watcher
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
@@ -94,10 +95,10 @@ class WaitMethods:
             return schema.Waited(
                 is_done,
                 await self._views(rows, caller),
-                await self._load_messages(result.answers, is_framed=is_framed),
+                await self._load_messages(result.answers, caller, is_framed=is_framed),
                 result.cursor,
-                await self._load_messages(result.questions, is_framed=is_framed),
-                await self._load_again([reply for reply in earlier if reply.msg_id not in queued], is_framed),
+                await self._load_messages(result.questions, caller, is_framed=is_framed),
+                await self._load_again([reply for reply in earlier if reply.msg_id not in queued], caller, is_framed),
                 [
                     position
                     for position, row in enumerate(rows)
@@ -114,14 +115,14 @@ class WaitMethods:
         finished, changed, questions = await watcher.progress(min(params.limit_s, MAX_POLL_S))
         offered = [key for result in finished for key in result.answers]
         rows = [row for result in finished for row in result.rows]
-        loaded = await self._load_messages(offered, is_framed=is_framed)
-        loaded += await self._load_again(await self._earlier_replies(rows, offered), is_framed)
+        loaded = await self._load_messages(offered, caller, is_framed=is_framed)
+        loaded += await self._load_again(await self._earlier_replies(rows, offered), caller, is_framed)
         replies = {reply.msg_id: reply for reply in loaded}
         views, changes = await self._views(rows, caller), await self._views(changed, caller)
         return Watched(
             [Outcome(view, replies.get(view.answered_by or "")) for view in views],
             [view for view in changes if view.state == "held" and view.reason and view.reason == view.wait_reason],
-            await self._load_messages(questions, is_framed=is_framed),
+            await self._load_messages(questions, caller, is_framed=is_framed),
             changes,
         )
 
@@ -150,7 +151,7 @@ class WaitMethods:
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
             async with abandon_on_cancel(self._executor, (call,), connection):
-                messages = await self._load_messages(result.keys)
+                messages = await self._load_messages(result.keys, caller)
                 if msg_id is not None:
                     return schema.Pulled(messages, result.cursor)
                 if messages or not result.keys:
@@ -242,16 +243,21 @@ class WaitMethods:
         stored = await self._store.lookup_inbox(keys) if keys else []
         return [row for row in stored if row is not None and row.state is not InboxState.FAILED]
 
-    async def _load_again(self, rows: Sequence[InboxRow], is_framed: bool) -> list[schema.InboxMessage]:
-        messages = await self._load_messages([row.key for row in rows], is_framed=is_framed) if rows else []
+    async def _load_again(self, rows: Sequence[InboxRow], caller: Caller, is_framed: bool) -> list[schema.InboxMessage]:
+        messages = await self._load_messages([row.key for row in rows], caller, is_framed=is_framed) if rows else []
         return [msgspec.structs.replace(message, repeat=True) for message in messages]
 
-    async def _load_messages(self, keys: Sequence[Key], *, is_framed: bool = False) -> list[schema.InboxMessage]:
-        """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads."""
+    async def _load_messages(
+        self, keys: Sequence[Key], caller: Caller, *, is_framed: bool = False
+    ) -> list[schema.InboxMessage]:
+        """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads.
+
+        A long answer is restored from its attachment, except in what a model reads.
+        """
         cached = [self._gateway.ledger.get(key) for key in keys]
         rows = cached if all(cached) else await self._store.lookup_inbox(keys)
         stored = await load_for_delivery(keys, self._executor)
-        return [
+        messages = [
             schema.InboxMessage(
                 msg_id=row.msg_id,
                 short=short_id(row.msg_id),
@@ -277,6 +283,11 @@ class WaitMethods:
             for row, message in zip(rows, stored, strict=True)
             if row is not None and message is not None
         ]
+        if (hosts := {row.msg_id: row.from_host for row in rows if row and row.files}) and not caller.uses_tools:
+            await restore_answers(
+                ((each, hosts[MsgId(each.msg_id)]) for each in messages if each.files), self._executor
+            )
+        return messages
 
     def _sender_gid(self, address: str) -> Gid:
         if is_gid(address):

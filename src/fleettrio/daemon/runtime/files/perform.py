@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import functools
 import itertools
@@ -10,7 +11,15 @@ from typing import TypeVar
 
 import msgspec
 
-from fleettrio.core.model.actions import ChunkId, DiscardFiles, FileAction, ReadChunk, ReserveFiles, StoreChunk
+from fleettrio.core.model.actions import (
+    ChunkId,
+    DiscardFiles,
+    FileAction,
+    ReadChunk,
+    ReserveFiles,
+    StoreChunk,
+    StoreFile,
+)
 from fleettrio.core.model.events import ChunkRead, Event, FilesReserved, FilesStored
 from fleettrio.daemon.store.files.blobs import BlobId, Blobs
 from fleettrio.errors import StoreError
@@ -29,9 +38,11 @@ _TRANSIENT = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 def perform(blobs: Blobs, me: HostId, actions: Sequence[FileAction], in_use: InUse, now: WallMs) -> list[Event]:
     """Execute a batch in order. Consecutive chunks of one file share a flush."""
-    events: list[Event] = [_read(blobs, me, action.id) for action in actions if isinstance(action, ReadChunk)]
     in_use = functools.cache(in_use)
-    writes = (action for action in actions if not isinstance(action, ReadChunk))
+    for data in (action.data for action in actions if isinstance(action, StoreFile)):  # before any of it is read
+        _keep(blobs, me, data, in_use, now)
+    events: list[Event] = [_read(blobs, me, action.id) for action in actions if isinstance(action, ReadChunk)]
+    writes = (action for action in actions if not isinstance(action, ReadChunk | StoreFile))
     for (_, host), run in itertools.groupby(writes, lambda action: (type(action), action.host)):
         stores: list[StoreChunk] = []
         for action in run:
@@ -60,6 +71,19 @@ def with_room(
             raise
     blobs.make_room(host, contents, in_use(), now)
     return attempt()
+
+
+def _keep(blobs: Blobs, me: HostId, data: bytes, in_use: InUse, now: WallMs) -> None:
+    if len(data) > blobs.limits.message_bytes:
+        return
+    with contextlib.suppress(StoreError, OSError):
+        upload = with_room(lambda: blobs.begin_upload(len(data)), blobs, me, [Content(b"", len(data))], in_use, now)
+        try:
+            upload.append(data)
+            blobs.finish_upload(upload, now)
+            blobs.use_uploads([upload.content], now)
+        finally:
+            blobs.end_upload(upload)
 
 
 def _read(blobs: Blobs, me: HostId, chunk: ChunkId) -> ChunkRead:

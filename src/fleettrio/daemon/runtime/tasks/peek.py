@@ -51,7 +51,9 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
         dialog = DialogView(request="", text="")
     may = [grant for grant in ("interrupt", "approve") if gateway.trust.may_steer(host, grant)]
     # A command runs before its delivery is reported.
-    status, since = ("working", turn.since) if turn and entity.status == "idle" else (entity.status, entity.since)
+    status, since = (
+        ("working", turn.since) if turn and entity.status == "idle" else (entity.listed_status, entity.since)
+    )
     peeked = Peeked(
         agent=f"{entity.name}@{me}",
         status=status,
