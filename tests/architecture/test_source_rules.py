@@ -17,6 +17,7 @@ NURSERY_OWNERS = {
     "daemon/main.py",
     "daemon/runtime/session.py",
     "daemon/api/agents/steering.py",
+    "daemon/api/hooks/questions.py",
     "daemon/api/server/listener.py",
     "daemon/broker/amqp.py",
     "daemon/runtime/relay/service.py",

@@ -20,6 +20,7 @@ from fleettrio.core.agents.stop import Stops
 from fleettrio.core.asks.asker import Asker, PendingAsks
 from fleettrio.core.asks.long_poll import LongPolls
 from fleettrio.core.asks.responder import Responder
+from fleettrio.core.asks.task_questions import TaskQuestions
 from fleettrio.core.bridge import Bridge
 from fleettrio.core.control.cancels import CANCEL, Cancels
 from fleettrio.core.control.claims import ClaimGate, Claims
@@ -446,6 +447,7 @@ class Components:
             self.calls,
             self.timers,
             self.pending_asks,
+            TaskQuestions(me.human, self.roster, self.ledger, self.loader, notify=self._notify),
             self.outbound.keys,
             settings.body_limit,
         )
@@ -455,6 +457,7 @@ class Components:
             self.immediate,
             self.ledger,
             self.pending_asks,
+            self.tasks.sent_by,
             self.outbound.next_hop,
             self.outbound.keys,
             settings.body_limit,

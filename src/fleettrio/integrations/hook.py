@@ -15,7 +15,8 @@ Invariants:
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
 5. With `FLEETTRIO_HOOK_DECIDES` set, the daemon may ask the hook to wait for the decision on a permission request. The
-   hook then writes a newline to its standard error. It never reconnects: without the daemon there is no decision.
+   hook then writes a newline to its standard error. Without the daemon there is no decision, but if asked to, the hook
+   reports the event to the next daemon and waits again.
 """
 
 import _socket
@@ -87,8 +88,10 @@ def _run(arguments: list[str]) -> int:
         response = b""
     if b'"result":' not in response:
         _spool(f"{stamp}.{names[0]}", payload)
-    elif wait_s := int(response.partition(b'"wait_s":')[2].partition(b"}")[0].partition(b",")[0] or 0):
-        response = _await_decision(_request("hook.decision", names[0], payload, stamp), wait_s)
+    while wait_s := int(response.partition(b'"wait_s":')[2].partition(b"}")[0].partition(b",")[0] or 0):
+        decision = _await_decision(_request("hook.decision", names[0], payload, stamp), wait_s)
+        is_lost = decision is None and b'"repeats":true' in response
+        response = _call_and_wait(request, True) if is_lost else decision or b""
     return _print_response(response)
 
 
@@ -187,13 +190,15 @@ def _call_and_wait(request: bytes, is_agent: bool) -> bytes:
     return b""
 
 
-def _await_decision(request: bytes, wait_s: int) -> bytes:
-    """Return the response, or an empty one if the daemon or the harness is gone."""
+def _await_decision(request: bytes, wait_s: int) -> bytes | None:
+    """Return the response; None if the daemon is gone, or empty if the harness is or time is up."""
     connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
         _connect(connection, request, ANSWER_S)
         posix.write(2, b"\n")
-        return _listen(connection, posix.getppid(), 1, monotonic() + wait_s + ANSWER_S) or b""
+        return _listen(connection, posix.getppid(), 1, monotonic() + wait_s + ANSWER_S)
+    except OSError:
+        return None
     finally:
         connection.close()
 

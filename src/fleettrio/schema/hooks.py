@@ -35,6 +35,8 @@ class HookAnswer(msgspec.Struct):
     code: int = 0
     wait_s: int = 0
     """If not 0, the hook calls `hook.decision` next, which responds within this many seconds."""
+    repeats: bool = False
+    """Whether the hook reports its event again if the daemon stops during that wait."""
 
 
 METHODS: Methods = {

@@ -5,7 +5,7 @@ import itertools
 from fleettrio.core.fleet.presence import ECHO_TIMEOUT_S
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import AttachRequested
-from fleettrio.core.model.rows import InboxState
+from fleettrio.core.model.rows import CALL, InboxState
 from tests.support.core.builders import agent
 
 
@@ -37,7 +37,7 @@ class Model:
     def queued(self):
         """Return the messages that wait for the agent."""
         rows = [row for row in self.host.ledger.values() if row.gid == self.gid and row.state is InboxState.WAITING]
-        return sorted(rows, key=lambda row: row.seq)
+        return sorted((row for row in rows if row.when != CALL), key=lambda row: row.seq)
 
     def take(self):
         """Start a turn with the next message, and return its row."""

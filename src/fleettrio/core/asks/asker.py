@@ -25,6 +25,7 @@ from typing import Protocol
 
 import msgspec
 
+from fleettrio.core.asks.task_questions import with_task
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster, UnknownRecipient
@@ -332,6 +333,7 @@ class Asker:
         immediate: ImmediateSender,
         ledger: Ledger,
         pending_asks: PendingAsks,
+        task_from: Callable[[Gid, Gid], MsgId | None],
         step: Callable[[Entity], HopContext],
         keys: Keys,
         body_limit: int,
@@ -343,6 +345,7 @@ class Asker:
         self._immediate = immediate
         self._ledger = ledger
         self._pending_asks = pending_asks
+        self._task_from = task_from
         self._step = step
         self._keys = keys
         self._body_limit = body_limit
@@ -365,6 +368,7 @@ class Asker:
         if refused := self._validate(event) or self._immediate.check_sendable(event.call, Kind.ASK, target.host, now):
             return [refused]
         step = event.step or self._step(sender)
+        task = self._task_from(sender.gid, target.gid) if sender.is_model else None
         envelope = message(
             self._me,
             Kind.ASK,
@@ -375,7 +379,7 @@ class Asker:
             expires_in_ms=event.expires_in_ms or default_lifetime_ms(Kind.ASK),
             now=now,
             depth=step.depth,
-            turn_id=event.turn_id,
+            turn_id=with_task(event.turn_id, task) if task else event.turn_id,
         )
         register_key = functools.partial(self._keys.register, event.key, event.sender)
         if self._is_full(target.gid):

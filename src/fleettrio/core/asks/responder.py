@@ -10,7 +10,7 @@
 Rules:
 1. A question is delivered only to a listener: a call that is waiting now, or the next call of a client that either was
    told to poll again less than 90 s ago, or pulled with `listen` and is still connected. It is never injected into an
-   agent or kept for a later client.
+   agent. Only a task question is kept for a later client (`core.asks.task_questions`).
 2. A delivered question stays `offered` until it is answered. Only its recipient can answer it.
 3. The asker's host decides which answer came first and whether the asker is still waiting. A second answer is therefore
    sent as well, since the first may have been lost.
@@ -25,6 +25,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from fleettrio.core.asks.asker import ABANDONED, Keys, PendingAsks
+from fleettrio.core.asks.task_questions import TaskQuestions, open_copy
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
@@ -70,6 +71,7 @@ class Responder:
         calls: CallRegistry,
         timers: Timers,
         pending_asks: PendingAsks,
+        task_questions: TaskQuestions,
         keys: Keys,
         body_limit: int,
     ) -> None:
@@ -83,6 +85,7 @@ class Responder:
         self._calls = calls
         self._timers = timers
         self._pending_asks = pending_asks
+        self._task_questions = task_questions
         self._keys = keys
         self._body_limit = body_limit
         self._listeners: dict[str, Gid] = {}
@@ -119,7 +122,7 @@ class Responder:
             return [commit, *self._no_waiter(row, BACKLOG, now)]
         if alerts := self._inbox.loop_guard.check_question_depth(row):
             return [commit, *alerts, *self._no_waiter(row, LOOP, now)]
-        if not self._is_listening(gid, row.sender, now):
+        if not self._is_listening(gid, row.sender, now) and not self._task_questions.may_keep(row):
             return [commit, *self._no_waiter(row, "", now)]
         match self._inbox.gate.check(row, now):
             case Hold(until=None):  # questions are not held indefinitely; report the reason to the asker
@@ -128,7 +131,17 @@ class Responder:
         offered = self._offer(row, now)
         current = self._ledger.rows.get((row.msg_id, gid), row)
         self._arm(current, now)
-        return [commit, *offered, *self._receipts.enqueue(current, now)]
+        actions = [commit, *offered, *self._receipts.enqueue(current, now)]
+        return [*actions, *self._attend(current, now)] if current.state is InboxState.WAITING else actions
+
+    def _attend(self, row: InboxRow, now: Now) -> list[Action]:
+        """Keep a task question, and end any other that has lost its listener."""
+
+        def check_listener(row: InboxRow, now: Now) -> list[Action]:
+            is_unheard = row.state is InboxState.WAITING and not self._is_listening(row.gid, row.sender, now)
+            return self._no_waiter(row, "", now) if is_unheard else []
+
+        return self._task_questions.attend(row, check_listener, now)
 
     def open_questions(self, gid: Gid) -> Iterable[InboxRow]:
         """Iterate over the unanswered questions addressed to `gid`."""
@@ -183,8 +196,8 @@ class Responder:
 
     def answer(self, event: AnswerRequested, now: Now) -> list[Action]:
         """Validate and send a local client's answer to a question."""
-        key = event.question.key
-        question = self._ledger.get(key) or event.question
+        named = self._ledger.get(event.question.key) or event.question
+        question = open_copy(named, self.open_questions(named.gid))
         if (replayed := self._keys.replay(event, (question.sender,), question.msg_id)) is not None:
             return replayed
         if refused := self._validate(event, question, now):
@@ -195,7 +208,7 @@ class Responder:
         def on_loaded(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
             return self._answer(event, question, sent[0], now)
 
-        return self._loader.look_up((), (key,), on_loaded, now)
+        return self._loader.look_up((), (question.key,), on_loaded, now)
 
     def _answer(self, event: AnswerRequested, question: InboxRow, sent: SentRow | None, now: Now) -> list[Action]:
         envelope = message(
@@ -269,15 +282,13 @@ class Responder:
 
     def on_timer(self, name: tuple[str, ...], now: Now) -> list[Action]:
         """End a question that has expired or lost its listener. Otherwise restart its timer."""
-        row = self._ledger.rows.get((MsgId(name[0]), Gid(name[1])))
-        if row is None:
-            return []
+        key = (MsgId(name[0]), Gid(name[1]))
+        if (row := self._ledger.rows.get(key)) is None:
+            return self._task_questions.ended(key, now)
         if row.expires_at <= now.wall:
             return self._end(row, InboxState.EXPIRED, "", now)
-        if row.state is InboxState.WAITING and not self._is_listening(row.gid, row.sender, now):
-            return self._no_waiter(row, "", now)
         self._arm(row, now)
-        return []
+        return self._attend(row, now)
 
     def _arm(self, row: InboxRow, now: Now) -> None:
         grace_end = self._last_poll_end(row.gid) + REPOLL_GRACE_S
@@ -303,4 +314,4 @@ class Responder:
         self._inbox.pull_delivery.forget(row)
         self._timers.cancel(("question", row.msg_id, row.gid))
         ended = self._ledger.finish(row, now, state, reason=reason, detail=detail, via=via, send_receipt=notify)
-        return [*ended, *self._ledger.check_full(row.gid, now)]
+        return [*ended, *self._task_questions.ended(row.key, now), *self._ledger.check_full(row.gid, now)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
+from fleettrio.core.asks.task_questions import task_of
 from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.fleet.link import SETTLING_S, BrokerLink
@@ -165,7 +166,8 @@ class OperatorAlerts:
 
     def _announce(self, row: InboxRow, now: Now) -> Iterator[Action]:
         if not self._files.hold_reason(row):
-            yield from self._notify("reply", row.sender, self._message_text(row), now, about=row.key)
+            subject = row.turn_id if row.kind == Kind.ASK and task_of(row) else row.sender  # its task waits for it
+            yield from self._notify("reply", subject, self._message_text(row), now, about=row.key)
         elif row.state is InboxState.WAITING:
             self._incomplete.add(row.key)
 

@@ -101,6 +101,11 @@ class OpenTasks:
     def get(self, gid: Gid, msg_id: MsgId) -> Task | None:
         return self._tasks[gid].get(msg_id) if gid in self._tasks else None
 
+    def sent_by(self, gid: Gid, sender: Gid) -> MsgId | None:
+        """Return an agent's task from `sender`, preferring one of its running turn."""
+        tasks = [task for task in self.of(gid) if task.row.sender == sender]
+        return min(tasks, key=lambda task: task.is_between_turns).row.msg_id if tasks else None
+
     def row(self, task: Task) -> InboxRow:
         """Return the latest version of a task's row."""
         return self._ledger.get(task.row.key) or task.row

@@ -1,16 +1,19 @@
 """The open permission requests of this host's agents. They are held in memory only.
 
-A request can be decided while its hook waits for the decision. Otherwise it is only shown.
+A request can be decided, and a question answered (`api.hooks.questions`), while its hook waits. Otherwise it is only
+shown.
 
 Invariants:
 1. A request's id is random, and is decided at most once.
 2. A request is closed by its result, the end of its turn or session, or the exit of its waiting hook. Claude Code
    leaves the hook running when its user approves, so a session file that shows no dialog closes the request too.
 3. While a hook waits, its agent is blocked, whatever other tool calls or subagents report.
+4. A question that its hook reports again after a restart is not opened if its result has been reported meanwhile.
 """
 
 from __future__ import annotations
 
+import collections
 import dataclasses
 import secrets
 import time
@@ -34,6 +37,7 @@ DIALOG_S = 3.0
 """How long a session file may take to record a dialog."""
 MAX_REQUESTS = 64
 """The limit for each agent."""
+MAX_RESULTS = 256
 _ENDS = (EventType.TURN_ENDED, EventType.INTERRUPTED, EventType.FAILED, EventType.IDLE)
 
 
@@ -53,6 +57,10 @@ class Request:
     is_waiting: bool = False
     allow: bool | None = None
     """The operator's decision."""
+    output: bytes = b""
+    """The hook's output, if it is not the harness's usual one for `allow`."""
+    asked: str = ""
+    """To whom its question has been sent, and under which id."""
     outcome: bool | None = None
     """The decision that the harness is known to have."""
     settled: trio.Event = dataclasses.field(default_factory=trio.Event)
@@ -60,8 +68,13 @@ class Request:
     closed: trio.Event = dataclasses.field(default_factory=trio.Event)
 
     @property
-    def is_decidable(self) -> bool:
+    def has_hook(self) -> bool:
+        """Whether its hook is waiting, or about to."""
         return self.wait_s > 0 and (self.is_waiting or time.monotonic() - self.since < HOOK_S)
+
+    @property
+    def is_decidable(self) -> bool:
+        return self.has_hook and self.event.is_decidable
 
 
 class PermissionRequests:
@@ -72,13 +85,16 @@ class PermissionRequests:
         self._requests: dict[Gid, list[Request]] = {}
         """Oldest first. An approved request stays until its result, which would otherwise close an identical one."""
         self._ended_at: dict[Gid, float] = {}
+        self._results = collections.deque[tuple[Gid, str, float]](maxlen=MAX_RESULTS)
+        """The latest results that closed no request, with their call and time."""
 
     def current(self, gid: Gid) -> DialogView | None:
         """Return the oldest request that can be decided or, failing that, the oldest. Its text is not sanitised."""
         request = min(self._open(gid), key=lambda one: not one.is_decidable, default=None)
         if request is None:
             return None
-        return DialogView(request=request.id if request.is_decidable else "", text=request.event.dialog)
+        note = f"\n[This question was sent to {request.asked}.]" if request.asked and not request.is_decidable else ""
+        return DialogView(request=request.id if request.is_decidable else "", text=request.event.dialog + note)
 
     async def decide(self, gid: Gid, request: str, *, allow: bool, incomplete: bool = False) -> None:
         """Pass a decision to the harness. `incomplete` also allows a cut request. Raises `SteeringError`."""
@@ -103,13 +119,21 @@ class PermissionRequests:
         found.allow, found.wait_s, found.settled = None, 0.0, trio.Event()
         raise SteeringError("not-decidable", "its harness did not confirm the decision")
 
+    def answer(self, request: Request, output: bytes) -> None:
+        """Settle a question with the hook output that answers it, unless it is settled. This approves nothing."""
+        if not request.settled.is_set():
+            request.allow, request.output = False, output
+            request.settled.set()
+
     def open(self, gid: Gid, request: Request) -> None:
-        """Add a request, unless its turn has already ended."""
+        """Add a request, unless it or its turn has already ended."""
         event = request.event
         if not event.is_subagent and request.at < self._ended_at.get(gid, 0.0):
             return
+        if event.question and any(one[:2] == (gid, event.call) and one[2] > request.at for one in self._results):
+            return
         for old in self._open(gid):  # no event reports that a dialog was answered until its tool has finished
-            if _same_origin(old.event, event) and not old.is_decidable and old.at < request.at - PARALLEL_S:
+            if _same_origin(old.event, event) and not old.has_hook and old.at < request.at - PARALLEL_S:
                 self._remove(gid, old)
         requests = self._requests.setdefault(gid, [])
         if len(requests) >= MAX_REQUESTS:
@@ -166,6 +190,8 @@ class PermissionRequests:
             request = min(answered, key=lambda one: one.allow is None)
             request.outcome = request.outcome if event.is_allowed is None else event.is_allowed
             self._remove(gid, request)
+        elif event.kind is EventType.TOOL_USE and event.call:
+            self._results.append((gid, event.call, at))
         return bool(answered)
 
     async def refresh(self, gid: Gid) -> None:
@@ -177,7 +203,7 @@ class PermissionRequests:
         now = time.monotonic()
         reported_at = now - (time.time() - report.at / 1000)
         for request in self._open(gid):
-            if request.is_held and request.is_decidable:
+            if request.is_held and request.has_hook:
                 continue
             if now - request.since > DIALOG_S or (request.wait_s and reported_at > request.at):
                 self._remove(gid, request)

@@ -16,6 +16,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from fleettrio.integrations.harnesses.dialogs import describe
+from fleettrio.integrations.harnesses.questions import Question
 from fleettrio.integrations.harnesses.reports import Report
 from fleettrio.integrations.harnesses.work import WorkReport
 
@@ -82,6 +83,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """What the agent asks for."""
     is_decidable: bool = False
     """Whether the hook's output can approve or deny the request."""
+    question: Question | None = None
+    """The request as a question, if the hook's output can answer it."""
     is_allowed: bool | None = None
     """The answer to a request, if the event reports one."""
     work: WorkReport | None = None
@@ -211,7 +214,7 @@ class CommandDialect(Dialect):
     """The events whose output can add to the model's context."""
     turn_field: ClassVar[str]
     questions: ClassVar[tuple[str, ...]] = ()
-    """The tools whose dialog needs an answer that a hook's approval cannot give."""
+    """The tools whose dialog a plain approval does not settle, and whose result reports another input."""
 
     def event_of(self, fields: Fields) -> HookEvent:
         name, tool, arguments = fields.text("hook_event_name"), fields.text("tool_name"), fields.mapping("tool_input")

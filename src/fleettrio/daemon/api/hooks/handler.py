@@ -38,6 +38,7 @@ from fleettrio.core.model.events import AgentSeen, TurnSeen
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
+from fleettrio.daemon.api.hooks.questions import QuestionRelay
 from fleettrio.daemon.api.hooks.spool import Spool
 from fleettrio.daemon.api.hooks.transcript import ANSWER_TAIL_BYTES, TAIL_BYTES, TranscriptWatcher, when_recorded
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
@@ -179,6 +180,7 @@ class HookMethods:
         self._spool = spool
         self._approval_wait_s = approval_wait_s
         self._on_exit = on_exit
+        self._questions = QuestionRelay(executor)
         self._replaying = trio.Lock()
         self._agents: dict[Gid, _Agent] = {}
         self._duplicates = DuplicateFilter()
@@ -250,7 +252,7 @@ class HookMethods:
         call, permissions = self._identify(params, caller, connection), self._executor.permissions
         if call is None or (request := permissions.find(call.entity.gid, call.at)) is None:
             return _NOTHING
-        allow = await permissions.wait(call.entity.gid, request)
+        allow = await self._questions.wait(call.entity.gid, request, connection.session)
         if allow is None:
             if not request.closed.is_set():  # the dialog opens now
                 await self._report(call, EventType.NEEDS_INPUT)
@@ -258,7 +260,7 @@ class HookMethods:
         if not call.dialect.confirms_decisions:
             await self._report(call, EventType.TOOL_USE)
             permissions.confirm(call.entity.gid, request)
-        return schema.HookAnswer(call.dialect.decision(allow=allow))
+        return schema.HookAnswer(request.output or call.dialect.decision(allow=allow))
 
     async def _replay(self) -> None:
         async with self._replaying:
@@ -309,7 +311,7 @@ class HookMethods:
                 COUNTERS.count("hook-repeated", harness)
                 if connection is _SAVED:
                     agent.turns.output_lost()
-                return schema.HookAnswer(wait_s=math.ceil(wait_s))
+                return _answer(call, b"", wait_s)
             self.last_seen[harness] = self._executor.clock.now().wall
             text = ""
             # The event counts as applied from here on, even if the hook hangs up.
@@ -319,7 +321,7 @@ class HookMethods:
                 except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", harness)
-        return schema.HookAnswer(call.dialect.context(call.event, text) if text else b"", wait_s=math.ceil(wait_s))
+        return _answer(call, call.dialect.context(call.event, text) if text else b"", wait_s)
 
     async def _open_request(self, call: _Call, env: bytes) -> tuple[bool, float]:
         """Record a permission request. Return whether it was known, and how long this hook may wait for a decision."""
@@ -329,11 +331,11 @@ class HookMethods:
         request = twin or Request(event, call.at)
         if twin is None:
             permissions.open(gid, request)
-        if request.wait_s or not event.is_decidable or not _number(env, b"DECIDES"):
+        if request.wait_s or not (event.is_decidable or event.question) or not _number(env, b"DECIDES"):
             return twin is not None, 0.0
         request.at = call.at
         request.is_held = not call.dialect.shows_dialog(event) or bool(_number(env, b"HEADLESS"))
-        request.wait_s = self._approval_wait_s if request.is_held else DECISION_WAIT_S
+        request.wait_s = self._approval_wait_s * event.is_decidable if request.is_held else DECISION_WAIT_S
         return twin is not None, request.wait_s
 
     # --- events
@@ -542,6 +544,12 @@ class HookMethods:
             state = AgentState.BLOCKED
         status = "away" if state is AgentState.GONE else str(state)
         await self._executor.handle(AgentSeen(gid, status, observed=True))
+
+
+def _answer(call: _Call, output: bytes, wait_s: float) -> schema.HookAnswer:
+    """Only a question outlasts the daemon, and only beside its dialog: a hook must not hold a client without one."""
+    repeats = call.event.question is not None and wait_s == DECISION_WAIT_S
+    return schema.HookAnswer(output, wait_s=math.ceil(wait_s), repeats=repeats)
 
 
 def _joined(messages: list[FramedMessage]) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from fleettrio.integrations.harnesses.claude.questions import with_question
 from fleettrio.integrations.harnesses.claude.work import work_in
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.final_message import whole_output
@@ -45,7 +46,7 @@ class Claude(CommandDialect):
         return not event.is_subagent
 
     def event_of(self, fields: Fields) -> HookEvent:
-        event = super().event_of(fields)
+        event = with_question(super().event_of(fields), fields)
         kind = event.kind
         if event.name == "Notification":
             kind = _NOTIFICATION_TYPES.get(fields.text("notification_type"), EventType.OTHER)

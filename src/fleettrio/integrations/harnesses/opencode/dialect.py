@@ -7,6 +7,7 @@ import msgspec
 from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.dialogs import describe
+from fleettrio.integrations.harnesses.opencode.questions import question_of
 
 __all__ = ("OpenCode",)
 
@@ -54,6 +55,7 @@ class OpenCode(Dialect):
             call=fields.text("id"),
             dialog="" if details is None else describe(fields.text("title"), details),
             is_decidable=event == "permission.asked" and details is not None,
+            question=question_of(fields),
             is_allowed=reply != "reject" if reply else None,
         )
 

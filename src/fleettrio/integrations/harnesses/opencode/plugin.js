@@ -1,6 +1,6 @@
 // The fleettrio plugin for opencode. It reports session events to the daemon through the same hook program that other
-// harnesses run, and appends the agent's queued messages to each prompt. It also passes on an operator's answer to a
-// permission request.
+// harnesses run, and appends the agent's queued messages to each prompt. It also passes on the answer to a
+// permission request or a question.
 //
 // Without a daemon it does nothing. opencode never waits for it longer than LIMIT_MS, and loading it twice is harmless.
 // Events are reported one at a time, in order. A turn lasts from a prompt until the session is idle, and is identified by
@@ -72,6 +72,16 @@ export const Fleettrio = async ({ client, serverUrl }) => {
     if (!answer?.response) return
     await client.postSessionIdPermissionsPermissionId({ path: { id: sessionID, permissionID: id }, body: answer })
   }
+  // The plugin's client has no method for this route.
+  const awaitAnswer = async ({ sessionID, id, questions }, onReported) => {
+    const body = await tell("question.asked", sessionID, { id, title: "question", details: { questions } }, onReported)
+    if (body?.answers) await client._client.post({ url: `/question/${encodeURIComponent(id)}/reply`, body })
+  }
+  const untilReported = (wait) => (request) =>
+    new Promise((reported) => {
+      setTimeout(reported, LIMIT_MS).unref?.()
+      wait(request, reported).then(reported, reported)
+    })
   const questionClosed = ({ sessionID, requestID }) => tell("question.replied", sessionID, { id: requestID })
 
   const happened = {
@@ -99,15 +109,10 @@ export const Fleettrio = async ({ client, serverUrl }) => {
       await tell("session.created", info.id)
     },
     "session.deleted": ({ info }) => tell("session.deleted", info.id),
-    "permission.asked": (request) =>
-      new Promise((reported) => {
-        setTimeout(reported, LIMIT_MS).unref?.()
-        awaitDecision(request, reported).then(reported, reported)
-      }),
+    "permission.asked": untilReported(awaitDecision),
     "permission.replied": ({ sessionID, requestID, reply }) =>
       tell("permission.replied", sessionID, { id: requestID, reply }),
-    "question.asked": ({ sessionID, id, questions }) =>
-      tell("question.asked", sessionID, { id, title: "question", details: { questions } }),
+    "question.asked": untilReported(awaitAnswer),
     "question.replied": questionClosed,
     "question.rejected": questionClosed,
   }

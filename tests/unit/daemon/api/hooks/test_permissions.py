@@ -205,7 +205,7 @@ async def test_hook_that_is_installed_twice_makes_one_request(client, envs):
         ("claude", request(), b"DECIDES=1\0HEADLESS=1"),
         ("claude", request(**SUBAGENT), b"DECIDES=1"),
         ("claude", request(tool_name="AskUserQuestion"), b"DECIDES=1"),
-        ("claude", request(tool_name="ExitPlanMode"), b"DECIDES=1"),
+        ("claude", request(tool_name="ExitPlanMode"), b"DECIDES=1\0HEADLESS=1"),
         ("claude", request(tool_input=None), b"DECIDES=1"),
         ("codex", request(), b"DECIDES=1"),
         ("opencode", ASKED | {"event": "question.asked"}, b"DECIDES=1"),
