@@ -304,7 +304,7 @@ class TaskTracker:
             return [action for task in owners if is_free for action in self._resume(task, event.turn or "", now)]
         self._agents[event.gid].work.pop(event.id, None)
         for task in self._tasks.of(event.gid):
-            if task.pending.work.pop(event.id, None):
+            if was_pending := task.pending.work.pop(event.id, None):
                 task.pending.reminders = 0
                 task.pending.finished += [event.id] if task.is_between_turns else []
             elif event.id not in task.pending.finished:
@@ -312,6 +312,8 @@ class TaskTracker:
             if is_free and task.is_between_turns:
                 actions += self._resume(task, event.turn or "", now)
             else:
+                if was_pending and not task.pending.has_work:  # a queued notice would tell the model to wait
+                    actions += self._tasks.withdraw_notice(task, now)
                 actions += self._waiting.review(task, now)
         return actions
 

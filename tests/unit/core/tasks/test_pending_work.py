@@ -351,3 +351,15 @@ def test_a_new_conversation_ends_a_waiting_task(scene):
     scene.worker.notified("a")
     scene.worker.end(b"Some command has finished.")
     assert (scene.answer, scene.sent.detail) == (None, END_DETAILS["session"])
+
+
+def test_a_notice_about_work_is_withdrawn_when_that_ends(scene):
+    scene.worker.start("a", ev.COMMAND)
+    scene.worker.end(b"Started.")
+    scene.worker.wait(1)
+    (stale,) = scene.worker.queued()
+    scene.worker.run(ev.WorkEnded(scene.worker.gid, "a"))
+    scene.worker.wait(RESUME_S)
+    assert scene.worker.take().msg_id != stale.msg_id
+    scene.worker.end(b"42")
+    assert scene.answer == b"42"
