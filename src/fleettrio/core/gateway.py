@@ -83,6 +83,7 @@ class Gateway:
         restored, gateway_gid = self._restored, self.settings.me.gid
         self.components.depths.start(restored.delivered)
         self.components.loop_guard.start(restored.inbox)
+        self.components.outcome_notices.start(restored.inbox, restored.sent)
         actions += self.components.pending_asks.start(restored.sent, now)
         actions += self.components.responder.start((row for row in restored.inbox if row.kind in LIVE_KINDS), now)
         self.components.backlog.start(restored.sent, restored.resend_bodies)
@@ -127,6 +128,7 @@ class Gateway:
             *self.components.calls.settle(),
             *self.coordination.mailbox.sync(),
         ]
+        actions += self.components.outcome_notices.settle(actions, now)
         if self.tasks or self.tasks.changed:
             actions += self.components.waiting_tasks.settle(actions, now)
         actions += [*self.components.receipts.flush(now), *self.coordination.receipts.flush(now)]
@@ -134,7 +136,6 @@ class Gateway:
         notifications = self.components.failures.observe(records, effects)
         if records:
             notifications += self.components.alerts.observe(records, effects, now)
-            self.components.interrupt_warnings.observe(records, effects, now)
             notifications += self.components.nudges.observe(records, now)
             if self.components.cascade.requests:
                 self.components.cascade.observe(records, now)
@@ -217,6 +218,14 @@ class Gateway:
         """Return the message that is being injected into the agent."""
         return self.components.inbox.push_delivery.current_injection(gid)
 
+    def injected_with(self, row: InboxRow) -> list[InboxRow]:
+        """Return the other results that are being injected together with `row`."""
+        return self.components.inbox.push_delivery.companions(row)
+
+    def open_request_count(self, gid: Gid) -> int:
+        """Return the number of a model's requests that have no outcome yet."""
+        return self.components.outcome_notices.open_requests.count(gid)
+
     def last_injected(self, gid: Gid) -> InboxRow | None:
         """Return the message most recently injected into the agent."""
         return self.components.inbox.push_delivery.last_injected(gid)
@@ -286,6 +295,7 @@ class Gateway:
                 requests.SendRequested: self.scheduler.send,
                 requests.AskRequested: self.components.asker.ask,
                 requests.AnswerRequested: self.components.responder.answer,
+                requests.PullRequested: self._pull,
                 requests.ReplyRequested: self._reply,
                 requests.RetryRequested: self.components.outbound.retry,
                 requests.CancelRequested: self._cancel,
@@ -396,6 +406,10 @@ class Gateway:
         return self.components.store_failure.error or self.components.epochs.clone_error or self.safe_mode_reason
 
     # --- client requests
+
+    def _pull(self, event: requests.PullRequested, now: Now) -> list[Action]:
+        withdrawn = [] if event.msg_id else self.components.outcome_notices.before_pull(event.gid, now)
+        return withdrawn + self.components.long_polls.pull(event, now)
 
     def _reply(self, event: requests.ReplyRequested, now: Now) -> list[Action]:
         if event.original.kind == Kind.COORD:

@@ -63,13 +63,14 @@ from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
+from fleettrio.core.model.notices import WAKE_UP
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
-from fleettrio.core.notify.interrupts import InterruptWarnings
 from fleettrio.core.notify.nudges import NUDGE, Nudges
 from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
+from fleettrio.core.notify.outcomes import OutcomeNotices
 from fleettrio.core.notify.rights import RightsNotices
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
@@ -96,7 +97,7 @@ from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.turns import Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
-from fleettrio.ids import Gid, HostId, Now
+from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("Components",)
@@ -113,6 +114,7 @@ class Components:
     """
 
     def __init__(self, settings: Settings, restored: RestoredState) -> None:
+        self._gateway_gid = settings.me.gid
         self._build_state(settings, restored)
         self._build_inbound(settings, restored)
         self._build_fleet(settings)
@@ -135,6 +137,7 @@ class Components:
             self.steering.check,
             self.cascade.check,
             self.loop_guard.check,
+            self.outcome_notices.check,
             self.file_receiver.check,
             self.inbox.drift_checks.check,
             self.claim_gate.check,
@@ -539,9 +542,17 @@ class Components:
         self.alerts = OperatorAlerts(
             settings.me, self.roster, self.link, self.file_receiver, self.timers, settings.notify_on
         )
-        self.failures = Failures(self.outbox, restored.unreported)
-        self.interrupt_warnings = InterruptWarnings(
-            self.roster, self.timers, is_own_interrupt=self.steering.is_own_interrupt, warn=self.scheduler.warn
+        self.failures = Failures(settings.me.gid, self.outbox, restored.unreported)
+        self.outcome_notices = OutcomeNotices(
+            settings.me,
+            self.roster,
+            self.inbox,
+            self.calls,
+            self.tasks,
+            self.scheduler,
+            self.failures,
+            self.alerts,
+            is_own_interrupt=self.steering.is_own_interrupt,
         )
         self.rights_notices = RightsNotices(settings, self.trust, warn=self.scheduler.warn)
         self.operator_activity = OperatorActivity(settings.operator_seen_at)
@@ -613,7 +624,7 @@ class Components:
         return self.task_tracker.working_on(gid)
 
     def _notify(self, to: Gid, cause: str, text: str, step: HopContext, now: Now) -> list[Action]:
-        return self.scheduler.warn(to, cause, text, step, now)
+        return self.scheduler.warn(to, cause, text, step, now, subject=WAKE_UP)
 
     def _task_interrupted(self, task: Task, now: Now) -> list[Action]:
         return self.cascade.on_interrupted(task, now)
@@ -676,11 +687,15 @@ class Components:
     def acquire_claim(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
         return self.claim_gate.acquire(row, now)
 
+    def tasks_of(self, row: InboxRow) -> frozenset[MsgId]:
+        return frozenset(task.row.msg_id for task in self.waiting_tasks.continued_by(row))
+
     # --- CoreCallbacks
 
     def local_receipt(self, row: InboxRow, now: Now) -> list[Action]:
         # In the coordinator's realm, a sender with this host's name is not a local agent.
-        return [] if row.kind == Kind.COORD else self.local_receipts.report(row, now)
+        has_sent_row = row.kind != Kind.COORD and row.sender != self._gateway_gid
+        return self.local_receipts.report(row, now) if has_sent_row else []
 
     def local_abandon(self, row: SentRow, now: Now) -> list[Action]:
         return self.responder.abandoned_locally(row, now)

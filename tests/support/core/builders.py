@@ -22,7 +22,8 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted, AttachedAs, Offered, PongReceived, WaitResult
 from fleettrio.core.model.drift import Drift
-from fleettrio.core.model.envelopes import GatewayIdentity, human_of
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of
+from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.rows import (
     Claim,
     Entity,
@@ -649,9 +650,16 @@ def pair(**options: object) -> tuple[World, Host, Host]:
 
 
 def summarise(actions: Iterable[do.Action]) -> list[str]:
-    """Summarise each action as a string, omitting the high-water marks of the clock, reported failures and `opens`."""
+    """Summarise each action as a string, omitting outcome notices and the high-water marks in the settings."""
     omitted = ("setting highest-wall", "setting failures-told", "setting opens", "setting coordinator-opens")
-    return [summary for summary in map(_summary, actions) if not summary.startswith(omitted)]
+    kept = (action for action in actions if not _is_outcome_notice(action))
+    return [summary for summary in map(_summary, kept) if not summary.startswith(omitted)]
+
+
+def _is_outcome_notice(action: do.Action) -> bool:
+    if not isinstance(action, do.StoreMessage | do.RecordInbox):
+        return False
+    return request_of(action.row, gateway_of(FLEET, action.row.from_host)) is not None
 
 
 def _state(row: InboxRow | SentRow) -> str:

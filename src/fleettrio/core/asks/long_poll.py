@@ -59,7 +59,6 @@ class LongPolls:
         self._on_call_ended = on_call_ended
         self.handlers: Handlers = {
             WaitRequested: self.wait,
-            PullRequested: self.pull,
             Confirmed: self.confirmed,
             Acknowledged: self.acknowledged,
             CallEnded: self.ended,

@@ -12,6 +12,8 @@ Rules:
    depth limits a chain. Each step of the count allows only `RETURNS_PER_EXCHANGE` of these. Every loop thus increases
    either a count or the depth.
 5. Memory is bounded per host, so one host cannot evict another's conversations.
+6. The notices that requests get no answer are a conversation with the gateway, whoever the requests went to. A notice
+   counts as a request and its reply, if that request was sent after the last delivered notice.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from collections import OrderedDict
 import msgspec
 
 from fleettrio.core.model.rows import InboxRow
-from fleettrio.ids import Gid, HostId, TraceId
+from fleettrio.ids import Gid, HostId, TraceId, WallMs
 from fleettrio.limits import MAX_BUDGET
 
 __all__ = ("SIDES_PER_HOST", "Exchanges")
@@ -43,6 +45,8 @@ class _Side(msgspec.Struct, gc=False):
     depth: int | None = None
     """The agent's own depth when it last wrote."""
     returns: int = 0
+    notice_at: int = 0
+    """The time of the last outcome notice that was delivered."""
 
     def count(self, claimed: int | None) -> int:
         if self.sent is None:
@@ -83,6 +87,15 @@ class Exchanges:
             return row.depth
         side.returns -= 1
         return min(row.depth, side.depth)
+
+    def count_notice(self, row: InboxRow, sent_at: WallMs) -> int:
+        """Return the count of an outcome notice about a request that was sent at `sent_at`."""
+        side = self._side(row.from_host, (row.gid, row.sender, row.trace_id))
+        return max(1, side.received + 2 if sent_at >= side.notice_at else side.received)
+
+    def notice_delivered(self, row: InboxRow, sent_at: WallMs) -> None:
+        side = self._side(row.from_host, (row.gid, row.sender, row.trace_id))
+        side.received, side.notice_at = self.count_notice(row, sent_at), max(row.ts, side.notice_at)
 
     def reset(self, *names: str) -> None:
         """Restart the counts of these gids and trace ids, or all counts if none is given."""

@@ -15,7 +15,7 @@ import msgspec
 
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.rows import InboxRow, InboxState
-from fleettrio.ids import Now, WallMs
+from fleettrio.ids import MsgId, Now, WallMs
 
 __all__ = ("Decision", "DeliveryPolicies", "End", "Gate", "Hold", "NeedsDriftCheck", "Policy", "check_expiry")
 
@@ -59,6 +59,9 @@ class DeliveryPolicies(Protocol):
     def acquire_claim(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
         """Acquire the message's claim, if it has one. Called last, immediately before delivery."""
 
+    def tasks_of(self, row: InboxRow) -> frozenset[MsgId]:
+        """Return the open tasks that the message continues, as a result or a wake-up."""
+
 
 def check_expiry(row: InboxRow, now: Now) -> Decision | None:
     """End the message if `expiresAt` has passed by this host's clock."""
@@ -80,6 +83,10 @@ class Gate:
         if decision is not None and not (is_drift_checked and isinstance(decision, NeedsDriftCheck)):
             return decision, []
         return self._policies.acquire_claim(row, now)
+
+    def tasks_of(self, row: InboxRow) -> frozenset[MsgId]:
+        """Return the open tasks that a message continues. See `core.inbound.shared_turn`."""
+        return self._policies.tasks_of(row)
 
     def check(self, row: InboxRow, now: Now) -> Decision | None:
         """Return the decision that prevents delivery of `row` now, or None if it is deliverable."""

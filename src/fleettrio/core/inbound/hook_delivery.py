@@ -18,6 +18,8 @@ Invariants:
    already working.
 6. A hook takes at most one message that wants a reply, so that each gets a final message of its own. `now` messages are
    exempt, and so are polls.
+7. What continues a waiting task needs a turn of its own (`core.inbound.shared_turn`). The hook of a running turn takes
+   it only if the agent cannot be woken.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ from fleettrio.core.inbound.gate import End, Gate, Hold, NeedsDriftCheck
 from fleettrio.core.inbound.pull import LEASE_S
 from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.inbound.selection import Selector
+from fleettrio.core.inbound.shared_turn import SharedTurn
 from fleettrio.core.model.actions import Action, RecordInbox, Resolve
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, Offered
 from fleettrio.core.model.events import HookDeliveryObserved
@@ -147,7 +150,13 @@ class HookDelivery:
         on_hold = functools.partial(self._push_delivery.on_hold, now=now)
         tasks = None if call.via == POLL else int(call.accepts_task)
         selection = self._selector.select(
-            self._candidates(call), on_hold, now, limit=call.max_messages, max_chars=call.max_chars, max_tasks=tasks
+            self._candidates(call),
+            on_hold,
+            now,
+            limit=call.max_messages,
+            max_chars=call.max_chars,
+            max_tasks=tasks,
+            turn=self._turn_of(call),
         )
         actions = selection.actions
         if selection.rows:
@@ -156,6 +165,12 @@ class HookDelivery:
         elif selection.unchecked:
             actions += self._drift_checks.request(call.gid, selection.unchecked)
         return [*actions, *(self._ledger.check_full(call.gid, now) if actions else [])]
+
+    def _turn_of(self, call: HookDeliveryCall) -> SharedTurn | None:
+        entity = self._roster.entities[call.gid]
+        if call.via == REWAKE or (call.via == HOOK and (entity.wakes or entity.target)):
+            return SharedTurn(self._gate, has_begun=call.via == HOOK)
+        return None
 
     def _can_serve(self, call: HookDeliveryCall, now: Now) -> bool:
         entity = self._roster.entities.get(call.gid)
@@ -167,12 +182,10 @@ class HookDelivery:
         return call.via != REWAKE or (is_idle and not self.has_in_flight(call.gid))
 
     def _candidates(self, call: HookDeliveryCall) -> Iterable[InboxRow]:
-        queued, injecting = (
-            self._ledger.queue(call.gid).in_order(call.sender),
-            self._push_delivery.current_injection(call.gid),
-        )
-        blocked = (injecting.sender, injecting.when) if injecting else None
-        return (row for row in queued if row.when in call.whens and (row.sender, row.when) != blocked)
+        queued = self._ledger.queue(call.gid).in_order(call.sender)
+        first = self._push_delivery.current_injection(call.gid)
+        blocked = {(row.sender, row.when) for row in (first, *self._push_delivery.companions(first))} if first else ()
+        return (row for row in queued if row.when in call.whens and (row.sender, row.when) not in blocked)
 
     def _needing_drift_check(self, call: HookDeliveryCall, now: Now) -> list[InboxRow]:
         """Return the messages that `call` would take but that need a drift check first."""

@@ -65,17 +65,18 @@ class Inbox:
         self.ledger = ledger
         self.gate = gate
         self.drift_checks = drift_checks = DriftChecks(roster)
+        self.selector = selector = Selector(ledger, self.gate, drift_checks, calls)
         self.push_delivery = PushDelivery(
             ledger,
             self.gate,
             roster,
             timers,
             clock_guard,
+            selector,
             loop_guard.on_delivered,
             serve_hooks=self._serve_hooks,
             has_hook_delivery=self._has_hook_delivery,
         )
-        self.selector = selector = Selector(ledger, self.gate, drift_checks, calls)
         self.pull_delivery = PullDelivery(
             ledger, self.gate, drift_checks, calls, timers, selector, loop_guard.on_delivered
         )
@@ -133,7 +134,7 @@ class Inbox:
         """
         actions: list[Action] = []
         for row in sorted(rows, key=lambda r: r.seq):
-            if row.state is InboxState.INJECTING and (row.turn_id or row.answer):  # the agent was seen to have it
+            if row.state is InboxState.INJECTING and row.wants_reply and (row.turn_id or row.answer):  # it was seen
                 actions += self.ledger.finish(row, now, InboxState.INJECTED)
             elif row.state is InboxState.INJECTING:
                 reason = LEDGER_LOST if row.reason == LEDGER_LOST else "crashed"

@@ -21,6 +21,8 @@ Invariants:
    completed call is exempt even if it is not flagged, and the one after an abandoned call is not even if it is.
 6. A question (ASK) cannot be held. If it is too deep, it is not delivered and the asker is notified immediately.
 7. A flow stays held only while one of its held rows is queued, so the number of rows bounds memory use.
+8. An outcome notice counts as a reply, except that it can be held: the requests of its loop may reach no other host's
+   guard. A wake-up counts towards nothing and is never held (`core.model.notices`).
 """
 
 from __future__ import annotations
@@ -37,6 +39,7 @@ from fleettrio.core.inbound.rate_limit import Rate, RateLimiter
 from fleettrio.core.inbound.repeats import WINDOW_MS, Pair, Repeats, pair_of
 from fleettrio.core.model.actions import Action, AppendJournal
 from fleettrio.core.model.depth import MAX_DEPTH, Depths
+from fleettrio.core.model.notices import WAKE_UP, request_of
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.settings import Settings
 from fleettrio.core.state.ledger import Ledger
@@ -60,6 +63,8 @@ class _Arrival(msgspec.Struct, frozen=True, gc=False):
     is_call: bool = False
     is_rate_limited: bool = False
     is_first_reply: bool = False
+    sent_at: WallMs = WallMs(0)
+    """For an outcome notice, when its request was sent."""
 
 
 _UNKNOWN_ARRIVAL = _Arrival()
@@ -158,6 +163,8 @@ class LoopGuard:
             return row, actions
         if row.gid == self._me.human:
             return row, actions
+        if row.turn_id and row.sender == self._me.gid:
+            return self._on_notice(row)
         is_reply = row.kind == Kind.REPLY
         is_first_reply = is_reply and self._is_first_reply(row, envelope)
         is_awaited = envelope.call if envelope.after_call is None else envelope.after_call
@@ -171,11 +178,25 @@ class LoopGuard:
         if not reason:
             return row, actions
         actions += [action for other in self._waiting(flow) for action in self._hold_waiting(other, flow, reason, now)]
-        sender = self._roster.address(row.sender, row.from_host)
-        recipient = self._roster.address(row.gid, self._me.host)
-        text = f"message loop between {sender} and {recipient}: {reason}"
-        note = AppendJournal(LOOP, row.msg_id, row.gid, row.trace_id, row.from_host, "held", text, alarm=True)
-        return self._hold(row, flow, reason), [*actions, note]
+        alarm = self._alarm(row, self._roster.address(row.sender, row.from_host), reason)
+        return self._hold(row, flow, reason), [*actions, alarm]
+
+    def _on_notice(self, row: InboxRow) -> tuple[InboxRow, list[Action]]:
+        if (key := request_of(row, self._me.gid)) is None:
+            return row, []
+        request, flow = self._sent(key), _flow(row)
+        arrival = _Arrival(sent_at=request.ts if request else row.ts)
+        self._remember(row.key, arrival)
+        if (count := self._exchanges.count_notice(row, arrival.sent_at)) < self._budget(row):
+            return row, []
+        reason = f"{(count + 1) // 2} requests in turn got no answer, without operator input"
+        other = (request.pool if request else "") or self._roster.address(key[1], HostId(""))
+        alarms: list[Action] = [] if self._is_held(flow) else [self._alarm(row, other, reason)]
+        return self._hold(row, flow, reason), alarms
+
+    def _alarm(self, row: InboxRow, other: str, reason: str) -> AppendJournal:
+        text = f"message loop between {other} and {self._roster.address(row.gid, self._me.host)}: {reason}"
+        return AppendJournal(LOOP, row.msg_id, row.gid, row.trace_id, row.from_host, "held", text, alarm=True)
 
     def check_question_depth(self, question: InboxRow) -> list[Action]:
         """Return an alarm if `question` has reached the hop limit, or an empty list if it may be delivered."""
@@ -195,6 +216,11 @@ class LoopGuard:
         counted, depths = list[InboxRow](), list[int]()
         for row in rows:
             arrival = self._arrivals.pop(row.key, _UNKNOWN_ARRIVAL)
+            if row.turn_id and row.sender == self._me.gid:
+                self._notice_delivered(row, arrival)
+                counted.append(row)
+                depths.append(row.depth)
+                continue
             if row.re is not None and self._complete_call(row, (row.re, row.sender), awaited) and row.depth:
                 continue
             if arrival.is_rate_limited:
@@ -206,6 +232,11 @@ class LoopGuard:
                 self._exchanges.delivered(row, arrival.exchange, is_call=arrival.is_call) if is_exchange else row.depth
             )
         self._depths.delivered(*counted, depths=depths)
+
+    def _notice_delivered(self, row: InboxRow, arrival: _Arrival) -> None:
+        if key := request_of(row, self._me.gid):
+            self._not_awaited(key)
+            self._exchanges.notice_delivered(row, arrival.sent_at)
 
     def on_wait(self, session: str, keys: Iterable[Key]) -> None:
         """Note that a client waits for the replies to these messages."""
@@ -233,7 +264,9 @@ class LoopGuard:
         if at <= now.wall:
             return None
         return Hold(
-            "delivery rate limit reached; it clears by itself, and the operator can raise it in [loops]", until=at
+            "delivery rate limit reached; it clears by itself, and the operator can raise it in [loops]",
+            allows_overtaking=row.sender == self._me.gid,
+            until=at,
         )
 
     # --- operator input
@@ -349,6 +382,7 @@ class LoopGuard:
     def _waiting(self, flow: Flow) -> list[InboxRow]:
         queues = [self._ledger.queue(gid) for gid in flow[:2] if gid in self._roster.entities]
         rows = (row for queue in queues for row in queue if _flow(row) == flow and row.held != LOOP)
+        rows = (row for row in rows if row.turn_id != WAKE_UP or row.sender != self._me.gid)
         restored = _Arrival(is_first_reply=True)
         return [
             row for row in rows if row.kind != Kind.REPLY or not self._arrivals.get(row.key, restored).is_first_reply

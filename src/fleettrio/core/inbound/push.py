@@ -5,7 +5,7 @@
        └────nothing written─────┘
 
 Invariants:
-1. Each agent has at most one message in flight, and its own calls are served first (`core.inbound.hook_delivery`). The
+1. Each agent has at most one write in flight, and its own calls are served first (`core.inbound.hook_delivery`). The
    transport checks readiness (`Reserve`), `injecting` is committed just before the first byte, and then the transport
    writes (`Inject`). If a non-blocking check has already found the agent ready (`AgentFoundReady`), `injecting` goes
    into the same commit as the message itself.
@@ -15,10 +15,14 @@ Invariants:
    An agent with an empty queue is not polled.
 4. Delivery is suspended while the store cannot be written, and while the wall clock is behind its high-water mark
    (`core.state.clock_guard`).
+5. A write has one message, except that a model gets the results that are ready with it (`core.inbound.shared_turn`).
+   These *companions* share its outcome.
 """
 
 from __future__ import annotations
 
+import functools
+import itertools
 from collections.abc import Callable
 
 import msgspec
@@ -26,6 +30,8 @@ import msgspec
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.drift_check import drop_if_stale
 from fleettrio.core.inbound.gate import End, Gate, Hold
+from fleettrio.core.inbound.selection import Selector
+from fleettrio.core.inbound.shared_turn import SharedTurn, is_result
 from fleettrio.core.model.actions import Action, Inject, RecordInbox, Reserve
 from fleettrio.core.model.events import AgentFoundReady, AgentReserved, Injected
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key
@@ -40,6 +46,8 @@ SCREEN = "screen"
 HOLD_TIMER, HOLD_REPORT_S = "hold-report", 0.5
 """The timer that makes `core.receipts.hold_reports` check an inbox, and its delay."""
 RETRY_FIRST_S, RETRY_MAX_S = 0.1, 2.0
+MAX_SHARED, MAX_SHARED_CHARS = 20, 16_000
+"""The limits of one write with several results. Every known client accepts a paste of this size."""
 UNAVAILABLE_STATUSES = ("away", "stopping", "gone")
 """Agent statuses in which no message is injected."""
 
@@ -72,7 +80,8 @@ class PushDelivery:
         roster: Roster,
         timers: Timers,
         clock_guard: ClockGuard,
-        on_delivered: Callable[[InboxRow], None],
+        selector: Selector,
+        on_delivered: Callable[..., None],
         *,
         serve_hooks: Callable[[Gid, Now], list[Action]],
         has_hook_delivery: Callable[[Gid], bool],
@@ -80,6 +89,8 @@ class PushDelivery:
         self.suspend_reason = ""
         """Why delivery to all agents is suspended, or "" if it is not."""
         self._agents: dict[Gid, _AgentState] = {}
+        self._companions: dict[Key, list[Key]] = {}
+        """By the first message of each write that is in flight."""
         self._found_ready: set[Gid] = set()
         """Agents known to be ready for a message. Valid only for the current event batch."""
         self._clock_guard = clock_guard
@@ -87,6 +98,7 @@ class PushDelivery:
         self._gate = gate
         self._roster = roster
         self._timers = timers
+        self._selector = selector
         self._on_delivered = on_delivered
         self._serve_hooks = serve_hooks
         self._has_hook_delivery = has_hook_delivery
@@ -191,8 +203,33 @@ class PushDelivery:
         agent.backoff_s, agent.wait_reason = RETRY_FIRST_S, ""
         stale = event.drift.note if event.drift else ""
         agent.written = (row.msg_id, gid)
+        if row.re is not None and is_result(row) and self._roster.entities[gid].is_model:
+            claim_actions = [*claim_actions, *self._take_companions(row, now)]
         marked = self._ledger.dequeue(row, now, InboxState.INJECTING, stale)
-        return [*claim_actions, RecordInbox(marked, row), Inject(marked)]
+        return [*claim_actions, RecordInbox(marked, row), Inject(marked)]  # a task follows its last recorded result
+
+    def _take_companions(self, first: InboxRow, now: Now) -> list[Action]:
+        others = (row for row in self._ledger.queue(first.gid).in_order() if row.key != first.key)
+        selection = self._selector.select(
+            itertools.chain((first,), others),
+            functools.partial(self.on_hold, now=now),
+            now,
+            limit=MAX_SHARED,
+            max_chars=MAX_SHARED_CHARS,
+            turn=SharedTurn(self._gate, only_results=True),
+        )
+        rows = selection.rows[1:] if selection.rows[:1] == [first] else []
+        if rows:
+            self._companions[first.key] = [row.key for row in rows]
+        taken = [RecordInbox(self._ledger.dequeue(row, now, InboxState.INJECTING), row) for row in rows]
+        return [*selection.actions, *taken]
+
+    def companions(self, first: InboxRow) -> list[InboxRow]:
+        """Return the other messages of the write that begins with `first`."""
+        return self._injecting(*self._companions[first.key]) if first.key in self._companions else []
+
+    def _injecting(self, *keys: Key) -> list[InboxRow]:
+        return [row for key in keys if (row := self._ledger.rows.get(key)) and row.state is InboxState.INJECTING]
 
     def not_ready(self, gid: Gid, reason: str, now: Now) -> None:
         """Schedule another attempt, with exponential backoff, for an agent that was not ready."""
@@ -220,18 +257,18 @@ class PushDelivery:
     def injected(self, event: Injected, now: Now) -> list[Action]:
         """Record the outcome of an injection and schedule the next attempt."""
         gid, msg_id, via, detail = event.gid, event.msg_id, event.via, event.detail
-        row = self._ledger.rows.get((msg_id, gid))
-        actions: list[Action] = []
-        if row is not None and row.state is InboxState.INJECTING:
-            if event.outcome != "nothing-written":
-                self._count(row)
-            match "submitted" if self._agent(gid).answered == (msg_id, gid) else event.outcome:
+        keys = [(msg_id, gid), *self._companions.pop((msg_id, gid), ())]
+        rows, actions = self._injecting(*keys), list[Action]()
+        if rows and event.outcome != "nothing-written":
+            self._count(*rows)
+        for row in rows:
+            match "submitted" if self._agent(gid).answered in keys else event.outcome:
                 case "submitted":
-                    actions = self._ledger.finish(row, now, InboxState.INJECTED, via=via, detail=detail)
+                    actions += self._ledger.finish(row, now, InboxState.INJECTED, via=via, detail=detail)
                 case "nothing-written":
-                    actions = self._ledger.requeue(row, now, repeat=row.repeat)
+                    actions += self._ledger.requeue(row, now, repeat=row.repeat)
                 case _:
-                    actions = self._ledger.finish(
+                    actions += self._ledger.finish(
                         row, now, InboxState.UNCONFIRMED, reason=self._unconfirmed_reason(row), via=via, detail=detail
                     )
         if event.outcome == "nothing-written":
@@ -242,13 +279,13 @@ class PushDelivery:
     def count_injection(self, gid: Gid) -> None:
         """Count the message that is being injected, because a quick agent can send before the transport reports."""
         if row := self.current_injection(gid):
-            self._count(row)
+            self._count(row, *self.companions(row))
 
-    def _count(self, row: InboxRow) -> None:
+    def _count(self, row: InboxRow, *companions: InboxRow) -> None:
         agent = self._agent(row.gid)
         if agent.counted != row.key:
             agent.counted = row.key
-            self._on_delivered(row)
+            self._on_delivered(row, *companions)
 
     def _unconfirmed_reason(self, row: InboxRow) -> str:
         """Return the reason code for `unconfirmed`. Text typed mid-turn may still be withdrawn by the operator."""
@@ -269,6 +306,8 @@ class PushDelivery:
     def undo(self, row: InboxRow, now: Now) -> None:
         """Schedule a retry after `injecting` failed to commit. Nothing was written to the agent."""
         agent = self._agent(row.gid)
+        if row.state is InboxState.INJECTING:
+            self._companions.pop(row.key, None)
         if agent.in_flight == row.key:
             agent.in_flight = None
             self._timers.set(("gate", row.gid), Seconds(now.mono + RETRY_MAX_S))

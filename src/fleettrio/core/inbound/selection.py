@@ -15,6 +15,7 @@ import msgspec
 
 from fleettrio.core.inbound.drift_check import DriftChecks
 from fleettrio.core.inbound.gate import End, Gate, Hold, NeedsDriftCheck
+from fleettrio.core.inbound.shared_turn import SharedTurn
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, PullCall
 from fleettrio.core.model.rows import InboxRow
@@ -53,6 +54,7 @@ class Selector:
         limit: int | None = None,
         max_chars: int | None = None,
         max_tasks: int | None = None,
+        turn: SharedTurn | None = None,
     ) -> Selection:
         """Select up to `limit` messages from `waiting`, totalling about `max_chars` characters.
 
@@ -60,7 +62,7 @@ class Selector:
         selected messages want a reply, only `now` messages are added; the others can wait for a later turn.
         """
         selection, blocked = Selection([], [], []), set[tuple[Gid, str]]()
-        for row in waiting:
+        for row in turn.filter(waiting, selection.rows) if turn else waiting:
             if len(selection.rows) + len(selection.unchecked) == limit:
                 break
             if (row.sender, row.when) in blocked:

@@ -157,7 +157,10 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     to: str = ""
     """The address, if it is not the gid: a broadcast key, a host, or the target of a SPAWN or STOP."""
     turn_id: str = ""
-    """For an ASK or ANSWER, the id of the pending ask. For an open task, the harness turn whose output answers it."""
+    """For an ASK or ANSWER, the id of the pending ask. For an open task, the harness turn whose output answers it.
+
+    For one of the gateway's notices, its subject (`core.model.notices`).
+    """
     held: str = ""
     """Why delivery is on hold although the agent could receive it: `loop`, `paused`, `claim` or `screen`."""
     has_causal: bool = False

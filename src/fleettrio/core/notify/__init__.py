@@ -2,6 +2,7 @@
 
 - `operator`: alerts for the operator, and the time of the operator's last command.
 - `failures`: failed sends that have not been reported to their sender yet.
-- `interrupts`: warnings for the senders of interrupted tasks.
+- `outcomes`: notices for the senders of requests that get no answer.
+- `open_requests`: how many of a model's requests have no outcome yet.
 - `nudges`: reminders typed into the terminal of a pull client that has queued messages.
 """

@@ -4,7 +4,8 @@
           └── unreported ──the sender's next pull, hook or session start──► reported
 
 Rules:
-1. A failure returned by any call counts as reported, even if the call began after the failure.
+1. A failure returned by any call counts as reported, even if the call began after the failure. So does one for which a
+   model gets a notice (`core.notify.outcomes`), or whose notice the operator has fetched.
 2. Only the newest 32 failures per sender are kept. Older ones still appear in `inbox --sent --all`.
 3. Each failure is reported once, even across restarts: the store holds the time of the newest one reported.
 """
@@ -13,11 +14,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from fleettrio.core.model.actions import Action, RecordSent, RecordSetting, StoreAction
+from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, RecordSetting, StoreAction, StoreMessage
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import has_failed
-from fleettrio.core.model.rows import Key, SentRow
+from fleettrio.core.model.rows import InboxState, Key, SentRow
 from fleettrio.core.notify.operator import is_new_failure, reported_keys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now, WallMs
@@ -38,7 +40,8 @@ class FailuresReported(Event, frozen=True):
 class Failures:
     """Tracks the failed and expired sends that have not been reported to their senders."""
 
-    def __init__(self, outbox: Outbox, restored: Iterable[SentRow]) -> None:
+    def __init__(self, gateway: Gid, outbox: Outbox, restored: Iterable[SentRow]) -> None:
+        self._gateway = gateway
         self._outbox = outbox
         self._rows: dict[Gid, dict[Key, SentRow]] = {}
         self._reported_until: dict[Gid, WallMs] = {}
@@ -58,12 +61,19 @@ class Failures:
         failed = [action.row for action in records if type(action) is RecordSent and is_new_failure(action)]
         if not failed and not self._rows:
             return []
-        reported = reported_keys(effects)
+        reported = reported_keys(effects).union(filter(None, map(self._told_by_notice, records)))
         for row in failed:
             if row.key not in reported:
                 self._track(row)
         tracked = [row for rows in self._rows.values() for key, row in rows.items() if key in reported]
         return self._mark_reported([*(row for row in failed if row.key in reported), *tracked]) if reported else []
+
+    def _told_by_notice(self, action: StoreAction) -> Key | None:
+        if type(action) is StoreMessage and action.row.re:
+            return request_of(action.row, self._gateway)
+        if type(action) is RecordInbox and action.row.state is InboxState.OFFERED:
+            return request_of(action.row, self._gateway)
+        return None
 
     def _mark_reported(self, rows: Sequence[SentRow]) -> list[Action]:
         """Mark failures as reported. Store a sender's high-water mark once it has no unreported failures left."""

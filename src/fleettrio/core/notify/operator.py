@@ -27,6 +27,7 @@ from fleettrio.core.model.calls import NO_CALL, Accepted, Offered, WaitResult
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import has_failed
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
@@ -79,7 +80,7 @@ def _delivered_keys(actions: Iterable[Action]) -> set[Key]:
 
 
 class OperatorAlerts:
-    """Notifies the operator of blocked agents, message loops, failed sends, new messages and offline hosts.
+    """Notifies the operator of blocked agents, message loops, failed sends and tasks, new messages and offline hosts.
 
     Rules:
     1. Notifications are derived from the core's actions and never alter them.
@@ -132,7 +133,7 @@ class OperatorAlerts:
         if type(action) is RecordSent:
             return is_new_failure(action)
         if type(action) is StoreMessage:
-            return action.row.gid == self._me.human
+            return action.row.gid == self._me.human and not request_of(action.row, self._me.gid)
         if type(action) is RecordInbox:
             return bool(self._incomplete) and action.row.key in self._incomplete
         return type(action) in _WATCHED_ACTIONS
@@ -170,6 +171,13 @@ class OperatorAlerts:
             yield from self._notify("reply", subject, self._message_text(row), now, about=row.key)
         elif row.state is InboxState.WAITING:
             self._incomplete.add(row.key)
+
+    def on_no_answer(self, row: SentRow, notice: Key | None, now: Now) -> Iterator[Action]:
+        """Report a request that may have been delivered, but gets no answer."""
+        sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)
+        short, cause = short_id(row.msg_id), row.reason or row.detail.partition(":")[0]  # the rest may quote the agent
+        text = f"{short} from {sender} to {to} got no answer{f' ({cause})' if cause else ''}: fleettrio show {short}"
+        return self._notify("failed", row.gid, text, now, about=notice)
 
     def _failure_text(self, row: SentRow) -> str:
         sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)

@@ -2,7 +2,7 @@
 
     (none) ──send --after──► scheduled ──due──► sent as if it had just been requested
                                  └──cancel──► recalled
-    sent ──send --remind──► scheduled ──due──► reminder to the sender, unless answered or failed
+    sent ──send --remind──► scheduled ──due──► reminder to the sender, unless it has an outcome
 
 Invariants:
 1. A delayed message is built when it is due. Its lifetime starts then, and the conditions at that time decide its
@@ -32,7 +32,7 @@ from fleettrio.core.model.calls import NO_CALL, CallRegistry, SendCall
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.envelopes import GatewayIdentity, message
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
-from fleettrio.core.model.outcome import UNDELIVERED_STATES
+from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.requests import ScheduleRequested, SendRequested
 from fleettrio.core.model.rows import Entity, InboxRow, ScheduledJob, SentRow, SentState
 from fleettrio.core.model.timers import Timers, at_wall
@@ -43,7 +43,7 @@ from fleettrio.core.state.clock_guard import LEDGER_LOST, ClockGuard
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED, MalformedEnvelope
-from fleettrio.ids import Gid, MsgId, Now, Seconds, TraceId, WallMs, short_id
+from fleettrio.ids import Gid, MsgId, Now, Seconds, TraceId, TurnId, WallMs, short_id
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope
 from fleettrio.wire.gids import GATEWAY_SALT, new_msg_id
 from fleettrio.wire.plain import dump_plain
@@ -297,7 +297,7 @@ class Scheduler:
         step = HopContext(request["depth"], TraceId(request["trace"]))
 
         def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
-            unanswered = [r for r in sent if r and not r.answered_by and r.state not in UNDELIVERED_STATES]
+            unanswered = [r for r in sent if r and may_get_reply(r)]
             if not unanswered:
                 return []
             names = ", ".join(self._roster.address(r.gid, r.to_host) for r in unanswered)
@@ -314,8 +314,13 @@ class Scheduler:
         step = HopContext(step.depth, step.trace_id or TraceId(job.id.replace("-", "")))
         return self.warn(job.sender, f"{job.what} {job.id}", text, step, now)
 
-    def warn(self, to: Gid, cause: str, text: str, step: HopContext, now: Now) -> list[Action]:
-        """Deliver a one-line warning from this gateway, in the trace of `step`. `cause` makes its id unique."""
+    def warn(
+        self, to: Gid, cause: str, text: str, step: HopContext, now: Now, *, subject: str = "", re: MsgId | None = None
+    ) -> list[Action]:
+        """Deliver a warning from this gateway, in the trace of `step`. `cause` makes its id unique.
+
+        With a `subject` (`core.model.notices`) it lasts as long as a reply.
+        """
         assert step.trace_id
         if to not in self._roster.entities:
             return []
@@ -328,14 +333,16 @@ class Scheduler:
             to,
             msg_id=new_msg_id(now.wall, seed),
             trace_id=step.trace_id,
-            expires_in_ms=default_lifetime_ms(Kind.SEND),
+            expires_in_ms=default_lifetime_ms(Kind.REPLY if subject else Kind.SEND),
             now=now,
+            re=re,
             depth=step.depth,
             intent="warning",
             wants_reply=False,
         )
         body = text.encode()
         header = encode_envelope(envelope)
+        envelope = msgspec.structs.replace(envelope, turn_id=TurnId(subject))  # for its row, not for the header
         return self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), to, now)
 
 

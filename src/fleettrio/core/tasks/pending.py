@@ -63,6 +63,10 @@ class Pending(msgspec.Struct, omit_defaults=True):
     def has_only_commands(self) -> bool:
         return set(self.work.values()) == {COMMAND} and not self.awaited
 
+    def waits_for(self, name: str) -> bool:
+        """Return whether the request `name` keeps the task open."""
+        return name in self.requests and self.requests[name].counts
+
     def summary(self) -> str:
         """Describe the work, as in `2 subagents and the reply of w@box`. It quotes nothing that the agent wrote."""
         kinds = Counter("background command" if kind == COMMAND else kind for kind in self.work.values())

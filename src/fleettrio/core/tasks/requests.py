@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Sequence
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve, StoreMessage
 from fleettrio.core.model.calls import NO_CALL, Accepted, WaitResult
+from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.state.ledger import Ledger
@@ -40,7 +41,7 @@ def name_of(row: SentRow) -> str:
 
 def request_for(task: Task, row: InboxRow) -> str:
     """Return the key of the task's request that `row` is the result of, or ""."""
-    names = (row.re, f"{row.re} {row.sender}") if row.re and task.pending.requests else ()
+    names = (row.re, f"{row.re} {row.sender}", row.turn_id) if row.re and task.pending.requests else ()
     return next((name for name in names if name in task.pending.requests), "")
 
 
@@ -132,9 +133,19 @@ class Requests:
                 pending.notice = pending.notice if row.state in _UNREAD else None
             elif row.state in _UNREAD:
                 pending.requests[name].result = row.msg_id
+            elif self._is_outdated(row, pending.requests[name]):
+                request = pending.requests[name]
+                request.result = None if request.result == row.msg_id else request.result
             elif pending.requests.pop(name).counts:
                 pending.reminders = 0
         return changed
+
+    def _is_outdated(self, row: InboxRow, request: Request) -> bool:
+        """Return whether `row` is a notice that was withdrawn because a reply has come, or may come after all."""
+        if row.state is not InboxState.RECALLED or (key := request_of(row, row.sender)) is None:
+            return False
+        sent = self._outbox.get(key)
+        return request.result not in (None, row.msg_id) or (sent is not None and may_get_reply(sent))
 
     def _on_outcome(self, row: SentRow) -> list[Task]:
         name = name_of(row)

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import secrets
 
-import msgspec
 import trio
 
 from fleettrio._util.observe import failpoint, get_logger
@@ -24,7 +23,7 @@ from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.runtime.executor import DeliveryAction, Executor, not_delivered
 from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree, drift_of
-from fleettrio.daemon.runtime.tasks.framing import framed, interface_of
+from fleettrio.daemon.runtime.tasks.framing import framed_write, interface_of
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.turn_reports import TurnReports
 from fleettrio.errors import StoreError, first_of
@@ -252,7 +251,7 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
     with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
         try:
             with isolated("framing", row.gid) as outcome:
-                text = msgspec.structs.replace(await framed(row, executor), ids=(row.msg_id,))
+                text = await framed_write(row, executor)
             error = outcome.error
         except* StoreError as errors:
             error = f"the body cannot be read: {first_of(errors)}"

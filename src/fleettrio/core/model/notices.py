@@ -1,0 +1,28 @@
+"""Recognise the gateway's notices about tasks. They are warnings whose `InboxRow.turn_id` names their subject.
+
+An *outcome notice* tells a sender that a request gets no answer (`core.notify.outcomes`). A *wake-up* starts the next
+turn of a waiting task (`core.tasks.waiting`).
+"""
+
+from __future__ import annotations
+
+from fleettrio.core.model.rows import InboxRow, Key
+from fleettrio.ids import Gid, MsgId
+
+__all__ = ("WAKE_UP", "request_of", "subject_of")
+
+WAKE_UP = "wake-up"
+"""The subject of every wake-up."""
+
+
+def subject_of(request: Key) -> str:
+    """Return the subject of the outcome notice about a request."""
+    return " ".join(request)
+
+
+def request_of(row: InboxRow, gateway: Gid) -> Key | None:
+    """Return the request that `row` is about, if it is an outcome notice from `gateway`."""
+    if row.sender != gateway or row.turn_id in ("", WAKE_UP):
+        return None
+    msg_id, _, recipient = row.turn_id.partition(" ")
+    return MsgId(msg_id), Gid(recipient)
