@@ -474,6 +474,7 @@ class Components:
             self.pending_asks,
             self.responder,
             on_waiting_pull=self.listeners.on_pull,
+            on_answer_wait=self.task_requests.on_wait,
             on_call_ended=(self.rpc.call_ended, self.traces.call_ended),
         )
 

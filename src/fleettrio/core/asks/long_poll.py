@@ -10,7 +10,7 @@ ended from a `Resolve`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from fleettrio.core.asks.asker import PendingAsks
 from fleettrio.core.asks.responder import Responder
@@ -28,6 +28,7 @@ from fleettrio.core.model.requests import (
     PullRequested,
     WaitRequested,
 )
+from fleettrio.core.model.rows import SentRow
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now
 
@@ -47,6 +48,7 @@ class LongPolls:
         responder: Responder,
         *,
         on_waiting_pull: Callable[[Gid, Now], None],
+        on_answer_wait: Callable[[Iterable[SentRow]], None],
         on_call_ended: Sequence[Callable[[CallEnded, Now], list[Action]]],
     ) -> None:
         self._calls = calls
@@ -56,6 +58,7 @@ class LongPolls:
         self._pending_asks = pending_asks
         self._responder = responder
         self._on_waiting_pull = on_waiting_pull
+        self._on_answer_wait = on_answer_wait
         self._on_call_ended = on_call_ended
         self.handlers: Handlers = {
             WaitRequested: self.wait,
@@ -76,6 +79,7 @@ class LongPolls:
         if event.until != "answer":
             return self._calls.resolve_if_complete(wait)
         self._inbox.loop_guard.on_wait(event.session, rows.keys())
+        self._on_answer_wait(rows.values())
         self._pending_asks.poll_started(wait, now)
         actions = self._inbox.pull_delivery.offer_queued_replies(wait, now)
         actions += self._outbox.end_replies(event.rows, now)

@@ -28,7 +28,7 @@ from fleettrio.ids import Gid, HostId, MsgId, Now
 __all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task")
 
 MAX_OPEN_TASKS = 256
-"""Open tasks tracked per agent."""
+"""Open tasks tracked per agent. Beyond this the oldest is forgotten, first among those that are overdue."""
 LAPSE_TIMER, WAKE_TIMER = "turn-over", "wake"
 _CLOSED = (TaskState.ANSWERED, TaskState.ENDED)
 _BETWEEN_TURNS = (TaskState.WAITING, TaskState.OVERDUE)
@@ -116,7 +116,7 @@ class OpenTasks:
         if (task := tasks.get(row.msg_id)) is None:
             task = tasks[row.msg_id] = Task(row, state, Pending.decode(row.pending), row.progress)
             if len(tasks) > MAX_OPEN_TASKS:
-                self.forget(next(iter(tasks.values())))
+                self.forget(min(tasks.values(), key=lambda each: each.state is not TaskState.OVERDUE))
         task.row = row
         self._ledger.put(row)
         return task

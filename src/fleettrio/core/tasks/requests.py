@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve, StoreMessage
-from fleettrio.core.model.calls import NO_CALL, Accepted, WaitResult
+from fleettrio.core.model.calls import NO_CALL, Accepted
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
@@ -74,11 +74,8 @@ class Requests:
                     changed += self._on_sent((action.row,), is_awaited=True)
                 elif action.row.wants_reply:
                     outcomes.append(action.row)
-            elif type(action) is Resolve and action.call != NO_CALL:
-                if type(action.result) is Accepted:
-                    changed += self._on_sent(action.result.rows)
-                elif type(action.result) is WaitResult:
-                    changed += self._on_waited(action.result.rows)
+            elif type(action) is Resolve and action.call != NO_CALL and type(action.result) is Accepted:
+                changed += self._on_sent(action.result.rows)
         for row in outcomes:  # last, because the message with the result may follow the outcome
             changed += self._on_outcome(row)
         return changed
@@ -110,15 +107,13 @@ class Requests:
             return recipient.status == "idle" and recipient.since >= task.row.ts and not self._tasks.of(row.gid)
         return can_be_woken or (is_awaited and row.gid != task.row.sender)
 
-    def _on_waited(self, rows: Iterable[SentRow]) -> list[Task]:
-        changed: list[Task] = []
-        for row in rows:
+    def on_wait(self, rows: Iterable[SentRow]) -> None:
+        """Note that an agent waits for the replies to these messages. The end of its turn stores the change."""
+        for row in rows if self._tasks else ():
             for task in self._tasks.of(row.sender):
                 request = task.pending.requests.get(name_of(row))
-                if request and not request.counts and task.is_in_turn and row.gid != task.row.sender:
+                if request and task.is_in_turn and row.gid != task.row.sender:
                     request.counts = True
-                    changed.append(task)
-        return changed
 
     def _on_message(self, row: InboxRow) -> list[Task]:
         changed: list[Task] = []

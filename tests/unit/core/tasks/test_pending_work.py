@@ -251,6 +251,12 @@ def test_which_requests_keep_a_task_open(to, fields, holds):
     assert scene.answer == (None if holds else b"text")
 
 
+def test_a_request_to_an_operator_counts_once_the_agent_has_waited_for_it(scene):
+    scene.beta.await_answer(scene.worker.send("human@beta"), "worker")
+    scene.worker.end(b"Waiting.")
+    assert (scene.answer, scene.waits) == (None, Waits.REQUESTS)
+
+
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_a_message_to_the_sender_counts_only_if_that_is_not_waiting(is_idle):
     world, alpha, beta = pair()
