@@ -166,7 +166,7 @@ class Dialect(abc.ABC):
         """Translate the fields of a hook's input."""
 
     def find_transcript(self, session: str, env: Mapping[str, str]) -> str:
-        """Return the transcript's path from the harness's environment, for an event that has a `stamp`."""
+        """Return the transcript's path from the harness's environment, if no event gives it. May block."""
         return ""
 
     def report_at_hook(self, transcript: str, stamp: int) -> Report | None:

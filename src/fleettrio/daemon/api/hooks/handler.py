@@ -4,7 +4,8 @@
 2. No input makes a hook fail. Unreadable input is logged, counted and gets an empty response.
 3. A hook may run twice for one event. Identical input within `DUPLICATE_WINDOW_S` is applied and answered once.
 4. An operator's prompt delivers queued messages; a turn end or tool result delivers those whose `when` allows it. A
-   session start delivers nothing, nor does a queued prompt, which the operator may withdraw.
+   session start delivers nothing, nor does a queued prompt, which the operator may withdraw, or the notification of
+   background work, whose turn belongs to that work's task.
 5. A turn is continued at most `MAX_CONTINUATIONS` times, and only for new messages.
 6. `api.hooks.turn_tracker` assigns events to turns and decides which deliveries they confirm. Output for a prompt can
    be lost with that prompt, so `api.hooks.transcript` verifies it. Saved events (`api.hooks.spool`) are applied before
@@ -12,6 +13,8 @@
 7. Output never contains the hook's command line or a token, because the harness may show it to the model.
 8. A hook waits for the decision on a permission request only if the user can answer in the terminal meanwhile, or for
    `approval_wait_s`.
+9. `api.hooks.background` reports subagents and background commands. If no hook reports their end, the harness's files
+   are polled between turns.
 """
 
 from __future__ import annotations
@@ -34,9 +37,10 @@ from fleettrio._util.observe import COUNTERS, get_logger
 from fleettrio._util.processes import environment_of
 from fleettrio.core.inbound.hook_delivery import HOOK, REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
-from fleettrio.core.model.events import AgentSeen, TurnSeen
+from fleettrio.core.model.events import AgentSeen, ConversationReplaced, TurnSeen, WorkEnded
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
+from fleettrio.daemon.api.hooks.background import BackgroundWork
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.questions import QuestionRelay
 from fleettrio.daemon.api.hooks.spool import Spool
@@ -54,6 +58,7 @@ from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.integrations.harnesses import HARNESSES, find_integration, integration_of
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent, Unreadable
 from fleettrio.integrations.harnesses.record import Integration
+from fleettrio.integrations.harnesses.work import WorkReport
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in, short_ids_in
 
@@ -124,6 +129,7 @@ class DuplicateFilter:
 @dataclasses.dataclass(slots=True)
 class _Agent:
     turns: TurnTracker
+    work: BackgroundWork
     digest_session: str
     """The session that has received the start-up digest."""
     lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
@@ -197,13 +203,17 @@ class HookMethods:
         return await self._handle(params, caller, connection)
 
     async def run_replay(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Apply saved events until cancelled. Report `started` after those that are already there."""
+        """Apply saved events and poll background work until cancelled. Report `started` after the events so far."""
         self._watch_sessions()
         await self._replay()
         task_status.started()
         while True:
             await trio.sleep(REPLAY_S)
             await self._replay()
+            gateway = self._executor.gateway
+            for entity in [one for one in gateway.roster.entities.values() if gateway.background_work(one.gid)]:
+                with isolated("background work", entity.gid):
+                    await self._poll_work(entity)
 
     async def wait(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         """Wait for messages that should wake the agent.
@@ -268,6 +278,27 @@ class HookMethods:
                 with isolated("hook replay"):
                     await self._handle(params, Caller(), _SAVED)
 
+    async def _poll_work(self, entity: Entity) -> None:
+        """Report the work that has ended while the agent is idle. The model learns of it with its next prompt."""
+        gid, gateway, integration = entity.gid, self._executor.gateway, find_integration(entity.harness)
+        if integration is None or (find := integration.dialect.work_over) is None or gateway.current_turn(gid):
+            return
+        agent = self._agent_of(entity)
+        if not agent.transcript:  # no hook has run since the daemon started
+            env = await trio.to_thread.run_sync(environment_of, entity.process)
+            agent.transcript = await trio.to_thread.run_sync(integration.dialect.find_transcript, entity.session, env)
+        if agent.transcript:
+            over = await trio.to_thread.run_sync(find, agent.transcript, gateway.background_work(gid))
+            if over and not gateway.current_turn(gid):
+                await self._executor.handle(*(WorkEnded(gid, work) for work in over))
+
+    def _agent_of(self, entity: Entity) -> _Agent:
+        gid, session = entity.gid, entity.session
+        if gid not in self._agents:
+            turn = self._executor.gateway.current_turn(gid)
+            self._agents[gid] = _Agent(TurnTracker(gid, session, turn), BackgroundWork(gid), session)
+        return self._agents[gid]
+
     def _watch_sessions(self) -> None:
         if self._spool:
             entities = self._executor.gateway.roster.entities.values()
@@ -298,10 +329,7 @@ class HookMethods:
         if call is None:
             return _NOTHING
         entity, harness = call.entity, params.harness
-        if entity.gid not in self._agents:
-            turn = self._executor.gateway.current_turn(entity.gid)
-            self._agents[entity.gid] = _Agent(TurnTracker(entity.gid, entity.session, turn), entity.session)
-        agent = self._agents[entity.gid]
+        agent = self._agent_of(entity)
         async with agent.lock:
             is_duplicate = self._duplicates.is_duplicate(entity.gid, params.input, call.at)
             wait_s = 0.0
@@ -349,7 +377,8 @@ class HookMethods:
         if event.is_subagent:
             return call
         if not event.stamp:
-            return await self._complete_output(call) if event.kind is EventType.TURN_ENDED else call
+            is_end = event.kind is EventType.TURN_ENDED
+            return await self._complete_work(await self._complete_output(call)) if is_end else call
         path, output, problem = event.transcript, None, ""
         if not path:
             env = await trio.to_thread.run_sync(environment_of, call.connection.pid or call.entity.process)
@@ -375,11 +404,19 @@ class HookMethods:
         )
         return dataclasses.replace(call, event=msgspec.structs.replace(call.event, final_output=whole or output))
 
+    async def _complete_work(self, call: _Call) -> _Call:
+        find, path = call.dialect.work_told, call.event.transcript
+        if find is None or not path or not (known := self._executor.gateway.background_work(call.entity.gid)):
+            return call
+        told = await trio.to_thread.run_sync(lambda: find(read_tail(path, ANSWER_TAIL_BYTES), call.wall, known))
+        return dataclasses.replace(call, event=msgspec.structs.replace(call.event, work=WorkReport(ended=tuple(told))))
+
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
         gid, event = call.entity.gid, call.event
         is_result = self._executor.permissions.observe(gid, event, call.at)
         if event.is_subagent:
+            agent.work.observe_subagent(event)
             if event.kind is EventType.NEEDS_INPUT or (is_result and event.is_allowed is not None):
                 await self._report(call, event.kind)  # a subagent's dialog blocks the whole agent
             return ""
@@ -395,6 +432,7 @@ class HookMethods:
         step = agent.turns.observe(
             event, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids)
         )
+        step.events += agent.work.observe(event, step, is_saved=call.connection is _SAVED)
         if step.is_late:
             await self._executor.handle(*step.events)
             self._executor.echoes.confirm(event.prompt)
@@ -430,7 +468,10 @@ class HookMethods:
                     await self._report(call, event.kind)
                 agent.digest_session = ""
                 return await self._digest(call, agent)
-            case EventType.PROMPT if not step.is_queued and call.accepts_context:
+            case EventType.COMPACTED:
+                agent.digest_session = ""
+                return await self._digest(call, agent)
+            case EventType.PROMPT if not (step.is_queued or step.joins or event.work) and call.accepts_context:
                 if step.turn != agent.continued_turn:
                     agent.continuations = 0
                 notes = await self._digest(call, agent) or await self._digests.framed_failures(gid)
@@ -466,6 +507,8 @@ class HookMethods:
     async def _follow(self, call: _Call, agent: _Agent) -> None:
         """Record the agent's current session and the file that holds its state."""
         entity, event, reader = call.entity, call.event, call.integration.session_file
+        if entity.session and event.session not in ("", entity.session):
+            await self._executor.handle(ConversationReplaced(entity.gid))
         if event.session not in ("", entity.session) or event.api not in ("", entity.api):
             await self._sessions.record(entity.gid, session=event.session, api=event.api)
         self._watch_sessions()
@@ -473,6 +516,7 @@ class HookMethods:
             file = agent.status_file = None
         elif reader.find is None:
             file = Path(event.transcript) if event.transcript else None
+            agent.transcript = event.transcript
         elif (
             event.transcript != agent.transcript or agent.status_file is None or event.kind is EventType.SESSION_STARTED
         ):
@@ -496,14 +540,17 @@ class HookMethods:
         gid, may_continue = call.entity.gid, agent.continuations < MAX_CONTINUATIONS and call.accepts_context
         await self._transcripts.search(gid)
         text = await self._deliverer.reply_reminder(gid) if may_continue else ""
+        untold = [] if text else agent.work.missing(call.event, self._executor.gateway.background_work(gid))
         if not text:
             await self._end_turn(gid, step)
+            await self._executor.handle(*untold)
+            may_continue &= not untold  # a notification is about to start the next turn
             text = await self._context(call, agent, step) if may_continue else ""
         if text:
             agent.continuations += 1
             agent.continued_turn = step.turn
             await self._executor.handle(TurnSeen(gid, step.turn))
-        await self._report(call, EventType.TOOL_USE if text or agent.turns.has_queued else call.event.kind)
+        await self._report(call, EventType.TOOL_USE if text or untold or agent.turns.has_queued else call.event.kind)
         return text
 
     async def _end_turn(self, gid: Gid, step: Step) -> None:

@@ -10,6 +10,8 @@ Events can arrive late, out of order or not at all. Rules:
 4. Claude Code reports a prompt when it is queued, under the running turn's id. The prompt joins that turn at its next
    tool result. Otherwise it starts the next turn, for which no prompt hook runs.
 5. Once fleettrio has interrupted a turn, its events are late and give no answer. Only a newer prompt reopens it.
+6. Claude Code reports a notification only when the model receives it, so that is never queued. If several start a turn
+   together, each has a new id, and the turn keeps the last one.
 """
 
 from __future__ import annotations
@@ -29,6 +31,8 @@ ENDS = {EventType.TURN_ENDED: "done", EventType.INTERRUPTED: "interrupt", EventT
 """Events that end a turn, with their `TurnEnded.how`."""
 _TURN_EVENTS = {EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT, *ENDS}
 _HISTORY = 32
+_TOGETHER_S = 10.0
+"""The hooks of notifications that start a turn together run one after the other, each within this timeout."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -41,12 +45,16 @@ class Step:
     end: HookEvent | None = None
     """The end of `turn`, to be applied after `events`."""
     is_queued: bool = False
+    joins: bool = False
+    """The prompt is a notification that the model receives in a turn that something else has started."""
 
 
 @dataclasses.dataclass(slots=True)
 class _Turn:
     began_at: float
     prompted_at: float = 0.0
+    notified_at: float | None = None
+    """When a notification started it, until anything else happens in it."""
     is_typed: bool = False
     end: HookEvent | None = None
     interrupted_at: float | None = None
@@ -113,15 +121,27 @@ class TurnTracker:
         turn = self._turns.setdefault(name, _Turn(at))
         if len(self._turns) > _HISTORY:
             del self._turns[next(old for old in self._turns if old not in (name, self._turn))]
+        is_notice = is_prompt and queues and is_notification(event.prompt)
+        was = self._turn if is_notice and is_new and self._is_starting(at) else ""
         if not step.is_late:
             self._turn = name
-            step.events.append(TurnSeen(self._gid, name))
+            step.events.append(TurnSeen(self._gid, name, was))
+        turn.notified_at = at if is_notice and is_new else None
         if is_prompt:
-            step.is_queued = queues and (mid_turn or turn.began_at < at)
+            is_in_turn = queues and (mid_turn or turn.began_at < at)
+            step.is_queued, step.joins = is_in_turn and not is_notice, is_notice and (is_in_turn or bool(was))
+            turn.returned += self._turns[was].returned if was else ()
             self._prompt(step, turn, event, at, ids)
         else:
             self._progress(step, turn, event, at, is_new=is_new)
         return step
+
+    def _is_starting(self, at: float) -> bool:
+        """Return whether a notification has just started the running turn."""
+        turn = self._turns.get(self._turn)
+        if turn is None or turn.notified_at is None or turn.interrupted_at is not None:
+            return False
+        return 0 <= at - turn.notified_at < _TOGETHER_S
 
     def _is_late(self, event: HookEvent, turn: str, at: float) -> bool:
         if at < self._newest:
@@ -142,9 +162,10 @@ class TurnTracker:
         elif step.is_queued:
             self._queued += ids
             self._queued_typed |= is_typed(event.prompt)
-        else:
+        elif not step.joins:
             turn.prompted_at = at
-            self._queued, self._queued_typed = [], False
+            if event.work is None:  # the end of background work can overtake a queued prompt
+                self._queued, self._queued_typed = [], False
 
     def _progress(self, step: Step, turn: _Turn, event: HookEvent, at: float, *, is_new: bool) -> None:
         received: list[MsgId] = []

@@ -43,6 +43,8 @@ def _of_tool(tool: str, response: Mapping[str, Any] | None) -> WorkReport | None
             return WorkReport(started={work: COMMAND})
         case ("Agent", {"status": "async_launched", "agentId": str(work)}) | ("Workflow", {"taskId": str(work)}):
             return WorkReport(started={work: SUBAGENT})
+        case "SendMessage", {"success": True, "resumedAgentId": str(work)}:
+            return WorkReport(started={work: SUBAGENT})
         case "TaskStop", {"task_id": str(work)}:
             return WorkReport(ended=(work,))
     return None

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Literal
 
 import msgspec
 
-from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, HookEvent
+from fleettrio.integrations.edits.plans import home_of
+from fleettrio.integrations.harnesses.codex import work
+from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
 
 __all__ = ("Codex",)
 
@@ -39,6 +43,16 @@ class Codex(CommandDialect):
     context_events = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop")
     turn_field = "turn_id"
     input_marks = (b'"type":"response_item"',)
+    work_told = staticmethod(work.work_told)
+    work_over = staticmethod(work.work_over)
+
+    def event_of(self, fields: Fields) -> HookEvent:
+        event = super().event_of(fields)
+        return msgspec.structs.replace(event, work=work.work_in(event.name, fields))
+
+    def find_transcript(self, session: str, env: Mapping[str, str]) -> str:
+        folder = Path(env.get("CODEX_HOME") or home_of(env) / ".codex")
+        return str(work.find_rollout(folder / "sessions", session) or "")
 
     def alters(self, event: HookEvent, text: str) -> bool:
         """Codex XML-escapes the reason of a Stop hook."""
