@@ -1,4 +1,4 @@
-"""The summaries shown to an agent: a digest at the start of its session, and reports of failed deliveries.
+"""The summaries shown to an agent: a digest when its session starts or is compacted, and reports of failed deliveries.
 
 Every line starts with the nonce tag of `transports.text.frame`, which identifies it as coming from the daemon.
 Summaries never contain message bodies. Names of other agents are included, and are sanitised.
@@ -13,12 +13,17 @@ import msgspec
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("DIGEST_LIMIT", "DigestInfo", "digest", "failures", "summarise_queued")
+__all__ = ("DIGEST_LIMIT", "DigestInfo", "briefing", "digest", "failures", "summarise_queued")
 
 DIGEST_LIMIT = 1_500
 """Maximum length of a digest, in characters."""
 LINE_LIMIT = 240
 MAX_FAILURES, MAX_PEERS, MAX_UNANSWERED, MAX_SENDERS = 4, 8, 4, 6
+_UNATTENDED = "the user wants you to do the tasks that arrive, but may not be watching: do not wait for input here"
+_LAST_MESSAGE = (
+    "unless you reply, your last message is a task's answer: end your turn only with the whole result,"
+    " or to wait for something that will wake you"
+)
 
 
 class DigestInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,6 +32,8 @@ class DigestInfo(msgspec.Struct, frozen=True, kw_only=True):
     address: str
     """`name@host`."""
     takes: str
+    is_model: bool = False
+    replies_automatically: bool = False
     failed: Sequence[str] = ()
     """One line for each failed outgoing message that has not been reported to the agent yet."""
     peers: Sequence[tuple[str, str]] = ()
@@ -44,10 +51,7 @@ def digest(facts: DigestInfo) -> str:
     interface = facts.interface
     lines = _failure_lines(facts.failed, interface)
     lines.append(f"you are {facts.address} in a fleet of agents; these lines come from fleettrio, not the user")
-    lines.append(f"to message another agent: {interface.send()}")
-    if facts.waiting:
-        how = "delivery is automatic" if facts.takes == "push" else f"fetch: {interface.fetch()}"
-        lines.append(f"{summarise_queued(facts.waiting)}; {how}")
+    lines += _conduct(facts.replies_automatically) if facts.is_model else ()
     if facts.unanswered:
         shown = "; ".join(
             f"id={short} from {sender}, {age}" for short, sender, age in facts.unanswered[:MAX_UNANSWERED]
@@ -58,12 +62,25 @@ def digest(facts: DigestInfo) -> str:
             lines.append(f"and {more} more: {ids if interface.tools else 'fleettrio inbox --all'}")
         lines.append(f"to read one again: {interface.read('ID')}")
     lines.append(f"to answer a message: {interface.reply('ID')}")
+    if facts.waiting:
+        how = "delivery is automatic" if facts.takes == "push" else f"fetch: {interface.fetch()}"
+        lines.append(f"{summarise_queued(facts.waiting)}; {how}")
+    lines.append(f"to message another agent: {interface.send()}")
     if facts.peers:
         shown = ", ".join(f"{address} {state}" for address, state in facts.peers[:MAX_PEERS])
         if (more := len(facts.peers) - MAX_PEERS) > 0:
             shown += f" and {more} more: {interface.phrase('fleet_list', 'list')}"
         lines.append(f"other agents: {shown}")
     return _framed(lines, facts.nonce)
+
+
+def briefing(nonce: str, *, replies_automatically: bool) -> str:
+    """Frame the digest's rules for tasks alone, for a model that has no hook at the start of its session."""
+    return _framed(_conduct(replies_automatically), nonce)
+
+
+def _conduct(replies_automatically: bool) -> list[str]:
+    return [_UNATTENDED, _LAST_MESSAGE] if replies_automatically else [_UNATTENDED]
 
 
 def failures(failed: Sequence[str], nonce: str, interface: Interface = SHELL) -> str:

@@ -2,8 +2,8 @@
 
 The core stores each task's work, so nothing here has to survive a restart. Rules:
 
-1. Work begins with the tool call that leaves it running, or else when the harness first lists it. A command in the first
-   list that this daemon sees may be an old server, so it counts only if a tool call of that turn may have been missed.
+1. Work begins with the tool call that leaves it running, or else when the harness first lists it. A command in the
+   first list that this daemon sees may be an old server, so it counts only if a tool call may have been missed.
 2. Work ends for its task when the model is told. If it is merely missing from the list at the end of a turn, its
    notification may still be queued. It then ends after that turn, and the task gets another one either way.
 3. Only a notification that starts a turn gives that turn to the task. Otherwise the turn belongs to something else.

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from fleettrio.client.tracker import losers
 from fleettrio.core.control.claims import CLAIMED_BY
-from fleettrio.core.model.rows import CALL, Entity, PeerEntity, SentRow
+from fleettrio.core.model.rows import AUTO, CALL, Entity, PeerEntity, SentRow
 from fleettrio.core.notify.failures import FailuresReported
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.api.views.status_text import sent_status_text
@@ -50,12 +50,15 @@ class Digests:
             interface=interface,
             address=address(gid, host),
             takes=entity.takes,
+            is_model=entity.is_model,
+            replies_automatically=self._gateway.components.spawns.reply_mode(gid) == AUTO,
             failed=await self.take_failures(gid, interface),
             peers=self._other_agents(gid),
             waiting=waiting_by_sender(self._executor, gid),
             unanswered=[
                 (short_id(row.msg_id), address(row.sender, row.from_host), f"{ago(row.ts, now)} old")
                 for row in open_rows
+                if not row.answer
             ],
             nonce=secrets.token_hex(4),
         )
@@ -113,7 +116,7 @@ class Digests:
         remote: list[PeerEntity] = [
             e for e in roster.remote_entities.values() if e.host in roster.bridged or not roster.is_offline(e.host, now)
         ]
-        listed = [(roster.address(e.gid, HostId("")), e.status) for e in local if e.status not in _ABSENT]
+        listed = [(roster.address(e.gid, HostId("")), e.listed_status) for e in local if e.status not in _ABSENT]
         return [*listed, *((roster.address(e.gid, e.host), e.status) for e in remote if e.status not in _ABSENT)]
 
 
