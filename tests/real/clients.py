@@ -57,10 +57,10 @@ class Request:
 
 
 class Client:
-    def __init__(self, harness, host, model, name="real"):
+    def __init__(self, harness, host, model, name="real", home="home"):
         self.harness, self.host, self.model, self.name = harness, host, model, name
         self.facts = CLIENTS[harness]
-        self.home = host.paths.config_dir.parent / f"{host.name}-home"
+        self.home = host.paths.config_dir.parent / f"{host.name}-{home}"
         self.work = self.home / "work"
         self.env = {
             "HOME": str(self.home),

@@ -21,6 +21,7 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     config.addinivalue_line("markers", "clients(*names): the real clients that the test starts")
     config.addinivalue_line("markers", "needs(fact): only for the clients for which this field of `Facts` is set")
+    config.addinivalue_line("markers", "only(*values): only for the parameters that include one of these values")
 
 
 def needed_clients(item):
@@ -31,6 +32,8 @@ def needed_clients(item):
 
 
 def applies(item):
+    if (only := item.get_closest_marker("only")) and not any(one in only.args for one in item.callspec.params.values()):
+        return False
     facts = [marker.args[0] for marker in item.iter_markers("needs")]
     return all(getattr(CLIENTS[client], fact) for client in needed_clients(item) for fact in facts)
 

@@ -24,6 +24,8 @@ from typing import Any
 
 RESULT = "result of a tool: "
 UNFINISHED, CUT_OFF = "unfinished", "cut-off"
+DEFERRED = ("Monitor", "TaskStop")
+"""Tools that Claude Code runs although its requests do not list them."""
 Json = dict[str, Any]
 
 
@@ -155,6 +157,8 @@ class Model(ThreadingHTTPServer):
         self.arrivals = {}
         self.calls = {}
         self.replies = {}
+        self.reactions = []
+        """Pairs of a text and a script. The first pair applies, once, to the next input that contains its text."""
         self.further_cuts = self.cuts_left = 0
         """How many continuations of a `LIMIT` response end at the limit too."""
         self.gates = collections.defaultdict(threading.Event)
@@ -172,7 +176,7 @@ class Model(ThreadingHTTPServer):
 
     def script(self, text):
         """Return the text to search for a script."""
-        return text
+        return self.reactions.pop(0)[1] if self.reactions and self.reactions[0][0] in text else text
 
     def decide(self, request):
         """Return (final message, tool, arguments), or None for an API error."""
@@ -212,6 +216,7 @@ class Model(ThreadingHTTPServer):
 
 def call(tools, tool, arguments):
     offered = [one for one in tools if one == tool or one.endswith(f"__{tool}")]
+    offered += [tool] if tool in DEFERRED and "ToolSearch" in tools else []
     return ("", offered[0], arguments) if offered else (f"no tool {tool} in {tools}", "", {})
 
 
