@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 from pathlib import Path
 from typing import Any
@@ -12,11 +13,18 @@ from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.integrations.harnesses.claude import configuration as claude
 from fleettrio.integrations.harnesses.codex import configuration as codex
 from fleettrio.testing.agents.room import StandIn, TmuxRoom, harness
-from fleettrio.testing.hosts import HOOK_PATIENCE, Host
+from fleettrio.testing.hosts import COMMAND, HOOK_PATIENCE, Host
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, view
 
 __all__ = ("HookedAgent", "wait_unanswered")
+
+_MODEL = """fleettrio() {{ {command} "$@"; }}
+body=$(sed -n -e 's/^│ //p' -e 's/^<result>\\(.*\\)<.result>$/\\1/p')
+case $body in
+{arms}
+esac
+"""
 
 
 def wait_unanswered(host: Host, short: str, cause: str) -> None:
@@ -45,15 +53,21 @@ class HookedAgent(StandIn):
         wake_hooks: bool = True,
         attached: bool = True,
         reply: str = "auto",
+        role: str = "",
+        model: str = "",
     ) -> HookedAgent:
         """Start the agent in a new pane and, unless `attached` is false, attach it as `name`.
 
-        With `wake_hooks=False`, omit the background hooks that wake an idle agent.
+        With `wake_hooks=False`, omit the background hooks that wake an idle agent. `model` holds the arms of a
+        shell `case` on `$body`: the bodies in the prompt, or a subagent's result. Its output ends the turn.
         """
         home = room.folder / f"{host.name}-{name}"
         home.mkdir()
         log = home / "log.jsonl"
         env = {"HOME": str(home), **{key: host.env[key] for key in ("FLEETTRIO_HOME", "PYTHONPATH", HOOK_PATIENCE)}}
+        if model:
+            (home / "model").write_text(_MODEL.format(command=shlex.join(COMMAND), arms=model))
+            options = (*options, "--on-turn", f"/bin/sh {home / 'model'}")
         argv = harness(kind, log, *_hook_arguments(kind, wake_hooks=wake_hooks), *options)
         pane = room.run(["env", *(f"{key}={value}" for key, value in env.items()), *argv], cwd=home)
         agent = cls(pane, f"{room.socket}:{pane}", log)
@@ -63,7 +77,7 @@ class HookedAgent(StandIn):
         object.__setattr__(agent, "home", home)
         wait_until(f"{name} is on the screen", lambda: "stand-in agent" in room.screen(pane))
         if attached:
-            attach(host, name, pane=agent.target, harness=kind, reply=reply)
+            attach(host, name, pane=agent.target, harness=kind, reply=reply, role=role)
         return agent
 
     def type(self, text: str) -> None:

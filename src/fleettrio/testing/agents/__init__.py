@@ -1,7 +1,7 @@
 """Fake agents that accept messages and log exactly what they receive.
 
 - `composer` is an input box in a terminal, and `lines` is a plain line reader.
-- `harness` imitates Claude Code or Codex, using `agent`, `hooks`, `records` and `screens`.
+- `harness` imitates Claude Code or Codex, using `agent`, `background`, `hooks`, `records` and `screens`.
 - `talker` exchanges JSON lines over standard input and output.
 - `room` runs the terminal programs in a private tmux server.
 """

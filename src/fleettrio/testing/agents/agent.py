@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from fleettrio.testing.agents.background import KINDS, Background
 from fleettrio.testing.agents.composer import Composer
 from fleettrio.testing.agents.hooks import Answer, Hooks, claude_entries, codex_entries
 from fleettrio.testing.agents.records import SessionFile, Transcript
@@ -58,6 +59,8 @@ class Agent(Composer):
         self.is_held = False
         self._session_started = self._in_turn = False
         self.last_words = ""
+        self._fails = False
+        self._background = Background(self._wake_up)
         home = Path(os.environ.get("HOME", "/"))
         config = Path(os.environ.get("CLAUDE_CONFIG_DIR") or home / ".claude")
         codex = Path(os.environ.get("CODEX_HOME") or home / ".codex")
@@ -189,7 +192,24 @@ class Agent(Composer):
         )
         output = result.stdout.decode("utf-8", "replace")
         self.note("command", code=result.returncode, out=output, err=result.stderr.decode("utf-8", "replace"))
-        self.last_words = self.options.say or output.strip() or self.last_words
+        said = "".join(line for line in output.splitlines(keepends=True) if not self._obey(line.strip()))
+        self.last_words = self.options.say or said.strip() or self.last_words
+
+    def _obey(self, line: str) -> bool:
+        """Carry out a line of the `--on-turn` command's output, and return whether it was a directive."""
+        directive, _, command = line.partition(" ")
+        if directive == "!fail":
+            self._fails = True
+            return True
+        if self.is_codex or not directive.startswith("!") or directive[1:] not in KINDS:
+            return False
+        work = self._background.start(directive[1:], command, self._env())
+        if directive == "!subagent":
+            tool, response = "Agent", {"status": "async_launched", "agentId": work}
+        else:
+            tool, response = "Bash", {"backgroundTaskId": work}
+        self._add_context("PostToolUse", self._fire("PostToolUse", tool_name=tool, tool_response=response))
+        return True
 
     def finish(self) -> None:
         """Approve the open dialog, or else end the turn unless a Stop hook extends it."""
@@ -199,10 +219,16 @@ class Agent(Composer):
         if self.mode != "working" or self.is_held:
             return
         self.ends_at = None
+        if self._fails:
+            self._fails = False
+            self._fire("StopFailure", error="server_error")
+            self._end_turn("failed")
+            return
         self._transcript.assistant(self.last_words)
         self.note("said", text=self.last_words)
         active = self._stops > 0
-        answer = self._fire("Stop", stop_hook_active=active, last_assistant_message=self.last_words)
+        work = {} if self.is_codex else {"background_tasks": self._background.listed()}
+        answer = self._fire("Stop", stop_hook_active=active, last_assistant_message=self.last_words, **work)
         follow_ups = [*answer.blocks, *answer.contexts]
         if follow_ups and self._stops < MAX_CONTINUATIONS:
             self._stops += 1
@@ -280,7 +306,9 @@ class Agent(Composer):
             self._start_turn(text, answer)
 
     def wake(self) -> None:
-        """Start a turn with the output of a background hook if the agent is idle, leaving any draft untouched."""
+        """Start a turn for ended work or a background hook's output if the agent is idle, leaving any draft."""
+        while self._background.notifications and self.mode == "idle":
+            self._prompt(self._background.notifications.popleft(), is_notice=True)
         while self.woken and self.mode == "idle" and self._wakes < MAX_WAKES:
             text = self.woken.popleft()
             self._prompt(f"<task-notification>\n{text}\n</task-notification>", is_notice=True)

@@ -6,6 +6,9 @@ It has an input box, hooks, a session file and a transcript. It honours the real
 SIGUSR1 opens a permission prompt, SIGUSR2 approves the prompt or ends the turn, and SIGVTALRM calls a tool. `/clear`,
 `/quit` and Codex's `/stop` are commands, Escape interrupts, and Up moves a queued prompt back into the input box.
 
+The output of `--on-turn` is the turn's final message, except for these lines: `!fail` ends the turn with an API error,
+and in Claude Code `!subagent COMMAND` and `!shell COMMAND` start background work, whose end starts a turn.
+
 The log has the events of `fleettrio.testing.agents.composer`, plus:
 
 - `hook`: the output of a hook.
@@ -14,7 +17,7 @@ The log has the events of `fleettrio.testing.agents.composer`, plus:
 - `allowed`, `denied`: a permission request was answered, at the prompt or by a hook.
 - `goes-on`: a Stop hook extended the turn.
 - `said`: the final output of a turn.
-- `stopped`, `interrupted`: the turn ended.
+- `stopped`, `interrupted`, `failed`: the turn ended.
 - `commands-stopped`: `/stop` was submitted.
 - `refused`: a hook blocked a prompt.
 - `taken-back`: a queued prompt was moved back into the input box.
