@@ -4,7 +4,8 @@
 
 Rules:
 1. A message's `exchange` is one more than that of the last message delivered to its sender from its recipient in the
-   same trace, or else 0. A reply that completes a call wakes nobody, so it is not recorded as delivered.
+   same trace, or else 0. A reply that completes a call wakes nobody, so it is not recorded as delivered. A message
+   that was written before that one arrived, as a pool's queued task may be, repeats its sender's last count.
 2. Only the sender's host knows which replies were awaited, so the number travels in the header. The recipient's host
    accepts at most one more than its own agent last sent, and assumes that much if the header has none.
 3. Operator input on either host therefore resets the count on both, and the count survives a restart of either.
@@ -23,8 +24,9 @@ from collections import OrderedDict
 import msgspec
 
 from fleettrio.core.model.rows import InboxRow
-from fleettrio.ids import Gid, HostId, TraceId, WallMs
+from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
 from fleettrio.limits import MAX_BUDGET
+from fleettrio.wire.gids import msg_id_wall_ms
 
 __all__ = ("SIDES_PER_HOST", "Exchanges")
 
@@ -45,8 +47,8 @@ class _Side(msgspec.Struct, gc=False):
     depth: int | None = None
     """The agent's own depth when it last wrote."""
     returns: int = 0
-    notice_at: int = 0
-    """The time of the last outcome notice that was delivered."""
+    received_at: int = 0
+    """When the last delivered message arrived."""
 
     def count(self, claimed: int | None) -> int:
         if self.sent is None:
@@ -63,10 +65,17 @@ class Exchanges:
         self._last_input: OrderedDict[str, int] = OrderedDict()
         """The number of the latest operator input for each gid or trace id."""
 
-    def sent(self, sender: Gid, recipient: Gid, host: HostId, trace_id: TraceId, depth: int) -> int:
+    def sent(self, sender: Gid, recipient: Gid, host: HostId, trace_id: TraceId, depth: int, msg_id: MsgId) -> int:
         """Record that `sender`, which is at `depth`, writes to an agent on `host`. Return the message's count."""
         side = self._side(host, (sender, recipient, trace_id))
-        side.sent, side.depth = side.received + 1, depth
+        if (
+            side.sent is None
+            or side.sent == _NONE
+            or not side.received_at
+            or msg_id_wall_ms(msg_id) >= side.received_at
+        ):
+            side.sent = side.received + 1
+        side.depth = depth
         return side.sent
 
     def count(self, row: InboxRow, claimed: int | None) -> int:
@@ -82,7 +91,7 @@ class Exchanges:
         count = side.count(claimed)
         if count > max(side.received, 0):
             side.returns = RETURNS_PER_EXCHANGE
-        side.received = count
+        side.received, side.received_at = count, row.arrived_at
         if is_call or claimed is None or side.depth is None or not side.returns:
             return row.depth
         side.returns -= 1
@@ -91,11 +100,11 @@ class Exchanges:
     def count_notice(self, row: InboxRow, sent_at: WallMs) -> int:
         """Return the count of an outcome notice about a request that was sent at `sent_at`."""
         side = self._side(row.from_host, (row.gid, row.sender, row.trace_id))
-        return max(1, side.received + 2 if sent_at >= side.notice_at else side.received)
+        return max(1, side.received + 2 if sent_at >= side.received_at else side.received)
 
     def notice_delivered(self, row: InboxRow, sent_at: WallMs) -> None:
         side = self._side(row.from_host, (row.gid, row.sender, row.trace_id))
-        side.received, side.notice_at = self.count_notice(row, sent_at), max(row.ts, side.notice_at)
+        side.received, side.received_at = self.count_notice(row, sent_at), max(row.arrived_at, side.received_at)
 
     def reset(self, *names: str) -> None:
         """Restart the counts of these gids and trace ids, or all counts if none is given."""

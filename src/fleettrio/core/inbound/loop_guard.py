@@ -137,7 +137,7 @@ class LoopGuard:
         budget, budget_at = self.budgets.get(trace_id)
         return msgspec.structs.replace(
             envelope,
-            exchange=self._exchanges.sent(sender, recipient, host, trace_id, depth),
+            exchange=self._exchanges.sent(sender, recipient, host, trace_id, depth, envelope.msg_id),
             repeats=repeats or None,
             after_call=None if after_call is envelope.call else after_call,
             budget=budget,

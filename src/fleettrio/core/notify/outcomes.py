@@ -7,8 +7,8 @@
 Rules:
 1. The notice is a message from this gateway, and is committed with the outcome. A model's has the request's id as
    `re`, so it continues a task as the reply would. The operator's has none, or a script could take it for the answer.
-2. Nobody is told of their own cancellation or interrupt. A script gets a message only for another party's interrupt.
-   For any sender but a model, the operator is notified.
+2. Nobody is told of their own cancellation or interrupt, or of a copy that lost its claim to another. A script gets a
+   message only for another party's interrupt. For any sender but a model, the operator is notified.
 3. A pull returns the operator's undelivered messages as failures (`core.notify.failures`), in place of their notices.
 4. An inbox holds `MAX_NOTICES` for each task, and as many for no task. One more says that later ones are left out.
 5. While more than `BATCH` of a model's requests are open, its notices wake it at doubling intervals.
@@ -28,7 +28,7 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve, StoreMessage
 from fleettrio.core.model.calls import NO_CALL, Accepted, CallRegistry, WaitResult
 from fleettrio.core.model.depth import HopContext
-from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.envelopes import GatewayIdentity, claim_of
 from fleettrio.core.model.notices import request_of, subject_of
 from fleettrio.core.model.outcome import Outcome, has_failed, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, SentRow
@@ -36,6 +36,7 @@ from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.open_requests import OpenRequests
 from fleettrio.core.notify.operator import OperatorAlerts
 from fleettrio.core.outbound.scheduler import Scheduler
+from fleettrio.core.state.recent import Recent
 from fleettrio.core.tasks.open_tasks import OpenTasks
 from fleettrio.core.tasks.requests import name_of
 from fleettrio.core.tasks.states import END_DETAILS
@@ -96,6 +97,8 @@ class OutcomeNotices:
         """The notice about each request. Only the ledger says whether it is still queued."""
         self._awaited: dict[int, list[Key]] = {}
         """The requests with a notice that each pending wait includes. It shows them even if it times out."""
+        self._rivals = Recent[set[Key]]()
+        """For each copy of a message with a claim, the copies that have not been refused it."""
         self._paces: dict[Gid, _Pace] = {}
         self._numbers = itertools.count()
 
@@ -156,6 +159,8 @@ class OutcomeNotices:
         if result is None:
             known += self._awaited.pop(action.call, ())
         elif (type(result) is Accepted or type(result) is WaitResult) and action.call != NO_CALL:
+            if len(result.rows) > 1 and type(result) is Accepted and claim_of(result.rows[0]):
+                self._note_rivals(result.rows)
             for row in result.rows:
                 if row.wants_reply and type(result) is Accepted:
                     self.open_requests.update(row)
@@ -163,6 +168,17 @@ class OutcomeNotices:
                     known.append(row.key)  # if it has no outcome, it is being retried
                 if outcomes and _has_no_answer(row):
                     outcomes.pop(row.key, None)
+
+    def _note_rivals(self, copies: Sequence[SentRow]) -> None:
+        rivals = {row.key for row in copies if row.reason != CLAIMED_BY}
+        for key in rivals:
+            self._rivals.put(key, rivals)
+
+    def _lost_to_a_copy(self, row: SentRow) -> bool:
+        rivals = self._rivals.get(row.key) if row.reason == CLAIMED_BY else None
+        if rivals:
+            rivals.discard(row.key)
+        return bool(rivals)
 
     def _on_delivering(self, row: InboxRow, now: Now) -> None:
         pace = self._paces.get(row.gid, _Pace())
@@ -192,7 +208,7 @@ class OutcomeNotices:
         is_scheduled = row.is_unassigned and not row.pool  # the scheduler has warned its sender
         if sender is None or row.is_head or row.kind not in (Kind.SEND, Kind.BROADCAST) or is_scheduled:
             return []
-        if row.reason == CLAIMED_BY or (not is_failure and self._is_own_interrupt(row, now)):
+        if self._lost_to_a_copy(row) or (not is_failure and self._is_own_interrupt(row, now)):
             return []
         wait, actions = self._calls.answer_wait(row.sender, row.msg_id, row.gid), list[Action]()
         if sender.is_model or (sender.gid == self._me.human and not (is_failure and self._calls.pulls_of(sender.gid))):

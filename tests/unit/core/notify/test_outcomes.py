@@ -219,6 +219,18 @@ def test_a_script_gets_a_message_only_for_an_interrupt(script, how, messages):
     assert ([row.re for row in scene.inbox("script")], len(scene.alerts("failed"))) == ([None] * messages, 1)
 
 
+def test_a_refused_claim_is_reported_only_if_no_copy_has_won_it():
+    scene = Scene("alpha")
+    rivals = [scene.helper, Model(scene.world, scene.alpha, "second"), Model(scene.world, scene.alpha, "third")]
+    scene.alpha.send("helper", "second", sender="boss", claim="job")
+    for rival in rivals[:2]:
+        scene.alpha.ready(rival.queued()[0].msg_id, rival.name)
+    assert ([row.reason for row in scene.alpha.outbox.values()], scene.inbox()) == (["", "claimed-by"], [])
+    request = scene.send(to="third", claim="job")
+    scene.alpha.ready(request, "third")
+    assert [row.re for row in scene.inbox()] == [request]
+
+
 def test_an_ended_request_gets_no_reminder():
     scene = Scene()
     scene.send("lead", remind_ms=30_000)
@@ -325,3 +337,18 @@ def test_wake_ups_are_neither_repeats_nor_rate_limited():
         scene.boss.take()
     scene.boss.end(b"42")
     assert (outcome_of(scene.beta.sent(task)), scene.alerts("loop")) == (Outcome.ANSWERED, [])
+
+
+@pytest.mark.parametrize("output", [b"done", pytest.param(None, marks=pytest.mark.slow)], ids=["replies", "failures"])
+def test_the_results_of_a_pools_batch_are_not_a_loop(output):
+    scene = Scene("alpha")
+    for _ in [scene.send(any=True) for _ in range(LoopLimits().budget + 5)]:
+        while not scene.helper.queued():
+            scene.boss.wait(20)
+        scene.world.clock.advance(2)
+        scene.helper.take()
+        scene.helper.end(output, "done" if output else "error")
+        if not scene.alpha.gateway.components.inbox.gate.check(scene.inbox()[0], scene.world.clock.now):
+            scene.boss.take()
+            scene.boss.end(b"Noted.")
+        assert scene.alerts("loop") == []
