@@ -247,10 +247,11 @@ def _context_lines(facts: FrameInfo) -> list[str]:
     return [f"{about}{excerpt} · {remaining}", *lines]
 
 
-def _task_step(task: TaskInfo, interface: Interface) -> str:
-    short = one_line(task.short_id, NAME_LIMIT)
+def _task_step(task: TaskInfo, facts: FrameInfo) -> str:
+    short, interface = one_line(task.short_id, NAME_LIMIT), facts.interface
     if task.stays_open:
-        return f"task {short} stays open, and you will be woken again; to answer it now: {interface.reply(short)}"
+        how = "" if facts.request else f"; to answer it now: {interface.reply(short)}"
+        return f"task {short} stays open: you can end your turn, and will be woken again{how}"
     if task.is_automatic:
         return f"finish task {short}: your last message in this turn becomes its answer"
     return f"finish task {short}, then answer it: {interface.reply(short)}"
@@ -276,7 +277,7 @@ def _footer(facts: FrameInfo, short: str) -> str:
     elif facts.wants_reply:
         how = interface.reply(short)
     else:
-        steps = " · ".join(_task_step(task, interface) for task in facts.tasks)
+        steps = " · ".join(_task_step(task, facts) for task in facts.tasks)
         return f"end of {short} · {steps or 'no reply is wanted'}"
     return f"end of {short} · to answer{whom}: {how}"
 
