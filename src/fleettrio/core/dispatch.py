@@ -15,6 +15,7 @@ from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.deduplication import find_existing
 from fleettrio.core.inbound.inbox import Inbox
+from fleettrio.core.inbound.reply_copies import receive_copy
 from fleettrio.core.inbound.tombstones import is_tombstone
 from fleettrio.core.model.actions import Ack, Action
 from fleettrio.core.model.events import Arrived, DuplicateArrived
@@ -50,6 +51,7 @@ class Dispatcher:
 
     def __init__(
         self,
+        gateway: Gid,
         roster: Roster,
         inbox: Inbox,
         loader: RowLoader,
@@ -62,6 +64,7 @@ class Dispatcher:
         control: Mapping[str, ControlHandler],
         tagged: Mapping[str, TaggedHandler],
     ) -> None:
+        self._gateway = gateway
         self._roster = roster
         self._inbox = inbox
         self._loader = loader
@@ -107,8 +110,10 @@ class Dispatcher:
             raise Refused(HOST_REVOKED, "the fleet's owner revoked the recipient's host")
         if message.envelope.files is not None:
             _check_files(kind, message.envelope.files)
-        if kind == Kind.CHUNK:  # the only kind in the gateway's own inbox queue
+        if kind == Kind.CHUNK:  # chunks and copies of replies use the gateway's own inbox queue
             return self.tagged[kind](tag, message, now)
+        if message.envelope.to == self._gateway and kind == Kind.REPLY:
+            return receive_copy(self._inbox.intake, self._loader, tag, message, now)
         if isinstance(event.owner, InboxQueue) and kind in self.responses:
             return self._response(event, event.owner, now)
         if isinstance(event.owner, InboxQueue):

@@ -31,7 +31,7 @@ from fleettrio.core.tasks.open_tasks import Task
 from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, MsgId, Now, Seconds, WallMs
-from fleettrio.wire.envelope import Kind
+from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.files import Content, contents_of
 from fleettrio.wire.fleet import Fleet
 
@@ -97,7 +97,7 @@ class Gateway:
         self.components.listeners.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
-        actions += self.components.rights_notices.update(now)
+        actions += [*self.components.follower.all_changed(now), *self.components.rights_notices.update(now)]
         self._restored = RestoredState()
         return self.settle(actions, now)
 
@@ -202,6 +202,10 @@ class Gateway:
     def unreported_failures(self, sender: Gid) -> list[SentRow]:
         """Return the failed messages that have not been reported to their sender yet."""
         return self.components.failures.unreported(sender)
+
+    def is_awaited_reply(self, envelope: Envelope) -> bool:
+        """Return whether a message is the reply to an open request, which passes a full inbox."""
+        return self.components.inbox.intake.requester_of(envelope) == envelope.to
 
     def has_inbox(self, gid: Gid) -> bool:
         """Return whether this host consumes an inbox queue for `gid`."""

@@ -48,6 +48,7 @@ from fleettrio.core.inbound.fleet_files import FleetFileCarrier
 from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
+from fleettrio.core.inbound.reply_copies import TAKES_COPIES
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import (
     Action,
@@ -76,11 +77,13 @@ from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
 from fleettrio.core.outbound.pool import TASK, Pools
 from fleettrio.core.outbound.pool_members import Members
+from fleettrio.core.outbound.resend import Resender
 from fleettrio.core.outbound.scheduler import REMIND, SEND, Scheduler
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.receipts.confirms import ConfirmHandler
 from fleettrio.core.receipts.dead_letters import DeadLetterReporter
+from fleettrio.core.receipts.follow import Follower
 from fleettrio.core.receipts.hold_reports import HoldReports
 from fleettrio.core.receipts.incoming import LocalReceipts, ReceiptHandler
 from fleettrio.core.receipts.reconcile import Reconciler
@@ -99,12 +102,13 @@ from fleettrio.core.tasks.turns import Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Components",)
 
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    return *SUPPORTED_KINDS, ANNOUNCED, announced_limit(settings.body_limit)
+    return *SUPPORTED_KINDS, ANNOUNCED, TAKES_COPIES, announced_limit(settings.body_limit)
 
 
 class Components:
@@ -128,7 +132,7 @@ class Components:
         self._build_coordinator()
         self._build_notify(settings, restored)
         self.store_failure = self._store_failure_handler()
-        self.dispatcher = self._dispatcher()
+        self.dispatcher = self._dispatcher(settings)
         # The first policy that holds or ends a message decides, so a paused message is never checked for drift.
         self.policies: Sequence[Policy] = (
             check_expiry,
@@ -347,7 +351,7 @@ class Components:
             self.presence.reannounce,
             self.offsets,
             predates_store=self.inbox.intake.predates_store,
-            on_refused_receipt=self._receipt_refused,
+            on_refused_response=self._response_refused,
             stored_copies=settings.refused_copies,
         )
         self.reconciler = Reconciler(
@@ -361,6 +365,10 @@ class Components:
             self.hold_reports,
             is_withdrawal=self._is_withdrawal,
             report_refusals=self.refusals.report_again,
+            resend=Resender(me, self.links, self.outbox, self.backlog, lambda: self.trust.fleet).resend,
+        )
+        self.follower = Follower(
+            me.host, self.roster, self.inbox, self.outbox, self.loader, self.timers, self.reconciler
         )
         self.peer_tracker = PeerTracker(
             me,
@@ -601,6 +609,7 @@ class Components:
             on_recovered=(
                 self.outbox.on_store_recovered,
                 self.backlog.on_store_recovered,
+                self.follower.all_changed,
                 self.pending_asks.on_store_recovered,
                 self.spawns.recovered,
                 self.stops.recovered,
@@ -630,26 +639,35 @@ class Components:
     def _task_interrupted(self, task: Task, now: Now) -> list[Action]:
         return self.cascade.on_interrupted(task, now)
 
-    def _receipt_refused(self, host: HostId, now: Now) -> None:
+    def _response_refused(self, host: HostId, now: Now) -> None:
         self.reconciler.receipt_refused(host, now)
+        self.follower.refused(host, now)
 
     def _is_withdrawal(self, row: SentRow) -> bool:
         return self.pools.may_hand_out(row)
 
     def _heartbeat_arrived(self, peer: Peer, now: Now) -> Iterable[Action]:
+        self.follower.check_recipients(peer.host, now)
         return self.alerts.on_heartbeat(peer, now)
+
+    def _directory_arrived(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
+        actions = self.directories.on_directory(message, now)
+        self.follower.host_changed(message.envelope.host, now)  # a bridged host has no heartbeats to show a restart
+        return actions
 
     def _peer_online(self, host: HostId, now: Now) -> list[Action]:
         self.cascade.peer_online(host, now)
+        self.follower.host_changed(host, now)
         requests = self.file_receiver.peer_online(host, now)
         return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now), *requests]
 
     def _forget_encryption(self, host: HostId) -> list[Action]:
         return [*self.encryption.forget(host), *self.coordinator_encryption.forget(host)]
 
-    def _dispatcher(self) -> Dispatcher:
+    def _dispatcher(self, settings: Settings) -> Dispatcher:
         receipts = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME, Kind.NO_WAITER, Kind.TOO_LATE)
         return Dispatcher(
+            settings.me.gid,
             self.roster,
             self.inbox,
             self.loader,
@@ -665,7 +683,7 @@ class Components:
                 Kind.PONG: self.pings.on_pong,
                 Kind.ROSTER_ASK: self.presence.on_roster_ask,
                 Kind.ROSTER: self.peer_tracker.on_roster,
-                Kind.DIRECTORY: self.directories.on_directory,
+                Kind.DIRECTORY: self._directory_arrived,
                 Kind.FLEET_FILE: self.fleet_files.arrive,
                 Kind.RPC: self.rpc.arrive,
                 Kind.TRACE: self.traces.on_trace,
@@ -702,6 +720,8 @@ class Components:
         return self.responder.abandoned_locally(row, now)
 
     def agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
+        if event.status == "gone":
+            self.follower.agent_removed(event.gid, now)
         return [*self.pending_asks.on_agent_seen(before, event, now), *self.task_tracker.on_agent_seen(event, now)]
 
     def current_turn(self, gid: Gid) -> str:
@@ -714,7 +734,7 @@ class Components:
         return self.stops.on_write_finished(gid, now)
 
     def fleet_changed(self, now: Now) -> list[Action]:
-        return self.rights_notices.update(now)
+        return [*self.follower.all_changed(now), *self.rights_notices.update(now)]
 
     def hosts_revoked(self, now: Now) -> list[Action]:
         return self.long_polls.hosts_revoked(now)

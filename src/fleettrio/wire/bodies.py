@@ -220,12 +220,16 @@ class QuestionItem(Record, frozen=True, kw_only=True):
     expires_at: Annotated[WallMs, a_number]
     if_unseen: Annotated[bool, a_flag] = False
     """In a RECALL: leave the message as it is if a client has ever fetched it."""
+    trace_id: Annotated[str, a_word] = ""
+    """In a QUERY: the message's trace, if its sender awaits the reply and wants it resent."""
 
 
 class Question(Body, frozen=True, kw_only=True):
     """The body of QUERY and RECALL: the messages to report on or to recall."""
 
     items: Annotated[tuple[QuestionItem, ...], list_of(MAX_OUTCOMES)]
+    trust_rev: Annotated[int, a_number] = 0
+    """In a QUERY for replies: the revision of the sender's fleet file."""
 
 
 class TurnNotice(Body, frozen=True, kw_only=True):

@@ -4,7 +4,8 @@
    straight after parsing, regardless of their signature or the current fleet file. Otherwise a corrupted copy of a
    delivered message would cause a false FAILED receipt.
 2. Only a `VerifiedEnvelope` is processed further, and only the verifier creates one. The exception is `of_neighbour`,
-   for senders on this host, where local caller identification replaces the signature.
+   for senders on this host, where local caller identification replaces the signature. It also restores a reply from
+   its verified copy (`core.inbound.reply_copies`).
 3. Nothing is cached before it is verified. Only valid signatures are cached, and only until the fleet changes.
 4. A sealed message is opened last, and a `VerifiedEnvelope` holds the message that was inside it.
 """

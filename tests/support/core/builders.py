@@ -159,6 +159,7 @@ class Host:
         self.claims: dict[str, Claim] = {}
         self.jobs: dict[str, ScheduledJob] = {}
         self.resend_bodies: dict[Key, bytes] = {}
+        self.sent_texts: dict[MsgId, bytes] = {}
         self.keys: dict[tuple[Gid, str], tuple[MsgId, ...]] = {}
         self.journal: list[do.AppendJournal] = []
         self.out: list[do.Publish] = []
@@ -277,6 +278,7 @@ class Host:
             match action:
                 case do.Publish():
                     self.out.append(action)
+                    self.sent_texts.update((row.msg_id, action.body) for row in action.sent)
                 case do.AtCoordinator(do.Publish() as publish):
                     self.coordinator_out.append(publish)
                 case do.Reserve() | do.Inject():
@@ -297,10 +299,16 @@ class Host:
                     self.notified.append(action)
                 case do.LoadTrace(ask, trace_id):
                     follow.append(self._trace_read(ask, trace_id))
-                case do.Load(ask, inbox, sent):
+                case do.Load(ask, inbox, sent, traces):
                     rows = tuple(self.ledger.get(k) for k in inbox)
-                    follow.append(ev.Loaded(ask, rows, tuple(self.outbox.get(k) for k in sent)))
+                    follow.append(
+                        ev.Loaded(ask, rows, tuple(self.outbox.get(k) for k in sent), self._replies(inbox, traces))
+                    )
         return [*actions, *(self.run(*follow) if follow else [])]
+
+    def _replies(self, keys, traces):
+        rows = [r for r in self.outbox.values() if r.kind == Kind.REPLY and (r.re, r.sender) in keys]
+        return tuple((row, self.sent_texts.get(row.msg_id)) for row in rows if row.trace_id in traces)
 
     def _trace_read(self, ask: int, trace_id: TraceId) -> ev.TraceRead:
         """Read a trace from the store. The journal has only the explicit `AppendJournal` entries."""
@@ -531,6 +539,8 @@ class Host:
             return RosterQueue(self.name)
         if envelope.to == self.name:
             return ControlQueue(self.name)
+        if envelope.kind == Kind.REPLY and envelope.to == self.gateway.settings.me.gid:
+            return InboxQueue(Gid(envelope.to))
         entity = self.gateway.roster.entities.get(Gid(envelope.to))
         return queue_owner(entity) if entity else None
 

@@ -31,6 +31,7 @@ from fleettrio.deploy.broker.settings import files_of
 from fleettrio.errors import FleetTrioError, StoreError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import HostKeyFile, read_host_key
+from fleettrio.ids import short_id
 
 __all__ = ("backup", "fix_store", "restore")
 
@@ -222,6 +223,8 @@ def _print_outcome(paths: Paths, previous: pathlib.Path | None, *, is_in_doubt: 
     with contextlib.suppress(StoreError):  # an old backup has to be migrated first
         work = pending_work(paths.store)
         echo(f"  agents: {len(work.agents)}; queued messages: {sum(count for _, count in work.queued)}")
+        if ids := [short_id(msg_id) for msg_id, at in work.scheduled if is_in_doubt and at > WallClock().wall()]:
+            echo(f"  still scheduled, even if you have cancelled them since: {' '.join(ids)}", indent="  ")
     if previous:
         echo(f"  the previous store is now {previous}", indent="  ")
     if is_in_doubt:

@@ -123,7 +123,7 @@ class Encryption:
             # A host whose members were reported as failed must not be able to read its copy after an upgrade.
             return tuple([key for host, key in self._valid_keys.items() if not self.send_error(host)])
         host = publish.bridge_to or (publish.sent[0].to_host if publish.sent else HostId(envelope.to))
-        if envelope.kind == Kind.CHUNK:
+        if not publish.sent:  # a chunk or the copy of a reply is addressed to a gateway
             host = self._gateways.get(envelope.to, host)
         if self._gets_plaintext(host) and envelope.files is None and envelope.kind not in NEVER_PLAIN:
             return None

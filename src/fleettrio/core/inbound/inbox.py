@@ -130,7 +130,7 @@ class Inbox:
         """Restore the stored rows at start-up.
 
         Interrupted injections are never repeated; a restored store marks its queued messages as such. Unacknowledged
-        offers are queued again.
+        offers are queued again. The open tasks in a restored store end.
         """
         actions: list[Action] = []
         for row in sorted(rows, key=lambda r: r.seq):
@@ -145,6 +145,10 @@ class Inbox:
                 self.ledger.enqueue(row, now)
             if not row.notified and row.state is not InboxState.INJECTING:
                 actions += self._receipts.enqueue(self.ledger.rows.get(row.key, row), now)
+            if row.wants_reply and self.intake.predates_restore(row.arrived_at):
+                task = self.ledger.get(row.key) or row
+                if task.state in (InboxState.INJECTED, InboxState.UNCONFIRMED) and not task.answer:
+                    actions += self.ledger.end_restored_task(task, now)
         for gid in list(self._roster.entities):
             actions += [*self.ledger.check_full(gid, now), *self.push_delivery.pump(gid, now)]
         return actions

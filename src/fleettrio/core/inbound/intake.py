@@ -27,17 +27,16 @@ from fleettrio.core.state.clock_guard import LEDGER_LOST, ClockGuard
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.state.outcomes import RECIPIENT_GONE, REPLY_FAILED
 from fleettrio.core.state.receipt_queue import ReceiptQueue
-from fleettrio.ids import Gid, HostId, Leaf, Now, Seconds
+from fleettrio.ids import Gid, HostId, Leaf, Now, Seconds, WallMs
 from fleettrio.wire.causal import read_causal
-from fleettrio.wire.envelope import Kind
+from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("DEFAULT_PRIORITY", "REPLY_FAILED", "Intake")
+__all__ = ("DEFAULT_PRIORITY", "Intake")
 
 DEFAULT_PRIORITY = 4
-REPLY_FAILED = "reply-failed"
-"""The reason on a sent message whose reply failed at this host, for the reason in its detail."""
 
 
 class Intake:
@@ -177,7 +176,7 @@ class Intake:
         """End the waits for a reply that has arrived but cannot be delivered."""
 
         def give_up(row: SentRow, now: Now) -> list[Action]:
-            return [] if row.answered_by else self._outbox.give_up_reply(row, now, reason=REPLY_FAILED, detail=reason)
+            return [] if row.answered_by else self._outbox.end_request(row, REPLY_FAILED, reason, now)
 
         return self._with_original(reply, give_up, now)
 
@@ -191,6 +190,32 @@ class Intake:
             return apply(sent[0], now) if sent[0] is not None and sent[0].sender == reply.gid else []
 
         return self._loader.look_up((), ((re, reply.sender),), then, now)
+
+    def requester_of(self, reply: Envelope) -> Gid | None:
+        """Return the local entity that awaits `reply` as the first one to its request. That passes a full inbox."""
+        if reply.kind != Kind.REPLY or reply.re is None:
+            return None
+        key = reply.re, reply.sender
+        if (request := self._outbox.get(key)) is None:
+            gid = self._outbox.requests.sender_of(reply.host, key)
+        else:
+            gid = request.sender if request.wants_reply and not request.answered_by else None
+        entity = self._roster.entities.get(gid) if gid else None
+        return (
+            gid
+            if entity and entity.status != "stopping" and key not in self._ledger.queue(entity.gid).replies
+            else None
+        )
+
+    def why_no_reply(self, gid: Gid, delivered_at: WallMs) -> str:
+        """Return why a local entity will not answer a message that it got at `delivered_at`, or "" if it may."""
+        if self.predates_restore(delivered_at):
+            return LEDGER_LOST
+        return "" if gid in self._roster.entities else RECIPIENT_GONE
+
+    def predates_restore(self, at: WallMs) -> bool:
+        """Return whether a time that this host recorded is from before its store was restored."""
+        return at < self._clock_guard.store_created_at
 
     def _is_held(self, row: InboxRow, now: Now) -> bool:
         return isinstance(self._gate.check(row, now), Hold)

@@ -425,6 +425,8 @@ class Load(msgspec.Struct, frozen=True):
     load_id: int
     inbox: tuple[tuple[MsgId, Gid], ...]
     sent: tuple[tuple[MsgId, Gid], ...]
+    traces: tuple[TraceId, ...] = ()
+    """Also read the replies to the `inbox` messages that belong to these traces."""
 
 
 class LoadTrace(msgspec.Struct, frozen=True):

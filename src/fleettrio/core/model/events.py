@@ -484,6 +484,8 @@ class Loaded(Event, frozen=True):
     load_id: int
     inbox: tuple[InboxRow | None, ...]
     sent: tuple[SentRow | None, ...]
+    replies: tuple[tuple[SentRow, bytes | None], ...] = ()
+    """Oldest first, each with its body if that is still stored."""
 
 
 class TraceRead(Event, frozen=True):

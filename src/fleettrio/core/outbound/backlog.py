@@ -11,6 +11,7 @@ Invariants:
 3. The messages for one recipient are published in the order of their ids.
 4. A message that is published at once is only watched. Its body is stored if the attempt does not succeed, in the
    transaction that gives its sender the result.
+5. A reply to a full inbox is followed by a copy for the gateway of that host (`core.inbound.reply_copies`).
 """
 
 from __future__ import annotations
@@ -21,18 +22,19 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.fleet.link import LinkState
+from fleettrio.core.fleet.link import ForControl, LinkState
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.reply_copies import TAKES_COPIES
 from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM
-from fleettrio.core.model.envelopes import GatewayIdentity, renewed
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, renewed
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import Key, Owed, SentRow, SentState, Source
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds
-from fleettrio.wire.envelope import decode_envelope, encode_envelope
+from fleettrio.wire.envelope import Kind, decode_envelope, encode_envelope
 
 __all__ = ("MAX_BYTES", "MAX_MESSAGES", "Backlog")
 
@@ -87,6 +89,18 @@ class Backlog:
         """Return whether a new message has to wait for its link, or behind earlier messages."""
         return row.gid in self.due or self._links.link_for(row.to_host, row.kind).send_error() is not None
 
+    def has(self, key: Key) -> bool:
+        """Return whether this host is still sending a message."""
+        return key in self._stored
+
+    def meets_full_inbox(self, row: SentRow) -> bool:
+        """Return whether a message is a reply that needs a copy to pass its recipient's full inbox."""
+        recipient = self._roster.remote_entities.get(row.gid)
+        if recipient is None or not recipient.full or row.kind != Kind.REPLY:
+            return False
+        peer = self._roster.peers.get(row.to_host)
+        return peer is not None and TAKES_COPIES in peer.kinds and not self._links.barrier(row.to_host, row.kind)
+
     def watch(self, key: Key, body: bytes) -> None:
         """Take over a message that is being published, should the attempt fail for lack of a link."""
         self._watched[key] = body
@@ -95,11 +109,22 @@ class Backlog:
         """Store a new message, and publish it unless it must wait."""
         waits = self.must_wait(row)
         row = msgspec.structs.replace(row, owes=Owed.MESSAGE, state=SentState.QUEUED if waits else row.state)
+        if waits:
+            self._outbox.accept(row, now)
+            self._make_due(row)
+        row, publishes = (row, []) if waits else self._publish(row, body, now)
+        self._keep(row, body)
+        return row, [RecordSent(row), KeepBody(*row.key, body), *publishes]
+
+    def add_again(self, reopened: SentRow, before: SentRow, body: bytes, now: Now) -> list[Action]:
+        """Store a message that has been sent before, and publish it in its turn."""
+        state = SentState.OUTCOME_UNKNOWN if reopened.has_other_copy else SentState.QUEUED
+        row = msgspec.structs.replace(reopened, owes=Owed.MESSAGE, state=state)
         self._outbox.accept(row, now)
         self._keep(row, body)
-        if waits:
-            self._make_due(row)
-        return row, [RecordSent(row), KeepBody(*row.key, body), *([] if waits else [self._publish(row, body)])]
+        self._make_due(row)
+        spooled = [] if self._roster.needs_broker(row.to_host) else self._resend(row.key, now)
+        return [RecordSent(row, before), KeepBody(*row.key, body), *spooled]
 
     # --- publishing
 
@@ -144,18 +169,24 @@ class Backlog:
             return []
         if row.state is SentState.QUEUED:
             row = self._with_current_header(row, body)
-        row = self._outbox.reopen(row, now)
-        self._outbox.accept(row, now)
-        return [self._publish(row, body)]
+        return self._publish(self._outbox.reopen(row, now), body, now)[1]
 
     def _with_current_header(self, row: SentRow, body: bytes) -> SentRow:
         """Renew the header of a message of which no copy exists."""
         header = encode_envelope(renewed(self._me, decode_envelope(row.header)))
         return msgspec.structs.replace(row, header=header, leaf=Leaf(leaf_of(header, body)))
 
-    def _publish(self, row: SentRow, body: bytes) -> Action:
+    def _publish(self, row: SentRow, body: bytes, now: Now) -> tuple[SentRow, list[Action]]:
+        link, envelope = self._links.link_for(row.to_host, row.kind), decode_envelope(row.header)
+        if needs_copy := self.meets_full_inbox(row):
+            row = msgspec.structs.replace(row, has_other_copy=True)
+        self._outbox.accept(row, now)
         self._in_flight.add(row.key)
-        return self._links.link_for(row.to_host, row.kind).publish_sent((row,), decode_envelope(row.header), body)
+        publishes: list[Action] = [link.publish_sent((row,), envelope, body)]
+        if needs_copy:
+            copy = msgspec.structs.replace(envelope, to=gateway_of(self._me.fleet_id, row.to_host))
+            publishes.append(link.publish(ForControl(), copy, body))
+        return row, publishes
 
     def _make_due(self, row: SentRow) -> None:
         if self._roster.needs_broker(row.to_host):

@@ -4,7 +4,7 @@ Invariants:
 1. A local recipient receives the message directly, without a broker. For any other recipient, the message is published
    with the recipient's gid as routing key, on the link that `core.fleet.links` selects.
 2. If no route is available, the message is recorded as failed immediately, unless it is durable
-   (`core.outbound.backlog`).
+   (`core.outbound.backlog`). So is one for a full local inbox, unless it is the reply to an open request.
 3. An idempotency key is recorded in the same transaction as its messages.
 """
 
@@ -114,7 +114,9 @@ class Router:
     ) -> tuple[SentRow, list[Action]]:
         if row.to_host == self._me.host:
             routed = self.deliver_locally(row, envelope, row.header, body, now)
-        elif (is_kept := is_durable and self._backlog.covers(row)) and self._backlog.must_wait(row):
+        elif ((is_kept := is_durable and self._backlog.covers(row)) and self._backlog.must_wait(row)) or (
+            self._backlog.meets_full_inbox(row)
+        ):
             routed = self._backlog.add(row, body, now)
         else:
             if is_kept:
@@ -139,7 +141,7 @@ class Router:
         self, row: SentRow, envelope: Envelope, header: bytes, body: bytes, now: Now
     ) -> tuple[SentRow, list[Action]]:
         """Queue the message in a local inbox, or record it as failed if the inbox is full or its agent is stopping."""
-        if self._inbox.ledger.is_full(row.gid):
+        if self._inbox.ledger.is_full(row.gid) and self._inbox.intake.requester_of(envelope) != row.gid:
             return _failed(row, body, "inbox-full", now)
         if self._roster.entities[row.gid].status == "stopping":
             return _failed(row, body, "recipient-gone", now)

@@ -2,7 +2,7 @@
 
 - `confirms` applies the broker's publish results.
 - `incoming` applies delivery receipts from recipients.
-- `reconcile` sends and answers QUERY and RECALL.
+- `reconcile` sends and answers QUERY and RECALL, and `follow` decides when to ask for a missing reply.
 - `refusals`, `dead_letters` and `abandoned` report refused messages, dead letters and abandoned questions.
 - `refused_copies` remembers the refusals whose reports are most easily lost.
 

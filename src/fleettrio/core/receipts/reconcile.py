@@ -1,6 +1,8 @@
 """Reconcile delivery outcomes between hosts.
 
-QUERY asks a host for the status of messages, RECALL asks it to cancel them, and OUTCOME answers both.
+QUERY asks a host for the status of messages, RECALL asks it to cancel them, and OUTCOME answers both. A QUERY
+can also ask for the replies to delivered requests (`core.receipts.follow`). Each is then resent instead of being
+reported, unless it cannot arrive or none will come.
 
 A RECALL that is unresolved after a minute is repeated with exponential backoff, because the request or its answer may
 have hit a full queue and a session can last for weeks. A QUERY about an open question or answer is repeated too: after
@@ -38,20 +40,22 @@ from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.kinds import LIVE_KINDS
-from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
+from fleettrio.core.model.rows import Answer, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.receipts.hold_reports import HoldReports
 from fleettrio.core.state.clock_guard import LEDGER_LOST
-from fleettrio.core.state.loader import RowLoader
+from fleettrio.core.state.loader import Replies, RowLoader
+from fleettrio.core.state.open_requests import MAY_BE_DELIVERED
 from fleettrio.core.state.outbox import PARTLY, Outbox
+from fleettrio.core.state.outcomes import NOT_KEPT, RECIPIENT_GONE, REPLY_FAILED
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH, outcome_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
-from fleettrio.wire.envelope import Kind
+from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import msg_id_wall_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Reconciler",)
+__all__ = ("REFUSED_DELAY_S", "Reconciler")
 
 RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
 RECALL_DELAY_S = 1.0
@@ -75,7 +79,9 @@ class Reconciler:
         *,
         is_withdrawal: Callable[[SentRow], bool],
         report_refusals: Callable[[HostId, list[Key], Now], list[Action]],
+        resend: Callable[[SentRow, bytes | None, WallMs, int, Now], list[Action] | str],
     ) -> None:
+        self._resend = resend
         self._report_refusals = report_refusals
         self._timers = timers
         self._retry_delays: dict[tuple[str, HostId], float] = {}
@@ -111,6 +117,10 @@ class Reconciler:
         """Send a QUERY for the open messages addressed to `host`."""
         self._retry_delays["live", host] = LIVE_FIRST_S
         return self._query(host, self._outbox.to_query(host), now)
+
+    def query_replies(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
+        """Send a QUERY for the replies to these delivered requests."""
+        return self._send_request(Kind.QUERY, host, rows, now)
 
     def receipt_refused(self, host: HostId, now: Now) -> None:
         """Query the host that a refused receipt claims to be from. A broker login must not fill a bridge's spool."""
@@ -180,13 +190,20 @@ class Reconciler:
             batch = rows[start : start + MAX_RECEIPTS_PER_BATCH]
             items = tuple(self._item(kind, row) for row in batch)
             envelope = control(self._me, kind, host, trace_id=batch[0].trace_id, now=now)
-            actions.append(self._links.publish(ForControl(), envelope, Question(items=items).to_bytes()))
+            body = Question(items=items, trust_rev=self._roster.trust_rev if items[0].trace_id else 0)
+            actions.append(self._links.publish(ForControl(), envelope, body.to_bytes()))
         return actions
 
     def _item(self, kind: Kind, row: SentRow) -> QuestionItem:
         if_unseen = kind == Kind.RECALL and self._is_withdrawal(row)
+        trace_id = row.trace_id if row.state in MAY_BE_DELIVERED else ""
         return QuestionItem(
-            msg_id=row.msg_id, gid=row.gid, leaf=row.leaf, expires_at=row.expires_at, if_unseen=if_unseen
+            msg_id=row.msg_id,
+            gid=row.gid,
+            leaf=row.leaf,
+            expires_at=row.expires_at,
+            if_unseen=if_unseen,
+            trace_id=trace_id,
         )
 
     # --- answering requests
@@ -198,8 +215,10 @@ class Reconciler:
         has other copies. It fails if its recipient no longer exists: an inbox queue that outlived its agent, because
         this host was disconnected then, is never read again.
         """
-        items = Question.from_bytes(message.body).items
-        host, trace_id = message.envelope.host, message.envelope.trace_id
+        question = Question.from_bytes(message.body)
+        items, host, trace_id = question.items, message.envelope.host, message.envelope.trace_id
+        if any(item.trace_id for item in items):
+            return self._on_query_for_replies(message.envelope, question)
 
         def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
             outcomes = [self._status(item, row, host, now) for item, row in zip(items, rows, strict=True)]
@@ -208,11 +227,41 @@ class Reconciler:
 
         return self._loader.look_up([(MsgId(item.msg_id), Gid(item.gid)) for item in items], (), then, now)
 
+    def _on_query_for_replies(self, query: Envelope, question: Question) -> list[Action]:
+        items, host = {(item.msg_id, item.gid): item for item in question.items}, query.host
+
+        def then(rows: Sequence[InboxRow | None], replies: Replies, now: Now) -> list[Action]:
+            actions: list[Action] = []
+            outcomes = []
+            for (key, item), row in zip(items.items(), rows, strict=True):
+                own = [each for each in replies.get(key, {}).values() if each[0].to_host == host]
+                results = [self._resend(reply, body, query.ts, question.trust_rev, now) for reply, body in own]
+                problems = [result for result in results if isinstance(result, str)]
+                actions += [action for result in results if not isinstance(result, str) for action in result]
+                if len(problems) == len(results):
+                    outcomes.append(self._request_status(item, row, host, problems[-1] if problems else "", now))
+            return [*actions, *self._answer(host, query.trace_id, outcomes, now)]
+
+        traces = {TraceId(item.trace_id): None for item in items.values() if item.trace_id}
+        return self._loader.look_up_replies([*items], [*traces], then)
+
+    def _request_status(
+        self, item: QuestionItem, row: InboxRow | None, host: HostId, reply_problem: str, now: Now
+    ) -> OutcomeEntry:
+        """Return the status of a request of which no reply is on its way, with the reason if none will come."""
+        status, row = self._status(item, row, host, now), self._visible_row(item, row, host)
+        if row is None or not item.trace_id or status.state not in MAY_BE_DELIVERED:
+            return status
+        if reply_problem or row.answer in (Answer.REPLIED, Answer.AUTO):
+            return msgspec.structs.replace(status, no_reply=True, reason=REPLY_FAILED, detail=reply_problem or NOT_KEPT)
+        reason = self._inbox.intake.why_no_reply(row.gid, row.at)
+        return msgspec.structs.replace(status, no_reply=True, reason=reason, detail="") if reason else status
+
     def _status(self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now) -> OutcomeEntry:
         outcome, gid = self._outcome(item, self._visible_row(item, row, host), host, now), Gid(item.gid)
         exists = gid == self._me.gid or gid in self._roster.entities or gid in self._roster.starting
         if row is None and outcome.state == "absent" and not exists:
-            return msgspec.structs.replace(outcome, state=str(InboxState.FAILED), reason="recipient-gone")
+            return msgspec.structs.replace(outcome, state=str(InboxState.FAILED), reason=RECIPIENT_GONE)
         return outcome
 
     def on_recall(self, message: VerifiedEnvelope, now: Now) -> list[Action]:

@@ -72,12 +72,12 @@ class Refusals:
         *,
         timer: str = "refusals",
         predates_store: Callable[[int, HostId], bool] = lambda *_: False,
-        on_refused_receipt: Callable[[HostId, Now], None] = lambda *_: None,
+        on_refused_response: Callable[[HostId, Now], None] = lambda *_: None,
         stored_copies: tuple[str, ...] = (),
     ) -> None:
         self.copies = RefusedCopies(stored_copies)
         self._predates_store = predates_store
-        self._on_refused_receipt = on_refused_receipt
+        self._on_refused_response = on_refused_response
         self._on_untrusted_request = on_untrusted_request
         self._offsets = offsets
         self._me = me
@@ -115,8 +115,8 @@ class Refusals:
         is_untrusted = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
         if is_untrusted and self._on_untrusted_request:
             self._on_untrusted_request(now)
-        if envelope is not None and envelope.kind in RECEIPT_KINDS:
-            self._on_refused_receipt(envelope.host, now)
+        if envelope is not None and (envelope.kind in RECEIPT_KINDS or envelope.kind == Kind.REPLY):
+            self._on_refused_response(envelope.host, now)
         if envelope is not None and refusal.leaf is not None and self._should_report(tag, refusal, envelope):
             # Name the inbox that received it, so that a misrouted copy cannot fail the original message.
             gid = owner.gid if isinstance(owner, InboxQueue) else self._me.gid

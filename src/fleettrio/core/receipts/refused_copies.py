@@ -23,11 +23,12 @@ from fleettrio.core.model.rows import Key
 from fleettrio.ids import Gid, HostId, Leaf, Now, WallMs
 from fleettrio.wire.signing import Refusal
 
-__all__ = ("MAX_COPIES", "RefusedCopies", "RefusedCopy", "stored_copies")
+__all__ = ("FLEET_FILE_REASONS", "MAX_COPIES", "RefusedCopies", "RefusedCopy", "stored_copies")
 
 MAX_COPIES = 1_024
 _SETTING_PREFIX = "refused-copy."
-_FLEET_FILE_REASONS = ("unknown-host", "key-generation", "revoked", "not-authorised", "undecryptable")
+FLEET_FILE_REASONS = ("unknown-host", "key-generation", "revoked", "not-authorised", "undecryptable")
+"""The refusals that end once both hosts have the same fleet file."""
 
 
 class RefusedCopy(msgspec.Struct, frozen=True):
@@ -66,7 +67,7 @@ class RefusedCopies:
         envelope, leaf = refusal.envelope, refusal.leaf
         if envelope is None or leaf is None or envelope.sealed is None:
             return []
-        if envelope.kind not in QUERYABLE_KINDS or refusal.reason not in _FLEET_FILE_REASONS:
+        if envelope.kind not in QUERYABLE_KINDS or refusal.reason not in FLEET_FILE_REASONS:
             return []
         self._number += 1
         key = envelope.msg_id, gid

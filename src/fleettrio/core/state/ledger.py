@@ -20,12 +20,14 @@ from fleettrio.core.model.rows import CALL, Answer, Entity, InboxRow, InboxState
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.model.topology import InboxQueue, inbox_of
+from fleettrio.core.state.clock_guard import LEDGER_LOST
+from fleettrio.core.state.outcomes import NO_REPLY_DETAILS
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, Now, Seconds
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("Ledger", "RecipientQueue", "queue_owner", "urgency")
+__all__ = ("FULL_TIMER", "Ledger", "RecipientQueue", "queue_owner", "urgency")
 
 LOOKAHEAD = 256
 """The number of keys that an iterator copies from a queue at first. Few callers read further."""
@@ -35,6 +37,8 @@ _Queue = OrderedDict[Key, InboxRow]
 RESUME_BELOW = 0.8
 UNDO_RETRY_S = 5.0
 ANNOUNCE_S = 1.0
+FULL_TIMER = "inbox-full"
+"""Fires when an inbox has become full, because replies may now be waiting behind other messages."""
 
 
 def urgency(row: InboxRow) -> tuple[int, int]:
@@ -261,11 +265,23 @@ class Ledger:
         self.rows.pop(key, None)
         self.recent.put(key, done)
         if state is InboxState.UNCONFIRMED:
+            if reason == LEDGER_LOST and row.wants_reply and not row.answer:  # it is never injected
+                self.recent.put(key, done := msgspec.structs.replace(done, answer=Answer.ENDED))
             self._on_unconfirmed(done, now)
         if not send_receipt:
             self._receipts.discard(row)
             return [RecordInbox(done, row)]
         return [RecordInbox(done, row), *self._receipts.enqueue(done, now, is_answered=is_answered)]
+
+    def end_restored_task(self, row: InboxRow, now: Now) -> list[Action]:
+        """Tell the sender of a task in a restored store to expect no answer: its turns since the backup are unknown."""
+        why = {"reason": LEDGER_LOST, "detail": NO_REPLY_DETAILS[LEDGER_LOST]} if not row.reason else {}
+        notified = not self._receipts.is_remote(row.from_host)
+        ended = msgspec.structs.replace(
+            row, answer=Answer.ENDED, pending="", waits_for="", at=now.wall, notified=notified, **why
+        )
+        self.put(ended)
+        return [RecordInbox(ended, row), *self._receipts.enqueue(ended, now)]
 
     def on_receipt_result(self, purpose: ForReceipt, result: str, now: Now) -> list[Action]:
         """Handle the publish result of a receipt, marking its rows as notified if the broker confirmed it."""
@@ -330,6 +346,7 @@ class Ledger:
         queue, limits = self.queue(gid), self._limits
         if gid not in self._full and self._is_at_cap(queue):
             self._full.add(gid)
+            self._timers.set_if_unset((FULL_TIMER,), Seconds(now.mono + ANNOUNCE_S))
             self._announce_full(entity, True, now)
             return [PauseInbox(gid)]
         is_low = queue.count < limits.messages * RESUME_BELOW and queue.bytes < limits.bytes * RESUME_BELOW

@@ -16,11 +16,20 @@ from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.ids import Now
+from fleettrio.ids import Now, TraceId
+from fleettrio.wire.kinds import Kind
 
-__all__ = ("RowLoader",)
+__all__ = ("Replies", "RowLoader")
 
 LoadCallback = Callable[[Sequence[InboxRow | None], Sequence[SentRow | None], Now], list[Action]]
+Replies = dict[Key, dict[Key, tuple[SentRow, bytes | None]]]
+"""For each received message, the replies to it by their keys. A body is None unless it is in the store."""
+RepliesCallback = Callable[[Sequence[InboxRow | None], Replies, Now], list[Action]]
+
+
+class _RepliesLookup(msgspec.Struct, frozen=True):
+    inbox: tuple[Key, ...]
+    then: RepliesCallback
 
 
 class _Lookup(msgspec.Struct, frozen=True):
@@ -37,7 +46,7 @@ class RowLoader:
     def __init__(self, ledger: Ledger, outbox: Outbox) -> None:
         self._ledger = ledger
         self._outbox = outbox
-        self._pending: dict[int, _Lookup] = {}
+        self._pending: dict[int, _Lookup | _RepliesLookup] = {}
         self._next_id = 1
         self.handlers: Handlers = {Loaded: self.loaded}
 
@@ -49,10 +58,17 @@ class RowLoader:
         missing_sent = tuple(key for key, row in zip(sent, sent_rows, strict=True) if row is None)
         if not missing_inbox and not missing_sent:
             return then(inbox_rows, sent_rows, now)
+        return [Load(self._register(_Lookup(tuple(inbox), tuple(sent), then)), missing_inbox, missing_sent)]
+
+    def look_up_replies(self, inbox: Sequence[Key], traces: Sequence[TraceId], then: RepliesCallback) -> list[Action]:
+        """Call `then(inbox_rows, replies, now)` after a `Load`. The messages belong to `traces`."""
+        return [Load(self._register(_RepliesLookup(tuple(inbox), then)), tuple(inbox), (), tuple(traces))]
+
+    def _register(self, lookup: _Lookup | _RepliesLookup) -> int:
         load_id = self._next_id
         self._next_id += 1
-        self._pending[load_id] = _Lookup(tuple(inbox), tuple(sent), then)
-        return [Load(load_id, missing_inbox, missing_sent)]
+        self._pending[load_id] = lookup
+        return load_id
 
     def loaded(self, event: Loaded, now: Now) -> list[Action]:
         """Complete a lookup. Rows in memory take precedence, because they may have changed during the read."""
@@ -60,10 +76,21 @@ class RowLoader:
         if lookup is None:
             return []
         from_store = {row.key: row for row in event.inbox if row is not None}
-        sent_from_store = {row.key: row for row in event.sent if row is not None}
         inbox = [self._ledger.get(key) or from_store.get(key) for key in lookup.inbox]
+        if isinstance(lookup, _RepliesLookup):
+            return lookup.then(inbox, self._replies(event), now)
+        sent_from_store = {row.key: row for row in event.sent if row is not None}
         sent = [self._outbox.get(key) or sent_from_store.get(key) for key in lookup.sent]
         return lookup.then(inbox, sent, now)
+
+    def _replies(self, event: Loaded) -> Replies:
+        """Include the open replies in memory, which may have been sent during the read."""
+        replies: Replies = {}
+        in_memory = ((row, None) for row in self._outbox.rows.values() if row.kind == Kind.REPLY)
+        for row, body in (*in_memory, *event.replies):
+            if row.re:
+                replies.setdefault((row.re, row.sender), {})[row.key] = self._outbox.get(row.key) or row, body
+        return replies
 
     def load_failed(self, load_id: int) -> None:
         """Drop a lookup that the store could not serve. The originator of the request is expected to repeat it."""

@@ -7,7 +7,8 @@ Invariants:
 2. A REPLY counts as `injected`.
 3. An unknown outcome is requested with QUERY, and a message that must no longer be delivered is withdrawn with RECALL.
    This happens at `expiresAt` + 30 s, on cancellation, and whenever the host comes back online.
-4. Only open rows are kept in memory. A finished row is cached briefly, and then exists only in the store.
+4. Only open rows are kept in memory. A finished row is cached briefly, and then exists only in the store. The ids
+   of delivered requests stay until they are answered (`core.state.open_requests`).
 5. Every resend goes through `reopen`, which records whether an earlier copy may exist. A message that has one, or that
    the gateway will resend by itself, does not fail because one attempt did.
 6. `absent` is final only for a message that is older than the broker's database, which cannot have a copy of it.
@@ -37,17 +38,21 @@ from fleettrio.core.model.kinds import (
     RETRYABLE_KINDS,
 )
 from fleettrio.core.model.outcome import UNDELIVERED_STATES
-from fleettrio.core.model.rows import UNSENT_STATES, Answer, BridgeStage, Key, Owed, SentRow, SentState, Source
+from fleettrio.core.model.rows import UNSENT_STATES, Answer, BridgeStage, Key, Owed, SentRow, SentState, Source, Waits
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
+from fleettrio.core.state.open_requests import MAY_BE_DELIVERED, OpenRequests, awaits_reply
 from fleettrio.core.state.outcomes import (
+    NO_REPLY_DETAILS,
     PROGRESS_STATES,
     REPLY_COMPATIBLE_STATES,
+    REPLY_FAILED,
     WAITING_STATES,
     Receipt,
     concerns_one_copy,
     contradiction,
     is_open,
     is_refusal,
+    no_reply_reason,
     other_copy_changes,
     receipt_changes,
     source_lost_changes,
@@ -58,6 +63,8 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import SKEW_MS
 
 __all__ = (
+    "FOLLOW_S",
+    "FOLLOW_TIMER",
     "GRACE_MS",
     "HOST_REMOVED",
     "NO_CONFIRM",
@@ -75,6 +82,8 @@ __all__ = (
 GRACE_MS = 30_000
 SCAN_INTERVAL_S = 60.0
 SCAN_TIMER = ("look",)
+FOLLOW_TIMER, FOLLOW_S = "follow", 600.0
+"""The timer of each host that owes a reply, and its longest interval (`core.receipts.follow`)."""
 UNDO_RETRY_S = 5.0
 
 MIN_RESCAN_S = 1.0
@@ -130,6 +139,7 @@ class Outbox:
         """The open pool tasks, whose keys change."""
         self.broker_created_at = WallMs(0)
         """When the broker's database was created, by its own clock, or 0 if it does not say."""
+        self.requests = OpenRequests()
         self._recent: Recent[SentRow] = Recent()
         self._calls = calls
         self._timers = timers
@@ -140,9 +150,10 @@ class Outbox:
         """The time in the refusal or report that preceded each retry, by which a duplicate of it is recognised."""
         self._callbacks = callbacks
         self._roster = roster
-        for row in rows:  # so that the end of a local task is stored for both parties in one commit
+        for row in rows:
+            self.requests.update(row)
             if roster.is_local(row.to_host) and not is_open(row):
-                self._put(row)
+                self._put(row)  # so that the end of a local task is stored for both parties in one commit
 
     def session_opened(self, broker_created_at: WallMs) -> None:
         self.broker_created_at = broker_created_at
@@ -224,6 +235,7 @@ class Outbox:
         self.forget(key)
         if before is not None:
             self._put(before)
+            self._follow(before, now)
             if before.gid != row.gid:
                 self._recent.drop((row.msg_id, _ANY))
                 self._calls.on_moved(key, before)
@@ -259,12 +271,18 @@ class Outbox:
         if row.pool and (reclaimed := self._callbacks.reclaim_task(row, changed, now)) is not None:
             return reclaimed
         key = self._put(changed)
+        if row.wants_reply and changed.state in MAY_BE_DELIVERED:
+            self._follow(changed, now)
         if not is_open(row):  # a finished row has no deadline timer, and needs one if it reopens
             self._arm(changed, now)
         actions: list[Action] = [RecordSent(changed, row, may_wait), *self._calls.on_sent_changed(key, changed)]
         if changed.state is not row.state or row.pool:
             actions += self._callbacks.outcome_recorded(changed, now)
         return actions
+
+    def _follow(self, row: SentRow, now: Now) -> None:
+        if self.requests.update(row):
+            self._timers.set_if_unset((FOLLOW_TIMER, row.to_host), Seconds(now.mono + FOLLOW_S))
 
     def _put(self, row: SentRow) -> Key:
         key = row.key
@@ -403,6 +421,12 @@ class Outbox:
         """End the waits for a reply, without changing the message's state. A later reply still counts."""
         return self._change(row, now, answer=Answer.ENDED, waits_for="", at=row.at, **why)
 
+    def end_request(self, row: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
+        """Record why no reply will come. An unconfirmed request keeps the reason for the doubt, unless it had one."""
+        if row.state is SentState.UNCONFIRMED and reason != REPLY_FAILED:
+            return self.give_up_reply(row, now)
+        return self.give_up_reply(row, now, reason=reason, detail=NO_REPLY_DETAILS.get(reason, detail))
+
     def finish_ask(
         self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: Owed = Owed.NOTHING
     ) -> list[Action]:
@@ -423,6 +447,9 @@ class Outbox:
         """Apply a receipt from the recipient's host, a dead-letter reporter or this gateway."""
         if row.said_by in _IGNORES_RECEIPTS:
             return []
+        is_followed = row.state in MAY_BE_DELIVERED and source is Source.PEER and awaits_reply(row)
+        if is_followed and (reason := no_reply_reason(row, receipt)):
+            return self.end_request(row, reason, receipt.detail, now)
         if receipt.state in PROGRESS_STATES:
             return self._note_progress(row, receipt.state, receipt.reason or receipt.state, now, receipt.detail)
         if row.kind == Kind.ASK and receipt.state == SentState.DRAINED:  # only the answer completes a question
@@ -533,7 +560,8 @@ class Outbox:
         if self._roster.is_local(row.to_host):
             return False
         recipient = self._roster.remote_entities.get(row.gid)
-        return not self._roster.is_offline(row.to_host, now.wall) and (recipient is None or recipient.status == "idle")
+        is_idle = recipient is None or recipient.status == "idle" or recipient.waits is Waits.REQUESTS
+        return is_idle and not self._roster.is_offline(row.to_host, now.wall)
 
     # --- internals
 

@@ -11,6 +11,7 @@ Rules:
    does not say which, so it only makes a message with several (`has_other_copy`) unknown.
 6. `unconfirmed(ledger-lost)` is provisional: the message may still be at the broker, so an outcome from the recipient's
    ledger replaces it. The failure of a copy does not, because the lost ledger may have held another.
+7. A delivered request ends without a reply if the recipient's host says so, or no longer has a record of it.
 """
 
 from __future__ import annotations
@@ -27,13 +28,18 @@ from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
 
 __all__ = (
+    "NOT_KEPT",
+    "NO_REPLY_DETAILS",
+    "OFFERED",
     "OPEN_STATES",
     "OTHER_COPY",
     "PEER_TRANSITIONS",
     "PROGRESS_STATES",
     "RECEIPT_STATES",
+    "RECIPIENT_GONE",
     "REFUSED",
     "REPLY_COMPATIBLE_STATES",
+    "REPLY_FAILED",
     "TERMINAL_STATES",
     "WAITING_STATES",
     "Receipt",
@@ -41,6 +47,7 @@ __all__ = (
     "contradiction",
     "is_open",
     "is_refusal",
+    "no_reply_reason",
     "other_copy_changes",
     "receipt_changes",
     "refusal_reason",
@@ -51,6 +58,18 @@ REFUSED = "refused: "
 """The prefix of a refusal's reason. The host did not accept the message, but may accept a retry."""
 OTHER_COPY = "other-copy"
 """Reason code: one copy failed, as the detail describes, but another may have arrived or may still arrive."""
+OFFERED = "offered"
+"""The reason on an `unconfirmed` message that a client fetched, never acknowledged and will not be offered again."""
+RECIPIENT_GONE = "recipient-gone"
+REPLY_FAILED = "reply-failed"
+"""The reason on a request whose reply cannot be delivered, for the reason in its detail."""
+NOT_KEPT = "not-kept"
+"""That detail if the replier's host no longer has the reply."""
+NO_REPLY_DETAILS = {
+    RECIPIENT_GONE: "the agent was stopped or removed",
+    LEDGER_LOST: "its host's store was restored or replaced, or no longer has the message",
+}
+"""Status text for the other reasons for which a delivered request gets no reply."""
 _PERMANENT_REFUSALS = ("expired", "revoked")
 """The host has no copy of the message, and will refuse every later one."""
 
@@ -152,10 +171,23 @@ def journal_alarm(what: str, row: SentRow, reason: str) -> AppendJournal:
     return AppendJournal(what, row.msg_id, row.gid, row.trace_id, row.to_host, reason[:64], alarm=True)
 
 
+def no_reply_reason(row: SentRow, receipt: Receipt) -> str:
+    """Return why a request that awaits its reply will get none, if a receipt from its recipient's host implies it."""
+    if receipt.no_reply and (receipt.reason == REPLY_FAILED or receipt.reason in NO_REPLY_DETAILS):
+        return receipt.reason
+    has_no_record = (
+        receipt.state == "absent"
+        or (receipt.state, receipt.reason) == (SentState.UNCONFIRMED, LEDGER_LOST)
+        or ((receipt.state, receipt.reason) == (SentState.FAILED, RECIPIENT_GONE) and not _is_ledger_lost(row))
+    )
+    return LEDGER_LOST if has_no_record and receipt.at > row.at else ""  # an earlier receipt may be redelivered
+
+
 def receipt_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any] | AppendJournal:
     """Return the fields of `row` that a receipt changes, if any, or an alarm if it is invalid or contradictory."""
     changes = _state_changes(row, receipt, said_by)
-    if isinstance(changes, dict) and (receipt.no_reply or receipt.waits_for or receipt.progress or row.waits_for):
+    is_about_task = receipt.no_reply or receipt.waits_for or receipt.progress or row.waits_for
+    if (is_about_task or (receipt.reason == OFFERED and row.wants_reply)) and isinstance(changes, dict):
         return _task_changes(row, receipt) | changes if said_by is Source.PEER and not row.answered_by else changes
     return changes
 
@@ -164,7 +196,7 @@ def _task_changes(row: SentRow, receipt: Receipt) -> dict[str, Any]:
     """Return the changes in what is known about the work on a task. They leave the time of its state as it is."""
     if receipt.state not in (SentState.INJECTED, SentState.UNCONFIRMED, ENDED) or row.answer is Answer.ENDED:
         return {}
-    is_ended = receipt.no_reply and receipt.state == SentState.UNCONFIRMED
+    is_ended = (receipt.no_reply or receipt.reason == OFFERED) and receipt.state == SentState.UNCONFIRMED
     fields = {
         "waits_for": receipt.waits_for,
         "progress": receipt.progress or row.progress,
@@ -183,7 +215,7 @@ def _state_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str,
     if concerns_one_copy(receipt, said_by):
         return _copy_failed_changes(row, new, receipt, said_by)
     if _is_ledger_lost(row):
-        return {} if new is row.state else _receipt_fields(row, new, receipt, said_by)
+        return {} if new is row.state else _receipt_fields(row, new, receipt, said_by) | {"answer": Answer.NONE}
     if row.said_by is Source.PEER and not is_refusal(row):
         return _later_receipt_changes(row, new, receipt) if said_by is Source.PEER else {}
     return _receipt_fields(row, new, receipt, said_by)

@@ -1,6 +1,11 @@
 """`core.model.outcome.outcome_of` in SQL, for the queries that count or filter too many outbox rows to load."""
 
-__all__ = ("OUTCOME",)
+__all__ = ("AWAITS_REPLY", "OUTCOME")
+
+AWAITS_REPLY = (
+    "wants_reply = 1 AND answered_by IS NULL AND answer = '' AND state IN ('injected','drained','unconfirmed')"
+)
+"""The requests that may have been delivered, and are neither answered nor ended (`core.state.open_requests`)."""
 
 OUTCOME = """CASE
     WHEN answered_by IS NOT NULL THEN 'answered'

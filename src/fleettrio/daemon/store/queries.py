@@ -18,9 +18,9 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.daemon.store.errors import is_corrupt
 from fleettrio.daemon.store.outcome import OUTCOME
-from fleettrio.daemon.store.schema import DELIVERED, OF_AGENT, OF_SENDER, OPEN, SENT_TEXT
+from fleettrio.daemon.store.schema import DELIVERED, OF_AGENT, OF_SENDER, OPEN, REPLY_TEXT, SENT_TEXT, UNANSWERED
 from fleettrio.daemon.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage
-from fleettrio.ids import Gid, MsgId, WallMs
+from fleettrio.ids import Gid, MsgId, TraceId, WallMs
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_msg_id
 
@@ -40,6 +40,7 @@ __all__ = (
     "max_msg_id",
     "messages",
     "received",
+    "replies",
     "reply_target",
     "sent",
     "sent_rows",
@@ -60,7 +61,8 @@ _BLOCKED_AGENTS = "SELECT DISTINCT detail FROM journal WHERE id > ? AND what = '
 _LOOPS = "SELECT count(*) FROM journal WHERE id > ? AND what = 'loop'"
 _UNANSWERED = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE {OF_AGENT} AND state IN ('injected','unconfirmed','drained')"
-    " AND wants_reply = 1 AND answer IN ('','ended') AND expires_at > ?2 AND msg_id NOT IN"
+    " AND wants_reply = 1 AND answer IN ('','ended') "
+    f" AND (expires_at > ?2 OR {UNANSWERED}) AND msg_id NOT IN"
     f" (SELECT re FROM outbox WHERE {OF_SENDER} AND re IS NOT NULL) ORDER BY seq DESC LIMIT 32"
 )
 _HOSTS = "SELECT peer, reason FROM journal WHERE id > ? AND what = 'host' ORDER BY id"
@@ -121,6 +123,26 @@ def messages(connection: sqlite3.Connection, keys: Sequence[Key]) -> tuple[list[
         return [message for (message,), _ in singly], [key for _, bad in singly for key in bad]
     found = [StoredMessage(*row[:4]) if is_intact(row[0], *row[3:]) else None for row in rows]
     return found, [key for key, row, message in zip(keys, rows, found, strict=True) if not message and any(row)]
+
+
+# `re` has no index, so the traces narrow the search through a covering one.
+_REPLIES = (
+    f"SELECT {OUTBOX.columns} FROM outbox WHERE (msg_id, gid) IN"
+    " (SELECT msg_id, gid FROM outbox WHERE trace_id IN (SELECT value FROM json_each(?1)))"
+    f" AND kind = '{Kind.REPLY}' AND re IN (SELECT value FROM json_each(?2)) ORDER BY msg_id"
+)
+
+
+def replies(
+    connection: sqlite3.Connection, keys: Sequence[Key], traces: Sequence[TraceId]
+) -> list[tuple[SentRow, bytes | None]]:
+    found = connection.execute(_REPLIES, (json.dumps(traces), json.dumps([msg_id for msg_id, _ in keys])))
+    return [(row, _reply_body(connection, row)) for row in [*map(OUTBOX.row, found)]]
+
+
+def _reply_body(connection: sqlite3.Connection, row: SentRow) -> bytes | None:
+    stored, _ = messages(connection, [(row.msg_id, Gid(SENT_TEXT)), (row.msg_id, Gid(REPLY_TEXT))])
+    return next((each.body for each in stored if each and is_intact(row.header, each.body, row.leaf)), None)
 
 
 _INBOX = {

@@ -6,6 +6,8 @@ The *retention time* is `[store] retention_days`.
   once that time and the retention time have both passed, and its states move to the journal. An open row is never
   deleted, and a row with a pending receipt prevents duplicates for 31 more days. So does a row from a bridged host,
   whose copies and recalls can arrive for as long as it tracks a message.
+- A request that awaits its reply is kept for as long as its sender follows it (`FOLLOW_MS`), on both hosts. The ledger
+  row of a task that a turn may still answer is kept for 31 more days.
 - The text of a finished or expired message, sent or received, is deleted after the retention time, even if its row is
   still needed. Its words leave the search index with it.
 - An outbox row is kept for the retention time after its terminal status, and for at least 31 days without one. It is
@@ -27,8 +29,10 @@ from collections.abc import Collection
 
 import msgspec
 
+from fleettrio.core.state.open_requests import FOLLOW_MS
 from fleettrio.daemon.store.journal import STEPS
-from fleettrio.daemon.store.schema import KEEP_UNTIL, OPEN, SENT_TEXT
+from fleettrio.daemon.store.outcome import AWAITS_REPLY
+from fleettrio.daemon.store.schema import KEEP_UNTIL, OPEN, REPLY_TEXT, SENT_TEXT, UNANSWERED
 from fleettrio.ids import WallMs
 from fleettrio.wire.gids import new_msg_id
 
@@ -67,7 +71,8 @@ _FINISHED = "state IN ('injected','unconfirmed','drained','expired','recalled','
 _OLD_INBOX = (
     f"SELECT msg_id, gid FROM ledger WHERE {KEEP_UNTIL} < ?1 AND (msg_id < ?4 OR {KEEP_UNTIL} < ?3)"
     f" AND arrived_at < ?3 AND NOT ({OPEN})"
-    " AND (notified = 1 AND from_host NOT IN (SELECT value FROM json_each(?2))"
+    f" AND NOT (wants_reply = 1 AND state = 'drained' AND arrived_at > ?1 - {FOLLOW_MS})"
+    f" AND (notified = 1 AND NOT ({UNANSWERED}) AND from_host NOT IN (SELECT value FROM json_each(?2))"
     f" OR {KEEP_UNTIL} < ?1 - {UNKNOWN_MS}) LIMIT {BATCH}"
 )
 _KEEP_STEPS = (
@@ -83,13 +88,15 @@ _DROP_OLD_BODIES = (
     f" WHERE bus.msg_id < ?2 AND at < ?1 AND NOT ({OPEN}) LIMIT {BATCH})"
 )
 _DROP_SENT_TEXTS = (
-    f"DELETE FROM bus WHERE rowid IN (SELECT rowid FROM bus WHERE msg_id < ?3 AND gid = '{SENT_TEXT}' AND NOT EXISTS"
+    f"DELETE FROM bus WHERE rowid IN (SELECT rowid FROM bus WHERE msg_id < ?3"
+    f" AND gid IN ('{SENT_TEXT}', '{REPLY_TEXT}') AND NOT EXISTS"
     " (SELECT 1 FROM outbox WHERE outbox.msg_id = bus.msg_id"
     f" AND (at >= ?2 OR expires_at >= ?1 AND NOT {_FINISHED})) LIMIT {BATCH})"
 )
 _DROP_SENT = (
     "DELETE FROM outbox WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM outbox"
-    f" WHERE ts < ?2 AND expires_at < ?1 AND at < ?2 AND (at < ?1 - {UNKNOWN_MS} OR {_FINISHED}) LIMIT {BATCH})"
+    f" WHERE ts < ?2 AND expires_at < ?1 AND at < ?2 AND (at < ?1 - {UNKNOWN_MS} OR {_FINISHED})"
+    f" AND NOT ({AWAITS_REPLY} AND ts > ?1 - {FOLLOW_MS}) LIMIT {BATCH})"
 )
 _DROP_KEYS = (
     "DELETE FROM idempotency WHERE (key, sender) IN (SELECT key, sender FROM idempotency AS old"

@@ -17,7 +17,7 @@ import sqlite3
 from collections.abc import Iterator
 from pathlib import Path
 
-from fleettrio.core.model.rows import CALL, STARTING
+from fleettrio.core.model.rows import CALL, STARTING, Owed
 from fleettrio.core.outbound.pool import TASK
 from fleettrio.core.state.clock_guard import CREATED_SETTING, LEDGER_LOST, SETTING
 from fleettrio.daemon.store.health import StoreHealth
@@ -61,6 +61,12 @@ _DOUBT_TASKS = (
     f" WHERE msg_id IN (SELECT id FROM due WHERE what = '{TASK}')"
 )
 _DROP_TASKS = f"DELETE FROM due WHERE what = '{TASK}'"
+# A message that waited for the broker may have been cancelled. A reply does no harm, and its requester needs it.
+_UNSENT = f"owes = '{Owed.MESSAGE}' AND kind <> 'REPLY' AND recalling = 0"
+_DROP_UNSENT_BODIES = f"DELETE FROM bus WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM outbox WHERE {_UNSENT})"
+_DOUBT_UNSENT = (
+    f"UPDATE outbox SET state = 'unconfirmed', reason = ?, detail = '', said_by = '', owes = '' WHERE {_UNSENT}"
+)
 _DOUBT_QUEUED = "UPDATE outbox SET state = 'outcome-unknown', reason = ?, detail = '' WHERE state = 'queued'"
 _DOUBT_RETRIED = "UPDATE outbox SET has_other_copy = 1 WHERE said_by = ''"
 _DOUBT_RETRIED_BEFORE_9 = "UPDATE outbox SET said_by = 'copies' WHERE said_by = ''"
@@ -143,14 +149,16 @@ def open_counter(store: Path) -> Iterator[CommitCounter]:
 def make_safe(connection: sqlite3.Connection, now: WallMs) -> None:
     """Treat everything from before `now` as possibly done, in the caller's transaction.
 
-    Older messages are not injected, and are repeats for pull clients. Failures that a retry may have undone become
-    `unconfirmed`, and fencing tokens are skipped.
+    Older messages are not injected, and are repeats for pull clients. Unsent messages, and failures that a retry may
+    have undone, become `unconfirmed`. Fencing tokens are skipped.
     """
     copied_at = int(read_setting(connection, SETTING) or 0)
     write_setting(connection, CREATED_SETTING, now)
     connection.execute(_DOUBT_SENT, (LEDGER_LOST, STARTING, copied_at))
     connection.execute(_DOUBT_TASKS, (LEDGER_LOST,))
     connection.execute(_DROP_TASKS)
+    connection.execute(_DROP_UNSENT_BODIES)
+    connection.execute(_DOUBT_UNSENT, (LEDGER_LOST,))
     connection.execute(_DOUBT_QUEUED, (LEDGER_LOST,))
     (version,) = connection.execute("PRAGMA user_version").fetchone()
     connection.execute(_DOUBT_RETRIED if version >= 9 else _DOUBT_RETRIED_BEFORE_9)

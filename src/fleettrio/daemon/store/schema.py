@@ -26,6 +26,7 @@ __all__ = (
     "OF_AGENT",
     "OF_SENDER",
     "OPEN",
+    "REPLY_TEXT",
     "SENT_TEXT",
     "UNANSWERED",
     "UNFINISHED",
@@ -52,6 +53,8 @@ KEEP_UNTIL = "max(expires_at + 60000, arrived_at + 172800000)"
 """How long a ledger row prevents duplicate delivery: until `expiresAt` + 60 s, and for at least 48 h."""
 SENT_TEXT = "sent"
 """The value of `bus.gid` in the row that holds the text of a sent message."""
+REPLY_TEXT = "reply"
+"""The same for a reply that its recipient's host has yet to store, if the texts of sent messages are not kept."""
 BLOCK = 128
 """The number of `bus` rowids that one row of `search` covers (`store.history.index`)."""
 

@@ -27,13 +27,14 @@ from fleettrio.core.model.rows import (
 )
 from fleettrio.core.notify.failures import REPORTED_PREFIX
 from fleettrio.core.state.clock_guard import CREATED_SETTING
+from fleettrio.core.state.open_requests import FOLLOW_MS, MAX_REQUESTS
 from fleettrio.daemon.store import queries
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.daemon.store.integrity import open_read_only
-from fleettrio.daemon.store.outcome import OUTCOME
+from fleettrio.daemon.store.outcome import AWAITS_REPLY, OUTCOME
 from fleettrio.daemon.store.schema import DELIVERED, OPEN, UNANSWERED, UNFINISHED
 from fleettrio.daemon.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
-from fleettrio.ids import WallMs
+from fleettrio.ids import MsgId, WallMs
 
 __all__ = ("PROBE", "PendingWork", "StoreContents", "load_contents", "pending_work")
 
@@ -54,7 +55,7 @@ class StoreContents(msgspec.Struct, frozen=True, kw_only=True):
     sent: tuple[SentRow, ...]
     """Rows that have no terminal status or have a pending notice, in send order.
 
-    This includes `injected` and `unconfirmed` rows until they expire.
+    This includes `injected` and `unconfirmed` rows until they expire, and the requests that await their reply.
     """
     peers: tuple[Peer, ...]
     peer_entities: tuple[PeerEntity, ...]
@@ -86,9 +87,15 @@ _INBOX_AT_START = (
     f" UNION ALL SELECT {LEDGER.columns} FROM ledger WHERE notified = 0 AND NOT ({OPEN})"
     f" UNION ALL SELECT {LEDGER.columns} FROM ledger WHERE {UNANSWERED} AND notified = 1"
 )
+# Over the limit, the recipients that owe the most lose their oldest, as in `core.state.open_requests`.
+_OPEN_REQUESTS = (
+    "SELECT msg_id, gid FROM (SELECT msg_id, gid, row_number() OVER (PARTITION BY gid ORDER BY ts DESC) AS number"
+    f" FROM outbox WHERE {AWAITS_REPLY} AND ts > ?1 - {FOLLOW_MS}) ORDER BY number LIMIT {MAX_REQUESTS}"
+)
 _SENT_AT_START = (
     f"SELECT {OUTBOX.columns} FROM outbox WHERE {UNFINISHED}"
-    " AND (state NOT IN ('injected','unconfirmed') OR expires_at > ?)"
+    " AND (state NOT IN ('injected','unconfirmed') OR expires_at > ?1)"
+    f" UNION SELECT {OUTBOX.columns} FROM outbox WHERE (msg_id, gid) IN ({_OPEN_REQUESTS})"
     f" UNION SELECT {OUTBOX.columns} FROM outbox WHERE owes <> '' ORDER BY ts"
 )
 _LAST_TWO = (
@@ -148,6 +155,8 @@ class PendingWork(msgspec.Struct, frozen=True):
     """Each recipient's name and number of queued messages. The operator's name is empty."""
     unsent: int = 0
     """Number of scheduled sends, and of messages that wait for the broker, a pool or a spawn."""
+    scheduled: tuple[tuple[MsgId, WallMs], ...] = ()
+    """The id and due time of each scheduled send."""
 
 
 _AGENTS = "SELECT name FROM entity WHERE status NOT IN ('away', 'stopping', 'gone') ORDER BY name"
@@ -159,6 +168,7 @@ _UNSENT = (
     "SELECT (SELECT count(*) FROM due WHERE what = 'send')"
     f" + (SELECT count(*) FROM outbox WHERE state IN ('queued', 'deferred') OR owes = '{Owed.MESSAGE}')"
 )
+_SCHEDULED = "SELECT id, at FROM due WHERE what = 'send' ORDER BY at"
 
 
 def pending_work(path: Path) -> PendingWork:
@@ -171,6 +181,7 @@ def pending_work(path: Path) -> PendingWork:
                 tuple(name for (name,) in connection.execute(_AGENTS)),
                 tuple(connection.execute(_WAITING)),
                 int(connection.execute(_UNSENT).fetchone()[0]),
+                tuple(connection.execute(_SCHEDULED)),
             )
     except STATEMENT_ERRORS as error:
         raise store_error(error, "reading the store") from error

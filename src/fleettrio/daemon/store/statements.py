@@ -40,15 +40,16 @@ from fleettrio.core.model.actions import (
     StoreAction,
     StoreMessage,
 )
-from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.core.model.rows import InboxRow, SentRow, SentState, Source
 from fleettrio.core.notify.nudges import NUDGE
 from fleettrio.core.outbound.pool import TASK
+from fleettrio.core.state.outcomes import is_refusal
 from fleettrio.daemon.store.inserts import insert_many
 from fleettrio.daemon.store.journal import encode_step
-from fleettrio.daemon.store.schema import SENT_TEXT
+from fleettrio.daemon.store.schema import REPLY_TEXT, SENT_TEXT
 from fleettrio.daemon.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
-from fleettrio.wire.kinds import MESSAGE_KINDS
+from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
 __all__ = ("Statements", "Transaction")
 
@@ -135,6 +136,16 @@ class Statements:
                 self._add_other(action, at)
                 if type(action) is KeepBody:
                     texts[action.msg_id] = action.body
+        for action in () if transaction.keep_sent else transaction.actions:
+            if type(action) is RecordSent and action.row.kind == Kind.REPLY and action.row.wire_leaf:
+                self._keep_reply(action.row, action.body)
+
+    def _keep_reply(self, row: SentRow, body: bytes) -> None:
+        """Keep the text of a published reply for as long as it may have to be resent (`core.outbound.resend`)."""
+        if row.state is SentState.ACCEPTED and body:
+            self._add("bus", _BUS, (row.msg_id, REPLY_TEXT, b"", b"", b"", body))
+        elif row.said_by is Source.PEER and not is_refusal(row):
+            self._add("bus", _DROP_BODY, (row.msg_id, REPLY_TEXT))
 
     def run(self, connection: sqlite3.Connection) -> None:
         self._inbox.write(connection)

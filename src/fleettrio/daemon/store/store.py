@@ -189,6 +189,10 @@ class Store:
         """Return the outbox row for each key, or None where there is none."""
         return await self._read(partial(queries.sent, keys=keys))
 
+    async def replies(self, keys: Sequence[Key], traces: Sequence[TraceId]) -> list[tuple[SentRow, bytes | None]]:
+        """Return the replies to these received messages, which belong to `traces`, each with its body if it is kept."""
+        return await self._read(partial(queries.replies, keys=keys, traces=traces))
+
     async def sent(self, msg_id: MsgId, gid: Gid) -> SentRow | None:
         return (await self.lookup_sent([(msg_id, gid)]))[0]
 

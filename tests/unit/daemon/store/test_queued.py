@@ -7,7 +7,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from fleettrio.core.model.actions import RecordJob, RecordSent
+from fleettrio._accel import leaf_of
+from fleettrio.core.model.actions import KeepBody, RecordJob, RecordSent
 from fleettrio.core.model.rows import Owed, ScheduledJob, SentState
 from fleettrio.daemon.store.backup import restore
 from fleettrio.daemon.store.snapshot import pending_work
@@ -31,16 +32,24 @@ async def test_task_keeps_one_row_and_its_history_when_it_moves(store: Store, is
     assert [step.what for step in await store.journal([queued.msg_id])] == [row.state for row in rows]
 
 
-async def test_restored_store_hands_out_no_task_again_and_doubts_that_a_queued_message_is_unsent(path: Path) -> None:
+async def test_restored_store_sends_no_queued_message_but_a_reply(path: Path) -> None:
     rows = [task("0", SentState.QUEUED), task("a", SentState.CONFIRMED, 2)]
     jobs = [ScheduledJob(id=r.msg_id, what="task", at=NOW, sender=r.sender, made_at=NOW, request=b"") for r in rows]
-    rows.append(sent_row(3, state=SentState.QUEUED, owes=Owed.MESSAGE))
+    queued = [
+        sent_row(3, state=SentState.QUEUED, owes=Owed.MESSAGE),
+        sent_row(4, state=SentState.OUTCOME_UNKNOWN, owes=Owed.MESSAGE),
+        sent_row(5, state=SentState.QUEUED, owes=Owed.MESSAGE, kind="REPLY"),
+    ]
+    rows += [msgspec.structs.replace(row, leaf=leaf_of(row.header, b"text")) for row in queued]
+    bodies = [KeepBody(*row.key, b"text") for row in queued]
     async with open_store(path) as store:
-        await store.submit([*map(RecordSent, rows), *map(RecordJob, jobs)], NOW).done()
-    assert pending_work(path).unsent == 2
+        await store.submit([*map(RecordSent, rows), *map(RecordJob, jobs), *bodies], NOW).done()
+    assert pending_work(path).unsent == 4
     restore(path, path, "alpha")
     async with open_store(path) as store:
         found = [await store.sent(*row.key) for row in rows]
-        assert (await store.load()).jobs == ()
-    assert [row.state for row in found] == ["unconfirmed", "unconfirmed", "outcome-unknown"]
+        contents = await store.load()
+        assert (contents.jobs, [*contents.resend_bodies]) == ((), [queued[-1].key])
+        assert await store.message(*queued[0].key) is None
+    assert [row.state for row in found] == ["unconfirmed"] * 4 + ["outcome-unknown"]
     assert all(row.has_other_copy for row in found)

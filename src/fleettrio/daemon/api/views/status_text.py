@@ -13,13 +13,13 @@ from fleettrio.core.control.pause import ALL
 from fleettrio.core.files.receiving import WAITING_FOR_FILES
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.inbound.intake import REPLY_FAILED
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.kinds import LIVE_KINDS, RETRYABLE_KINDS
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.model.rows import (
     CALL,
+    DELIVERED_STATES,
     Answer,
     BridgeStage,
     Entity,
@@ -30,7 +30,7 @@ from fleettrio.core.model.rows import (
     SentState,
 )
 from fleettrio.core.state.outbox import SLOW_LINK
-from fleettrio.core.state.outcomes import OTHER_COPY, REFUSED, WAITING_STATES
+from fleettrio.core.state.outcomes import NO_REPLY_DETAILS, OTHER_COPY, REFUSED, REPLY_FAILED, WAITING_STATES
 from fleettrio.core.tasks.pending import MAX_SUMMARY
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
 from fleettrio.daemon.api.views.files import progress_text
@@ -229,7 +229,9 @@ _BY_KIND: Mapping[str, Callable[[SentRow, str], str]] = {
 def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     """Describe a pending recall or a kind-specific state. Return an empty string if the general text applies."""
     if row.reason == REPLY_FAILED:
-        return f"{recipient} replied, but this host could not get the reply's files ({row.detail}); it has been told"
+        return f"{recipient} replied, but the reply or its files cannot reach this host ({row.detail})"
+    if row.reason in NO_REPLY_DETAILS and row.state in DELIVERED_STATES:
+        return f"delivered to {recipient}, but no reply is expected: {row.detail}"
     if row.reason == HOST_REVOKED and row.state is not SentState.FAILED:
         return f"delivered to {recipient}, but no reply can arrive: {_revocation(row.to_host, gateway)}"
     if row.state in WAITING_STATES and gateway.outbox.progress_note(row.key) == RECALL_LIMIT:

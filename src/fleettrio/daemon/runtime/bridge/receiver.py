@@ -97,9 +97,9 @@ class Receiver:
             ready = entry.owners
             if isinstance(content, Envelope) and content.kind not in LIVE_KINDS and now <= content.expires_at + SKEW_MS:
                 entities = self._gateway.roster.entities
-                ready = [
-                    o for o in ready if not (isinstance(o, InboxQueue) and o.gid in entities and ledger.is_full(o.gid))
-                ]
+                full = [o for o in ready if isinstance(o, InboxQueue) and o.gid in entities and ledger.is_full(o.gid)]
+                if full and not self._gateway.is_awaited_reply(content):
+                    ready = [owner for owner in ready if owner not in full]
             if ready:
                 yield entry, ready
 

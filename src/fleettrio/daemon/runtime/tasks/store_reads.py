@@ -53,11 +53,12 @@ async def _load(request: Load, executor: Executor) -> None:
     try:
         inbox = await executor.store.lookup_inbox(request.inbox) if request.inbox else []
         sent = await executor.store.lookup_sent(request.sent) if request.sent else []
+        replies = await executor.store.replies(request.inbox, request.traces) if request.traces else []
     except StoreError as error:
         log.error("store read failed", reason=str(error))
         await executor.handle(LoadFailed(request.load_id, str(error)))
     else:
-        await executor.handle(Loaded(request.load_id, tuple(inbox), tuple(sent)))
+        await executor.handle(Loaded(request.load_id, tuple(inbox), tuple(sent), tuple(replies)))
 
 
 async def _load_trace(request: LoadTrace, executor: Executor) -> None:

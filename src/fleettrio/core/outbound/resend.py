@@ -1,0 +1,107 @@
+"""Resend the replies that their requester's host still awaits (`core.receipts.follow`).
+
+Rules:
+1. A resend has the same id, header and body, so it is delivered once. It is encrypted afresh, for the current key.
+2. If this host's key was retired, the reply is signed with the new one. That changes its hash, so it waits until the
+   requester's host refuses the old key and no earlier copy can conflict with it.
+3. A reply that was refused is resent only if another fleet file can cure that, and `MAX_ATTEMPTS` times for each pair
+   of fleet files.
+4. A reply that the requester's host has stored is resent only if that host asked afterwards: it has lost its store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from fleettrio.core.fleet.links import Links
+from fleettrio.core.model.actions import Action
+from fleettrio.core.model.calls import AWAITING_CONFIRM
+from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.outcome import UNDELIVERED_STATES
+from fleettrio.core.model.rows import SentRow, SentState, Source
+from fleettrio.core.outbound.backlog import Backlog
+from fleettrio.core.receipts.refused_copies import FLEET_FILE_REASONS
+from fleettrio.core.state.outbox import SLOW_LINK, Outbox
+from fleettrio.core.state.outcomes import NOT_KEPT, OTHER_COPY, REFUSED, is_refusal, refusal_reason
+from fleettrio.core.state.recent import Recent
+from fleettrio.ids import Now, WallMs
+from fleettrio.wire.envelope import decode_envelope
+from fleettrio.wire.fleet import Fleet
+
+__all__ = ("IN_TRANSIT_MS", "MAX_ATTEMPTS", "Resender")
+
+IN_TRANSIT_MS = 5_000
+"""A reply that the broker confirmed this recently has probably crossed the query."""
+MAX_ATTEMPTS = 3
+
+
+class Resender:
+    """Decides whether a reply is sent again."""
+
+    def __init__(
+        self, me: GatewayIdentity, links: Links, outbox: Outbox, backlog: Backlog, fleet: Callable[[], Fleet]
+    ) -> None:
+        self._me = me
+        self._links = links
+        self._outbox = outbox
+        self._backlog = backlog
+        self._fleet = fleet
+        self._attempts: Recent[tuple[tuple[int, int], int]] = Recent()
+        """For each refused reply, both hosts' fleet file revisions and the number of resends under them."""
+
+    def resend(
+        self, row: SentRow, body: bytes | None, asked_at: WallMs, trust_rev: int, now: Now
+    ) -> list[Action] | str:
+        """Resend a reply unless it is on its way, or return the reason why it cannot arrive.
+
+        The requester's host lacked it at `asked_at` by its own clock, when it had the fleet file `trust_rev`.
+        """
+        if self._is_on_its_way(row, body, asked_at, now):
+            return []
+        if problem := self._problem(row, now):
+            return problem
+        if body is None:
+            return NOT_KEPT
+        fleet = self._fleet()
+        is_retired = not isinstance(fleet.key(self._me.host, decode_envelope(row.header).key_gen), bytes)
+        if is_retired and trust_rev < fleet.rev:
+            return []
+        if (refusal := _refusal_of(row)) and not self._may_try_again(row, (trust_rev, fleet.rev)):
+            return refusal
+        reopened = self._outbox.reopen(row, now)
+        if is_retired:
+            reopened = msgspec.structs.replace(reopened, has_other_copy=False)
+        return self._backlog.add_again(reopened, row, body, now)
+
+    def _is_on_its_way(self, row: SentRow, body: bytes | None, asked_at: WallMs, now: Now) -> bool:
+        if row.state in AWAITING_CONFIRM or row.reason == SLOW_LINK or row.recalling or self._backlog.has(row.key):
+            return True
+        if row.state is SentState.CONFIRMED:  # it has no body if it was sent during the store read
+            needs_copy = body is not None and self._backlog.meets_full_inbox(row)
+            return 0 <= now.wall - row.at < IN_TRANSIT_MS and not needs_copy
+        return row.said_by is Source.PEER and row.state not in UNDELIVERED_STATES and asked_at <= row.at
+
+    def _problem(self, row: SentRow, now: Now) -> str:
+        if (refusal := _refusal_of(row)) and refusal not in FLEET_FILE_REASONS:
+            return refusal
+        is_lost = row.state is SentState.FAILED and (row.said_by is not Source.PEER or is_refusal(row))
+        if row.state in UNDELIVERED_STATES and not is_lost:
+            return refusal_reason(row.reason) or str(row.state)
+        if row.expires_at <= now.wall:
+            return str(SentState.EXPIRED)
+        barrier = self._links.barrier(row.to_host, row.kind)
+        return barrier[0] if barrier else ""
+
+    def _may_try_again(self, row: SentRow, revisions: tuple[int, int]) -> bool:
+        known, count = self._attempts.get(row.key) or (revisions, 0)
+        count = count + 1 if known == revisions else 1
+        self._attempts.put(row.key, (revisions, count))
+        return count <= MAX_ATTEMPTS
+
+
+def _refusal_of(row: SentRow) -> str:
+    """Return the reason for which the latest copy was refused, if it was."""
+    text = row.detail if row.reason == OTHER_COPY else row.reason
+    return refusal_reason(text) if text.startswith(REFUSED) else ""
