@@ -1,53 +1,14 @@
 """Approving and denying each real client's permission requests from another host."""
 
-import contextlib
 import shlex
 import subprocess
 
 import pytest
 
 from fleettrio.testing.waiting import wait_until
-from tests.real.clients import Client, Request, fleet, word
+from tests.real.clients import Client, word
 from tests.real.harnesses import CLIENTS, SESSIONS, TERMINALS
-from tests.real.model import Model
-
-AGENT = "real@laptop"
-
-
-class Operator:
-    """The operator of the host that has no agent."""
-
-    def __init__(self, host):
-        self.host = host
-
-    def send(self, text):
-        self.wait_listed()
-        return Request(self.host, AGENT, text)
-
-    def wait_listed(self):
-        wait_until("the agent is listed", lambda: self.host.agent(AGENT))
-
-    def peek(self):
-        return self.host.ok("peek", AGENT, "--json").json()
-
-    def wait_dialog(self, text):
-        """Return the id of the request that contains `text`."""
-        return wait_until(
-            f"a dialog shows {text}", lambda: (one := self.peek().get("dialog")) and str(text) in one["text"] and one
-        )["request"]
-
-    def decide(self, verb, request):
-        return self.host.cli(verb, AGENT, "--request", request).code
-
-
-@contextlib.contextmanager
-def two_hosts(broker, approval_wait_s):
-    hosts = fleet(broker, "desk", "laptop")
-    hosts["laptop"].env["FLEETTRIO_CLIENTS_APPROVAL_WAIT_S"] = str(approval_wait_s)
-    with hosts, Model() as model:
-        hosts["desk"].ok("host", "grant", "desk", "peek", "approve", "interrupt")
-        hosts.carry(hosts["laptop"])
-        yield Operator(hosts["desk"]), hosts["laptop"], model
+from tests.real.remote import AGENT, two_hosts
 
 
 @pytest.fixture(scope="class", params=SESSIONS)
@@ -158,7 +119,7 @@ def test_request_of_a_subagent_is_approved(broker, harness, tool):
 @pytest.mark.parametrize(
     ("harness", "tool"), [("claude", "AskUserQuestion"), ("opencode", "question"), ("qwen", "ask_user_question")]
 )
-def test_question_is_shown_but_left_to_the_terminal(broker, harness, tool):
+def test_question_is_shown_and_can_be_answered_in_the_terminal(broker, harness, tool):
     with (
         two_hosts(broker, 600) as (operator, laptop, model),
         Client(harness, laptop, model).running("launch") as client,

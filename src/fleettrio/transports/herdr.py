@@ -121,10 +121,10 @@ class HerdrTransport:
             return (await self._herdr.history(await self._own_agent(), lines)).rstrip()
         return ""
 
-    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+    async def interrupt(self, is_running: Callable[[], bool], *, is_blocked: bool = False) -> None:
         """End the turn with the harness's keys (see `transports.keys`)."""
         try:
-            await KeyInterrupter(self, self._harness, is_running).run()
+            await KeyInterrupter(self, self._harness, is_running, is_blocked=is_blocked).run()
         except HerdrError as error:
             raise SteeringError("not-interrupted", str(error)) from error
 

@@ -5,6 +5,7 @@
 Invariants:
 
 1. The key is pressed only while the turn is current, the screen shows work or a dialog, and keys reach the agent.
+   If the agent is known to be blocked, any screen without a composer counts as a dialog.
 2. A key without effect is repeated only after `RETRY_S`, since programs open a menu or exit on a quick double press.
    Another press is needed if the first one closed a menu, or refused a tool without ending the turn.
 3. Text is removed from the composer only if the composer was empty before the key, and the text is a fleet message or
@@ -71,7 +72,10 @@ class Keyboard(Protocol):
 class KeyInterrupter:
     """Ends one turn of `harness`. See `Interruptible.interrupt` for `is_running`."""
 
-    def __init__(self, keyboard: Keyboard, harness: Harness, is_running: Callable[[], bool]) -> None:
+    def __init__(
+        self, keyboard: Keyboard, harness: Harness, is_running: Callable[[], bool], *, is_blocked: bool = False
+    ) -> None:
+        self._is_blocked = is_blocked
         self._keyboard = keyboard
         self._harness = harness
         self._is_running = is_running
@@ -138,6 +142,8 @@ class KeyInterrupter:
         return await self._watch(SETTLE_S, lambda view: view.draft != before.draft)
 
     def _is_busy(self, view: View) -> bool:
+        if self._is_blocked and view.state is AgentState.UNKNOWN:
+            return True
         return view.state in _BUSY or (self._harness.draft_hides_busy and bool(view.draft) and not self._was_empty)
 
     def _ended(self) -> bool:

@@ -256,11 +256,11 @@ class TerminalTransport:
             return "\n".join(snapshot.screen.lines).rstrip()
         return ""
 
-    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+    async def interrupt(self, is_running: Callable[[], bool], *, is_blocked: bool = False) -> None:
         """End the turn with the harness's keys (see `transports.keys`)."""
         async with self._lock:
             try:
-                await KeyInterrupter(self, self._harness, is_running).run()
+                await KeyInterrupter(self, self._harness, is_running, is_blocked=is_blocked).run()
             except TerminalError as error:
                 raise SteeringError("not-interrupted", str(error)) from error
 

@@ -2,9 +2,12 @@
 
 from pathlib import Path
 
+import pytest
+
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.keys import KeyInterrupter, View
+from fleettrio.transports.steering import SteeringError
 
 SCREENS = Path(__file__).parent / "screens"
 
@@ -30,3 +33,24 @@ async def test_ctrl_c_is_pressed_only_once_because_a_second_press_exits(autojump
     keyboard = SlowCopilot()
     await KeyInterrupter(keyboard, load_harness("copilot"), lambda: True).run()
     assert keyboard.keys == ["Escape", "Escape", "C-c"]
+
+
+class UnknownDialog:
+    def __init__(self):
+        self.keys = []
+
+    async def view(self):
+        return View(AgentState.IDLE, "", "") if self.keys else View(AgentState.UNKNOWN, None, "Make it the default?")
+
+    async def send_key(self, key):
+        self.keys.append(key)
+        return True
+
+
+async def test_unrecognised_screen_gets_the_key_only_if_the_agent_is_blocked(autojump_clock):
+    keyboard, harness = UnknownDialog(), load_harness("claude")
+    with pytest.raises(SteeringError):
+        await KeyInterrupter(keyboard, harness, lambda: True).run()
+    assert keyboard.keys == []
+    await KeyInterrupter(keyboard, harness, lambda: True, is_blocked=True).run()
+    assert keyboard.keys == ["Escape"]

@@ -66,6 +66,7 @@ class QuestionRelay:
 
     async def _relay(self, gid: Gid, request: Request, question: Question, session: str) -> None:
         backoff = Backoff(MAX_RETRY_S, first_s=FIRST_RETRY_S)
+        await self._executor.permissions.refresh(gid)  # it may have been answered while the daemon was down
         while not request.settled.is_set():
             task = self._task(gid)
             if task is None or (request.event.is_decidable and self._plans_of(task)[task.msg_id] >= MAX_PLANS):

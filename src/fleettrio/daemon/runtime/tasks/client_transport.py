@@ -8,10 +8,13 @@ Rules:
    An input file also reaches an idle client whose composer holds a draft.
 4. An interrupt waits for the turn's prompt hook, which would otherwise report work afterwards. The client's own records
    show the end of the turn, even if a queued prompt keeps the screen busy.
+5. If none of those ways has reached it for `STUCK_S`, it is blocked for as long as messages are queued. The interrupt
+   key is then pressed although the screen is not recognised, since it probably shows a new kind of dialog.
 """
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Mapping
 
 import msgspec
@@ -27,12 +30,16 @@ from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.client_program import client_version
 from fleettrio.transports.factory import WITHOUT_TERMINAL, open_fallback
+from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError
+from fleettrio.transports.terminal import TerminalTransport
 
 __all__ = ("ClientTransport", "awaits_tools", "is_client")
 
 UNRECOGNISED_S = 2.0
+STUCK_S = 10.0
+"""Longer than a waiting hook takes to connect. It delivers only to an idle agent."""
 POLL_S = 3.0
 PROMPT_HOOK_S = 2.0
 REDRAW_S, REDRAW_POLL_S = 2.0, 0.05
@@ -61,6 +68,8 @@ class ClientTransport:
         self._states = executor.agent_states
         self._fallback = integration_of(entity.harness).fallback_transport
         self._no_composer_since: float | None = None
+        self._stuck_since: float | None = None
+        """Since when its screen has kept a message waiting."""
 
     @property
     def poll_interval_s(self) -> float:
@@ -71,6 +80,8 @@ class ClientTransport:
         found = await self._check_screen("idle")
         if isinstance(found, Reserved):
             awaits_tools(self._entity.gid, self._executor)  # starts the waiting time
+        if self._is_stuck():
+            return AgentState.BLOCKED
         return await self._terminal.state() if found.state is AgentState.UNKNOWN else found.state
 
     async def reserve(self, when: str) -> Reserved | NotReady:
@@ -81,6 +92,7 @@ class ClientTransport:
             # A client that is still starting has no composer either, and would skip what its input file holds by then.
             is_early = self._fallback == InputFile.name and not self._has_reported()
             found = (None if is_early else await self._reserve_fallback()) or NotReady(found.state, problem)
+            self._stuck_since = (self._stuck_since or trio.current_time()) if isinstance(found, NotReady) else None
         elif isinstance(found, NotReady) and found.state is AgentState.IDLE and self._fallback == InputFile.name:
             found = await self._reserve_fallback() or found
         if isinstance(found, NotReady):
@@ -108,7 +120,10 @@ class ClientTransport:
                 await states.wait_for_hook()
         turn = executor.gateway.current_turn(gid)
         has_ended = await trio.to_thread.run_sync(states.watch_turn_end, gid)
-        await self._terminal.interrupt(lambda: is_running() and not has_ended())
+        interrupt, entity = self._terminal.interrupt, executor.gateway.roster.entities.get(gid)
+        if isinstance(self._terminal, TerminalTransport | HerdrTransport) and entity and entity.status == "blocked":
+            interrupt = functools.partial(self._terminal.interrupt, is_blocked=True)
+        await interrupt(lambda: is_running() and not has_ended())
         seen = await self._state_after_redraw()
         await states.refresh_file(gid)
         if executor.gateway.current_turn(gid) not in ("", turn):  # a queued prompt has started the next turn
@@ -143,6 +158,13 @@ class ClientTransport:
             client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
             self._states.set_screen_problem(gid, f"the screen of {client} is not recognised: no input box was found")
         return found
+
+    def _is_stuck(self) -> bool:
+        gid = self._entity.gid
+        has_messages = any(self._executor.gateway.ledger.queue(gid).queues())
+        if gid not in self._states.screen_problems or not has_messages or self._states.not_ready(gid, "idle"):
+            self._stuck_since = None
+        return self._stuck_since is not None and trio.current_time() - self._stuck_since >= STUCK_S
 
     async def _reserve_fallback(self) -> Reserved | None:
         entity = self._executor.gateway.roster.entities.get(self._entity.gid)

@@ -7,7 +7,10 @@ import pytest
 import trio
 import trio.testing
 
+from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import AnswerRequested
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.hooks import questions
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.daemon.api.hooks.handler import HookMethods
 from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher
@@ -15,6 +18,7 @@ from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.runtime import permissions
+from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.schema import Hook
 from fleettrio.testing.broker_model.session import MemoryBroker
@@ -61,6 +65,7 @@ class WaitingHook:
 class Client:
     def __init__(self, shell, harness, nursery, approval_wait_s):
         self.executor, self.harness, self.gid, self.nursery = shell.executor, harness, shell.gid("worker"), nursery
+        self.shell = shell
         transcripts, digests = TranscriptWatcher(HookDeliverer(self.executor)), Digests(self.executor)
         self.hooks = HookMethods(self.executor, Sessions(self.executor), transcripts, digests, None, approval_wait_s)
 
@@ -95,6 +100,24 @@ class Client:
             return await self.executor.permissions.decide(self.gid, request_id, allow=allow, **options)
         except SteeringError as error:
             return error.reason
+
+    async def begin_task(self):
+        """Start the turn `t1` with a task from the operator."""
+        task, _ = await self.shell.send("worker")
+        await self.executor.handle(ev.AgentReserved(self.gid, task), ev.Injected(self.gid, task, "submitted", "tmux"))
+        await self.executor.handle(ev.TurnSeen(self.gid, "t1"), ev.HookDeliveryObserved(self.gid, (task,), "t1"))
+
+    @property
+    def questions(self):
+        return [row for row in self.executor.gateway.ledger.rows.values() if row.kind == "ASK"]
+
+    async def question(self, other_than=None):
+        await until(lambda: self.questions and self.questions[-1] != other_than, "the sender is asked")
+        return self.questions[-1]
+
+    async def answer(self, question, body):
+        fields = {"sender": question.gid, "question": question, "body": body, "msg_id": self.shell.new_id()}
+        await self.executor.request(AnswerRequested(call=NEW_CALL, **fields))
 
 
 @pytest.fixture
@@ -267,3 +290,74 @@ async def test_opencode_must_confirm_the_decision(client, nursery, monkeypatch, 
         monkeypatch.setattr(permissions, "HOOK_S", 0.01)
     assert await client.decide(client.dialog.request) == reason
     assert (client.dialog is None) == bool(reply)
+
+
+CHOICES = {"questions": [{"question": "Colour?", "options": [{"label": "red"}]}, {"question": "Size?"}]}
+QUESTION = request(tool_name="AskUserQuestion", tool_input=CHOICES)
+PLAN = request(tool_name="ExitPlanMode", tool_input={"plan": "Paint it"})
+
+
+async def decision_of(hook):
+    return (await hook.output())["hookSpecificOutput"]["decision"]
+
+
+@pytest.mark.parametrize(("text", "first", "is_split"), [(b"red\n\nbig\n", "red", True), (b"any", "any", False)])
+async def test_answer_of_the_task_sender_settles_a_question_but_approve_does_not(client, text, first, is_split):
+    await client.begin_task()
+    hook = await client.fire(QUESTION)
+    question = await client.question()
+    assert (client.status, await client.decide(client.dialog.request)) == ("blocked", "not-decidable")
+    await client.answer(question, text)
+    answers = (await decision_of(hook))["updatedInput"]["answers"]
+    assert (answers["Colour?"], answers["Size?"] == "big", client.status) == (first, is_split, "working")
+
+
+async def test_question_is_asked_again_when_its_ask_expires(client, monkeypatch):
+    await client.begin_task()
+    monkeypatch.setattr(questions, "FIRST_RETRY_S", 0.0)
+    lifetimes = [60_000, 1]
+    monkeypatch.setattr(questions, "longest_lifetime_ms", lambda _kind: lifetimes.pop())
+    hook = await client.fire(QUESTION)
+    await until(lambda: not lifetimes and client.questions, "it is asked again")
+    await client.answer(client.questions[-1], b"red")
+    assert await hook.behavior() == "allow"
+
+
+@pytest.mark.parametrize("ending", [ev.PromptTyped, lambda gid, turn: ev.TurnEnded(gid, None, "error", (), turn)])
+async def test_question_is_withdrawn_when_the_turn_no_longer_answers_the_task(client, ending):
+    await client.begin_task()
+    await client.fire(QUESTION)
+    await client.question()
+    await client.executor.handle(ending(client.gid, "t1"))
+    await until(lambda: not client.questions, "it is withdrawn")
+
+
+async def test_question_whose_result_came_first_is_not_opened(client):
+    stamp = time.monotonic_ns()
+    await client.fire(event("PostToolUse", tool_name="AskUserQuestion", tool_input=CHOICES))
+    hook = await client.fire(QUESTION, stamp=stamp)
+    assert (await hook.output(), client.dialog) == (None, None)
+
+
+async def test_only_approve_approves_a_plan(client):
+    await client.begin_task()
+    hook = await client.fire(PLAN)
+    await client.answer(await client.question(), b"yes, approved")
+    decision = await decision_of(hook)
+    assert (decision["behavior"], decision["message"].endswith("yes, approved")) == ("deny", True)
+    hook = await client.fire(PLAN)
+    await client.question()
+    assert await client.decide(client.dialog.request) is None
+    assert await decision_of(hook) == {"behavior": "allow", "updatedInput": PLAN["tool_input"]}
+    assert client.questions == []
+
+
+async def test_plan_that_is_sent_back_too_often_is_left_to_an_operator(client, monkeypatch):
+    monkeypatch.setattr(questions, "MAX_PLANS", 1)
+    await client.begin_task()
+    hook = await client.fire(PLAN)
+    await client.answer(await client.question(), b"go ahead")
+    assert await hook.behavior() == "deny"
+    await client.fire(PLAN)
+    assert (client.status, client.questions) == ("blocked", [])
+    assert await client.decide(client.dialog.request) is None
