@@ -58,6 +58,8 @@ class FinalMessage:
 
 def whole_output(transcript: bytes, until: float, output: str) -> str | None:
     """Complete the `output` of the turn that ended at the Unix time `until`. Return None if the transcript lags."""
+    if not output:
+        return output
     records = []
     for record in _records_before(transcript, until):
         if _starts_over(record):

@@ -394,15 +394,16 @@ class HookMethods:
         return dataclasses.replace(call, event=event)
 
     async def _complete_output(self, call: _Call) -> _Call:
-        find, path, output = call.dialect.whole_output, call.event.transcript, call.event.final_output
-        if find is None or not path or not output:
+        find, path, output = call.dialect.whole_output, call.event.transcript, call.event.final_output or ""
+        if find is None or not path:
             return call
         whole = await when_recorded(
             path,
             lambda: find(read_tail(path, ANSWER_TAIL_BYTES), call.wall, output),
             waits=call.connection is not _SAVED,
         )
-        return dataclasses.replace(call, event=msgspec.structs.replace(call.event, final_output=whole or output))
+        event = msgspec.structs.replace(call.event, final_output=whole or call.event.final_output)
+        return dataclasses.replace(call, event=event)
 
     async def _complete_work(self, call: _Call) -> _Call:
         find, path = call.dialect.work_told, call.event.transcript

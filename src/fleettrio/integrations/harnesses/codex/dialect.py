@@ -10,6 +10,7 @@ import msgspec
 
 from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.harnesses.codex import work
+from fleettrio.integrations.harnesses.codex.plans import with_plan
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
 
 __all__ = ("Codex",)
@@ -43,6 +44,7 @@ class Codex(CommandDialect):
     context_events = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop")
     turn_field = "turn_id"
     input_marks = (b'"type":"response_item"',)
+    whole_output = staticmethod(with_plan)
     work_told = staticmethod(work.work_told)
     work_over = staticmethod(work.work_over)
 
