@@ -1,7 +1,4 @@
-"""The manual's fake agent: check the diff in a message against three rules and reply with the findings.
-
-Asked to "Have NAME review" something, it first sends NAME several revisions, and waits for each review.
-"""
+"""The manual's fake agent: check the diff in a message against three rules and reply with the findings."""
 
 from __future__ import annotations
 
@@ -16,7 +13,6 @@ RULES = (
     (r"def .*=\s*(\[\]|\{\})", "mutable default is shared between calls; create it inside"),
     (r"==\s*None", "compare with `is None`"),
 )
-ROUNDS = 6
 
 
 def review(diff: str) -> list[str]:
@@ -40,10 +36,6 @@ def main() -> None:
     if footer is None:
         return
     body = subprocess.run([*COMMAND, "show", footer[1], "--body"], capture_output=True, check=True)
-    if other := re.match(r"Have (\S+) review", body.stdout.decode()):
-        for number in range(1, ROUNDS + 1):
-            request = [*COMMAND, "send", other[1], f"Review revision {number}.", "--wait"]
-            subprocess.run(request, capture_output=True, check=True)
     findings = "\n".join(review(body.stdout.decode())) or "nothing found"
     subprocess.run([*COMMAND, "reply", footer[1], "-"], input=findings.encode(), stdout=subprocess.DEVNULL, check=True)
 

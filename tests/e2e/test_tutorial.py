@@ -1,4 +1,4 @@
-"""Run the commands of the README, the tutorial and the recipes as printed, and check their output."""
+"""Run the commands of the README, the tutorial and the guides as printed, and check their output."""
 
 import json
 import re
@@ -8,12 +8,12 @@ import pytest
 
 from fleettrio.testing.agents.room import SOURCE
 from tests.e2e.network import two_machines
-from tests.e2e.reviewer import ROUNDS
-from tests.e2e.tutorial import install_fake_harness, parse_blocks, run_page
+from tests.e2e.tutorial import install_fake_harness, output_matches, parse_blocks, run_page
 
 ROOT = Path(__file__).resolve().parents[2]
-README, TUTORIAL, RECIPES = (
-    (ROOT / name).read_text("utf-8") for name in ("README.md", "docs/tutorial.md", "docs/how-to/recipes.md")
+README, TUTORIAL, RECIPES, DELEGATE = (
+    (ROOT / name).read_text("utf-8")
+    for name in ("README.md", "docs/tutorial.md", "docs/how-to/recipes.md", "docs/how-to/delegate.md")
 )
 
 
@@ -23,6 +23,12 @@ def machines():
         for harness in ("claude", "codex"):
             install_fake_harness(found["desk"], harness, SOURCE, Path(__file__).with_name("reviewer.py"))
         yield found
+
+
+@pytest.fixture
+def desk():
+    with two_machines() as found:
+        yield found["desk"]
 
 
 def test_tutorial_commands_print_the_documented_output(machines):
@@ -36,30 +42,55 @@ def test_readme_commands_work_and_the_tutorial_can_follow_them(machines):
     run_page(TUTORIAL, machines, compares=False)
 
 
-def test_recipes_do_their_jobs(machines):
-    desk = machines["desk"]
+def enter_project(desk):
     desk.run(
         "git init --quiet project; cd project; echo 'x = 1' > a.py; git add a.py\n"
         "git -c user.name=Ann -c user.email=ann@example.org commit --quiet -m Start; echo 'x == None' >> a.py"
     )
     desk.env["START"] = "project"
 
-    pool, batch, opinions, review, paused, *_ = run_page(RECIPES, machines)
+
+def test_recipes_do_their_jobs(machines):
+    enter_project(desk := machines["desk"])
+
+    pool, batch, paused, *_ = run_page(RECIPES, machines)
 
     assert pool.splitlines()[-1] == "nothing found"
     results = [json.loads(line) for line in batch.splitlines() if line.startswith("{")]
     assert sorted((result["line"], len(result["replies"])) for result in results) == [(1, 1), (2, 1), (3, 1)]
-    assert opinions.count("a.py:2: compare with `is None`") == 2
-    assert re.findall(r"Review revision (\d+)", review) == [str(number) for number in range(1, ROUNDS + 1)]
     assert "│ nothing found" in paused
     sent = json.loads(desk.run("fleettrio inbox --sent --json"))["messages"]
     assert [message["state"] for message in sent if "Rust" in message["preview"]] == ["recalled"]
     agents = json.loads(desk.run("fleettrio list --json"))["agents"]
-    assert sorted(agent["name"] for agent in agents) == ["critic", "human", "w1"]
+    assert sorted(agent["name"] for agent in agents) == ["human", "w1"]
+
+
+def test_agents_delegate_as_the_guide_shows(desk):
+    enter_project(desk)
+    desk.env["FLEETTRIO_CLIENTS_TOOLS_WAIT_S"] = "60"
+    for harness in ("claude", "codex"):
+        install_fake_harness(desk, harness, SOURCE, Path(__file__).with_name("delegator.py"), connects=True)
+    before = {"Collect the result later": "tested", "When an agent fails": "outage"}
+
+    for section in DELEGATE.split("\n## "):
+        if file := before.pop(section.partition("\n")[0], None):
+            (desk.home / file).touch()
+        run_page(section, {"desk": desk})
+
+    assert not before
+    assert "is None" in (desk.home / "project/a.py").read_text()
+    agents = {agent["name"]: agent["pid"] for agent in json.loads(desk.run("fleettrio list --json"))["agents"]}
+    for what, name, sample in re.findall(r"(?ms)^<!-- (sees|calls): (\w+) -->\n```\w+\n(.*?)^```$", DELEGATE):
+        events = map(json.loads, (desk.home / f"agent-{agents[name]}.jsonl").read_text("utf-8").splitlines())
+        texts = [event.get("text" if what == "sees" else "err", "") for event in events]
+        texts = [re.sub(r"</?task-notification>\n?", "", re.sub(r"\d+ \w+ old", "just now", text)) for text in texts]
+        assert any(output_matches(sample, text) for text in texts), (sample, texts)
 
 
 @pytest.mark.parametrize(
-    ("page", "expected"), [(README, ["python3", "make"]), (TUTORIAL, ["python3"]), (RECIPES, [])], ids=range(3)
+    ("page", "expected"),
+    [(README, ["python3", "make"]), (TUTORIAL, ["python3"]), (RECIPES, []), (DELEGATE, [])],
+    ids=range(4),
 )
 def test_every_block_is_run_except_for_the_installation_and_make(page, expected):
     assert re.findall(r"(?<!-->\n)```(?:sh|console)\n(\S+)", page) == expected

@@ -9,6 +9,7 @@ Each block runs in a new terminal. An HTML comment before it says how to treat i
   - `leave: TEXT` goes on to the next block once this one has printed TEXT, and leaves it running.
 - `<!-- prints -->` marks the expected output of the previous block. A line with only `…` matches any number of lines,
   and values that differ between runs (`VOLATILE_PATTERNS`) are ignored.
+- `<!-- sees: NAME -->` and `<!-- calls: NAME -->` mark a frame and a tool call, which the page's own test checks.
 
 The installation block has no comment, and runs on every machine. The machines reach no package index, so a launcher for
 the working tree takes the place of what `pip` would install.
@@ -232,12 +233,16 @@ class Machine:
         return re.sub(r"[^\n\r]*\r(?:\x1b\[[0-9;]*[A-Za-z])*", "", text)
 
 
-def install_fake_harness(machine: Machine, name: str, source: str, reviewer: Path) -> None:
-    """Install a fake `claude` or `codex` command that runs the `reviewer` script on each turn."""
+def install_fake_harness(machine: Machine, name: str, source: str, reviewer: Path, *, connects: bool = False) -> None:
+    """Install a fake `claude` or `codex` command that runs the `reviewer` script on each turn.
+
+    If it `connects`, the script also runs in the background from the start, with the argument `connect`.
+    """
     on_turn = shlex.join([sys.executable, str(reviewer)])
     machine.install(
         name,
         '[ "$1" = --help ] && exec echo "  --settings"\n'
         f"export PYTHONPATH={source} STANDIN_OPTIONS={shlex.quote(f'--on-turn {shlex.quote(on_turn)}')}\n"
+        f"{f'{on_turn} connect > /dev/null 2>&1 &' if connects else ''}\n"
         f'exec {sys.executable} -m fleettrio.testing.agents.harness {name} --log "{machine.home}/agent-$$.jsonl" "$@"',
     )

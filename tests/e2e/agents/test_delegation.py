@@ -127,3 +127,10 @@ def test_an_interrupt_goes_down_a_chain_and_wakes_nobody(fleet, start):
     wait_until("the last turn is interrupted", lambda: third.events("interrupted"))
     assert_at_rest(fleet, first, second, third)
     assert [len(agent.turns()) for agent in (first, second, third)] == [1, 1, 1]
+
+
+def test_a_member_of_a_pool_runs_one_subagent_at_a_time(fleet, start, tmp_path):
+    subagent = f"mkdir {tmp_path}/lock && sleep 1 && rmdir {tmp_path}/lock && echo 42"
+    start("beta", f"job) echo '!subagent {subagent}'; echo Started.;; *) echo \"$body\";;", role="builder")
+    tasks = [send(fleet["alpha"], "role:builder", "job", any=True).msg_id for _ in range(3)]
+    assert [answer_to(fleet["alpha"], task) for task in tasks] == ["42"] * 3
