@@ -748,6 +748,9 @@ class Components:
             return self.backlog.on_state_changed(row, now)
         return self.spawn_client.on_receipt(row, now) if row.kind == Kind.SPAWN else []
 
+    def progress_noted(self, row: SentRow) -> None:
+        self.task_requests.on_noted(row)
+
     def reclaim_task(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
         return self.pools.reclaim(before, row, now)
 

@@ -100,13 +100,8 @@ def test_a_lead_that_resends_whenever_its_worker_fails_is_held(fleet, start):
     lead = start("alpha", f'*) fleettrio send {worker.name} "attempt $$" >&2; echo Waiting.;;')
     task = send(fleet["alpha"], lead.name, "job", budget=4).msg_id
 
-    def held():
-        views = [each for agent in (lead, worker) for each in call(agent.host, "history", agent=agent.name).messages]
-        return [each for each in views if each.reason == "loop"]
-
-    wait_until("the loop guard holds the exchange", held)
+    wait_until("its sender sees that the loop guard holds it", lambda: "loop" in view(fleet["alpha"], task).waits_for)
     assert 2 <= len(worker.events("failed")) <= 4
-    assert view(fleet["alpha"], task).state == "injected"
     fleet["alpha"].ok("cancel", task, "--interrupt")
 
 

@@ -70,6 +70,9 @@ class CoreCallbacks(Protocol):
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
         """Report that a sent message changed state, or that a pool task changed in any way."""
 
+    def progress_noted(self, row: SentRow) -> None:
+        """Report that a sent message has a new `Outbox.progress_note`, which no action records."""
+
     def reclaim_task(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
         """Offer a change to a pool task. Unless the result is None, the task is queued again instead."""
 

@@ -570,6 +570,7 @@ class Outbox:
         if key not in self.rows:
             return []
         self._progress[key] = note, detail
+        self._callbacks.progress_noted(row)
         if self.is_absent(row) and self._predates_broker(row, now):
             return self.lost(row, BROKER_REBUILT, "", now)
         if row.state in (SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN) and state != "absent":

@@ -29,6 +29,8 @@ class Request(msgspec.Struct, omit_defaults=True):
     """The reply, or the notice that none will come, once that is in the agent's inbox."""
     gid: Gid | None = None
     """The gid in the key of its outbox row."""
+    held: str = ""
+    """The reason for which it, or its result, stays queued until an operator acts."""
 
 
 class Pending(msgspec.Struct, omit_defaults=True):
@@ -72,7 +74,8 @@ class Pending(msgspec.Struct, omit_defaults=True):
         kinds = Counter("background command" if kind == COMMAND else kind for kind in self.work.values())
         parts = [f"a {kind}" if count == 1 else f"{count} {kind}s" for kind, count in kinds.items()]
         if awaited := self.awaited:
-            names = ", ".join(dict.fromkeys(request.to for request in awaited))
+            awaited.sort(key=lambda request: not request.held)  # the end may be cut
+            names = ", ".join(dict.fromkeys(f"{one.to} (held: {one.held})" if one.held else one.to for one in awaited))
             parts.append(f"the reply of {names}" if len(awaited) == 1 else f"{len(awaited)} replies of {names}")
         return shorten(" and ".join(parts), MAX_SUMMARY)
 

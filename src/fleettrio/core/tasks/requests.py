@@ -16,7 +16,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from fleettrio.core.control.pause import PAUSED
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve, StoreMessage
 from fleettrio.core.model.calls import NO_CALL, Accepted
 from fleettrio.core.model.notices import request_of
@@ -32,6 +34,10 @@ from fleettrio.wire.envelope import Kind, decode_envelope
 __all__ = ("Requests", "name_of", "request_for")
 
 _UNREAD = (InboxState.WAITING, InboxState.INJECTING)
+
+
+def _held(reason: str) -> str:
+    return reason if reason in (LOOP, PAUSED) else ""
 
 
 def name_of(row: SentRow) -> str:
@@ -56,15 +62,21 @@ class Requests:
         self._outbox = outbox
         self._tasks = tasks
         self._working_on = working_on
+        self._noted: list[SentRow] = []
 
     def is_for_task(self, sender: Gid, msg_id: MsgId) -> bool:
         """Return whether a local agent sent a message for one of its open tasks."""
         return any(msg_id in task.pending.requests for task in self._tasks.of(sender))
 
+    def on_noted(self, row: SentRow) -> None:
+        """Have the next `observe` read what the recipient's host has said about a message that is still queued."""
+        if any(name_of(row) in task.pending.requests for task in self._tasks.of(row.sender)):
+            self._noted.append(row)
+
     def observe(self, actions: Sequence[Action]) -> list[Task]:
         """Apply a batch of actions, and return the tasks that it changed."""
         changed: list[Task] = []
-        outcomes: list[SentRow] = []
+        outcomes, self._noted = self._noted, []
         for action in actions:
             if type(action) is RecordInbox or type(action) is StoreMessage:
                 if action.row.re or action.row.intent == "warning":
@@ -92,10 +104,13 @@ class Requests:
             for task in self._working_on(row.sender):
                 counts = self._counts(task, row, is_awaited=is_awaited or bool(decode_envelope(row.header).call))
                 to = row.pool or self._roster.address(row.gid, row.to_host)
-                request = Request(to, counts, reply[0] if reply else None, row.gid)
+                request = Request(to, counts, reply[0] if reply else None, row.gid, self._why_held(row))
                 task.pending.requests.setdefault(name_of(row), request)
                 changed.append(task)
         return changed
+
+    def _why_held(self, row: SentRow) -> str:
+        return _held(self._outbox.progress_note(row.key) or row.reason)
 
     def _counts(self, task: Task, row: SentRow, *, is_awaited: bool) -> bool:
         if row.pool:
@@ -127,7 +142,7 @@ class Requests:
             if not name:
                 pending.notice = pending.notice if row.state in _UNREAD else None
             elif row.state in _UNREAD:
-                pending.requests[name].result = row.msg_id
+                pending.requests[name].result, pending.requests[name].held = row.msg_id, _held(row.held)
             elif self._is_outdated(row, pending.requests[name]):
                 request = pending.requests[name]
                 request.result = None if request.result == row.msg_id else request.result
@@ -148,9 +163,13 @@ class Requests:
         if not tasks:
             return []
         row = self._outbox.latest(row)
-        moved = [task for task in tasks if task.pending.requests[name].gid != row.gid]
-        for task in moved:
-            task.pending.requests[name].gid = row.gid
+        moved: list[Task] = []
+        for task in tasks:
+            request = task.pending.requests[name]
+            held = request.held if request.result else self._why_held(row)
+            if (request.gid, request.held) != (row.gid, held):
+                request.gid, request.held = row.gid, held
+                moved.append(task)
         if may_get_reply(row):
             return moved
         finished = [task for task in tasks if not task.pending.requests[name].result]

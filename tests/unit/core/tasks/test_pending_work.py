@@ -369,3 +369,18 @@ def test_a_notice_about_work_is_withdrawn_when_that_ends(scene):
     assert scene.worker.take().msg_id != stale.msg_id
     scene.worker.end(b"42")
     assert scene.answer == b"42"
+
+
+@pytest.mark.parametrize("host", ["alpha", "beta"])
+def test_the_sender_sees_that_a_request_is_held_as_a_loop(scene, host):
+    helper = Model(scene.world, getattr(scene, host), "helper")
+    for _ in range(2):
+        scene.worker.send("helper", body=b"the same")
+        scene.worker.end(b"Waiting.")
+        assert "loop" not in scene.sent.waits_for
+        helper.take()
+        helper.end(helper.host.new_id().encode())
+        scene.worker.take()
+    scene.worker.send("helper", body=b"the same")
+    scene.worker.end(b"Waiting.")
+    assert "loop" in scene.sent.waits_for
