@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import fleettrio
+from fleettrio._util.answers import ANSWER_FILE
 from fleettrio.errors import EXPIRED, FAILED, UNKNOWN, WAITING
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S, wait_until
@@ -121,6 +122,20 @@ def take_only(scene):
     scene.reach("drained")
 
 
+def end_as(state, reason):
+    """Store the outcome that the worker's host reports only after a long time. Unit tests cover how it arises."""
+
+    def act(scene):
+        take_only(scene)
+        scene.alpha.stop()
+        with contextlib.closing(sqlite3.connect(scene.alpha.paths.store)) as store, store:
+            change = "UPDATE outbox SET state = ?, reason = ?, answer = 'ended', progress = 'begun' WHERE msg_id = ?"
+            assert store.execute(change, [state, reason, scene.ids[0]]).rowcount
+        scene.alpha.up()
+
+    return act
+
+
 def cancel(scene):
     call(scene.alpha, "cancel", scene.lead, id=scene.ids[0])
 
@@ -152,6 +167,7 @@ class Case:
 
 
 ANSWERED = (0, "answered", ["done"])
+LONG = "x" * (BODY_LIMIT + 1)
 TALKER = [sys.executable, "-P", "-m", "fleettrio.testing.agents.talker", "--log", os.devnull]
 CASES = {
     "answered": Case(ANSWERED, answer),
@@ -160,6 +176,9 @@ CASES = {
     "empty-reply": Case((FAILED, "ended", []), worker={"command": [*TALKER, "--answer", ""], "stream": True}),
     "lost-reply": Case((FAILED, "answered", []), answer_and_damage, is_live=False),
     "failed-turn": Case((FAILED, "ended", []), worker={"command": [*TALKER, "--fail"], "stream": True}),
+    "long-answer": Case((0, "answered", [LONG]), worker={"command": [*TALKER, "--answer", LONG], "stream": True}),
+    "still-running": Case((FAILED, "ended", []), end_as("injected", "still-running"), is_live=False),
+    "unconfirmed-ended": Case((UNKNOWN, "unconfirmed", []), end_as("unconfirmed", "not-observed"), is_live=False),
     "refused": Case((FAILED, "failed", []), text="x" * (BODY_LIMIT + 1)),
     "expired": Case((EXPIRED, "expired", []), options={"expires_s": 0.5}),
     "recalled": Case((FAILED, "recalled", []), recall),
@@ -228,7 +247,14 @@ def tool(scene, name, **arguments):
         code = EXPIRED if state == "expired" else FAILED
     else:
         code = UNKNOWN if state == "unconfirmed" else WAITING if "next" in data else 0
-    return code, state, [unframe(message["text"]) for message in data.get("messages", ())]
+    return code, state, [whole_text(scene, message) for message in data.get("messages", ())]
+
+
+def whole_text(scene, message):
+    """A model gets the beginning of a long answer, and is told where the rest is."""
+    if ANSWER_FILE not in message["text"]:
+        return unframe(message["text"])
+    return call(scene.alpha, "download", scene.lead, id=message["id"], name=ANSWER_FILE, offset=0).data.decode()
 
 
 def fleet_send(scene):
