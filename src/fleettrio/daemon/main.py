@@ -53,6 +53,7 @@ from fleettrio.daemon.api.hooks.delivery import HookDeliverer
 from fleettrio.daemon.api.hooks.handler import HookMethods
 from fleettrio.daemon.api.hooks.spool import Spool
 from fleettrio.daemon.api.hooks.transcript import TranscriptWatcher, run_transcript_watcher
+from fleettrio.daemon.api.messages.spooled_replies import SpooledReplies
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.clock import StallDetector, SystemClock, stall_limit
@@ -92,6 +93,7 @@ from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
+from fleettrio.integrations import reply_spool
 from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.factory import terminate_orphans
 from fleettrio.transports.text.sanitise import one_line
@@ -185,12 +187,12 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         async with trio.open_nursery() as local:
             local.start_soon(_run_signals, stopping, local.cancel_scope, trust, relay_admin)
             await local.start(watch_stalls, stall_detector, executor)
-            await local.start(run_sweep, executor)
             await _start_disk_tasks(local, read_recv, executor)
             await _start_drift(local, drift_recv, executor)
-            sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
+            sessions, hooks, replies = await _replay_spools(local, config, executor, token)
             await local.start(watch_session_files, executor)
-            await local.start(_run_agents, watch_recv, executor, environments, ExitTracker(config, gateway), token)
+            exits = ExitTracker(config, gateway)
+            await local.start(_run_agents, watch_recv, executor, environments, exits, replies, token)
             local.start_soon(run_steering, steer_recv, executor, config.paths)
             launches = _start_launches(local, launch_recv, config, executor, environments, env, token)
             _start_store_upkeep(local, store, clock, config)
@@ -483,15 +485,24 @@ async def _run_sessions(
         background.cancel_scope.cancel()
 
 
-async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, HookMethods]:
-    """Start the tasks behind the hook methods, and apply the events that were saved while no daemon ran."""
+async def _replay_spools(
+    nursery: trio.Nursery, config: Config, executor: Executor, token: str
+) -> tuple[Sessions, HookMethods, SpooledReplies]:
+    """Apply the replies and hook events that were saved while no daemon ran, and then start the core's timers.
+
+    This comes before the agents are watched: one may have answered and quit.
+    """
+    replies = SpooledReplies(executor, config.paths.state_dir / reply_spool.FOLDER, token)
+    executor.set_reply_spool(replies.send)
+    await replies.start()
     sessions, evidence = Sessions(executor), TranscriptWatcher(HookDeliverer(executor))
-    spool = Spool(config.paths.socket.with_name("hooks"))
+    spool = Spool(config.paths.socket.with_name("hooks"), lambda: not executor.gateway.store_error)
     wait_s, on_exit = config.clients.approval_wait_s, LaunchRecords(config.paths).unmark
     hooks = HookMethods(executor, sessions, evidence, Digests(executor), spool, wait_s, on_exit)
     await nursery.start(run_transcript_watcher, evidence)
     await nursery.start(hooks.run_replay)
-    return sessions, hooks
+    await nursery.start(run_sweep, executor)
+    return sessions, hooks, replies
 
 
 def _start_metrics(
@@ -544,6 +555,7 @@ async def _run_agents(
     executor: Executor,
     environments: Inheritance,
     exits: ExitTracker,
+    replies: SpooledReplies,
     operator_token: str,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
@@ -570,6 +582,7 @@ async def _run_agents(
                 if watch.present and entity.program and not await nursery.start(watch_program, entity, executor):
                     continue
                 if watch.present and _needs_delivery_task(entity):
+                    replies.expect(entity)
                     task = AgentTask(entity, executor, environments, worker_token(operator_token, entity))
                     running[entity.gid] = task
                     await nursery.start(task.run, ending.get(entity.gid))

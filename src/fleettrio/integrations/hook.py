@@ -42,6 +42,8 @@ OUTPUT_FIELDS = ("last_assistant_message", "output", "words")
 READ_LIMIT = 16 * 1024 * 1024
 """Input of more than this many bytes is ignored, because parsing it would take too long."""
 ANSWER_LIMIT = 4 * 1024 * 1024
+HEAD_BYTES = 4_096
+"""How much of an event is searched for its session."""
 SPOOL_LIMIT = 256
 """Saved events. Tool results may fill a quarter, which leaves room for the ends of turns."""
 FORWARDED_VARIABLES = (
@@ -114,10 +116,26 @@ def _is_agent(payload: bytes) -> bool:
     if b"FLEETTRIO_TOKEN" in posix.environ or b"[fleettrio " in payload:
         return True
     try:
+        if _has_saved_event(payload):  # first: the daemon lists a session before it deletes its events
+            return True
         with open(_spool_folder() + "sessions", "rb") as sessions:
             return any(session in payload for session in sessions.read().split())
     except OSError:
         return False
+
+
+def _has_saved_event(payload: bytes) -> bool:
+    """Return whether an earlier event of this session is saved. It may be the first, so that no daemon knows it."""
+    session = payload[:HEAD_BYTES].partition(b'"session')[2].split(b'"')[2:3]
+    for name in posix.listdir(_spool_folder()) if session and len(session[0]) >= 16 else ():
+        try:
+            if name[:20].isdigit():
+                with open(_spool_folder() + name, "rb") as event:
+                    if b'"%s"' % session[0] in event.read(HEAD_BYTES):
+                        return True
+        except FileNotFoundError:
+            continue
+    return False
 
 
 def _spool(name: str, payload: bytes) -> None:

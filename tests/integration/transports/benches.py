@@ -52,7 +52,7 @@ class CommandAgent:
         assert situation is Situation.WORKING
         self.busy.touch()
         with tempfile.TemporaryFile() as nothing:
-            self._transport._start(nothing, "busy")
+            self._transport._start(nothing, Text("", "", "busy", ""))
         await until("the command runs", lambda: self.turns() == [""])
 
     def end(self) -> None:

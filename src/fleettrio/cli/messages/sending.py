@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import time
 
-from fleettrio.cli.common.connect import is_unattended
+from fleettrio.cli.common.connect import TOKEN_VARIABLE, is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_exit
@@ -33,6 +34,8 @@ __all__ = (
 
 QUOTING_HINT = "all arguments but the last are recipients, so quote a body that contains spaces"
 FILE_HINT = "with --file, all arguments are recipients"
+REPLY_WAIT_S, REPLY_RETRY_S = 8 * 3_600.0, 1.0
+"""How long, and how often, an unattended command repeats a reply that can be neither sent nor saved."""
 _NEWER_FIELDS = ("any", "queue", "budget", "files")
 """Sent only when they are set, because the daemon of an earlier release refuses them."""
 
@@ -91,19 +94,41 @@ def _submit_call(client: Link, request: dict[str, Any]) -> SendResult:
 
 
 def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str, **fields: Any) -> SendResult:
-    """Send a reply. An unattended command repeats the request once if the daemon stops before it responds."""
+    """Send a reply. If the daemon is down or its store fails, an agent that the daemon started saves it for later.
+
+    An unattended command first repeats a request that was cut off. If it cannot save the reply, as in a sandbox or on a
+    full disk, it keeps trying.
+    """
     request = {"re": re, "body": body, "key": key or (os.urandom(16).hex() if is_unattended() else ""), **fields}
-    try:
-        with connect() as client:
-            return submit(client, "reply", request)
-    except ConnectionLost as unknown:
-        if not (is_unattended() and isinstance(unknown.__context__, DaemonEnded)):
-            raise
+    token, deadline = os.environ.get(TOKEN_VARIABLE, ""), time.monotonic() + REPLY_WAIT_S
+    unknown: Exception | None = None
+    while True:
         try:
             with connect() as client:
                 return submit(client, "reply", request)
-        except DaemonMissing:
-            raise unknown from None
+        except (DaemonMissing, ConnectionLost, CallFailed) as problem:
+            was_cut_off = isinstance(problem.__context__, DaemonEnded)
+            if not (was_cut_off or isinstance(problem, DaemonMissing | DaemonEnded) or problem.reason == "store"):
+                raise
+            is_first_cut, unknown = was_cut_off and not unknown, problem if was_cut_off else unknown
+            if is_first_cut and is_unattended():
+                continue
+            if token and not fields.get("files") and (saved := _spool(token, request, was_cut_off=bool(unknown))):
+                return saved
+            if not (token and is_unattended()) or time.monotonic() > deadline:
+                raise unknown or problem from None
+        time.sleep(REPLY_RETRY_S)
+
+
+def _spool(token: str, request: dict[str, Any], *, was_cut_off: bool) -> SendResult | None:
+    from fleettrio.config.paths import resolve_paths
+    from fleettrio.integrations.reply_spool import FOLDER, SpooledReply, save_reply
+    from fleettrio.schema import SendResult
+
+    reply = SpooledReply(request["re"], request["key"] or os.urandom(16).hex(), was_cut_off and not request["key"])
+    if not save_reply(resolve_paths(os.environ).state_dir / FOLDER, token, reply, request["body"]):
+        return None
+    return SendResult("", [], ["the daemon is unavailable; the reply is saved, and will be sent when it is back"])
 
 
 def conclude(client: Link, result: SendResult, *, wait: str | None, timeout: float, as_json: bool) -> int:

@@ -19,7 +19,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Protocol
 
 import trio
@@ -149,6 +149,7 @@ class Executor(Requester):
         self.coordinator: SessionPorts | None = None
         """The open session with the coordinator's broker."""
         self._bridge: Sink[BridgeAction] | None = None
+        self._spooled_replies: Callable[[], Awaitable[bool]] | None = None
         self._files = files
         self.workers: dict[Gid, DeliveryWorker] = {}
         """The registered delivery worker of each agent."""
@@ -237,6 +238,14 @@ class Executor(Requester):
     def set_bridge(self, bridge: Sink[BridgeAction]) -> None:
         """Dispatch the actions for bridged hosts to `bridge`. If there are such hosts, call this before `start`."""
         self._bridge = bridge
+
+    def set_reply_spool(self, send: Callable[[], Awaitable[bool]]) -> None:
+        """Make `send_spooled_replies` call `send`."""
+        self._spooled_replies = send
+
+    async def send_spooled_replies(self) -> bool:
+        """Send the replies that agents have saved, and return whether none is left. Call this before a turn ends."""
+        return self._spooled_replies is None or await self._spooled_replies()
 
     def register_worker(self, gid: Gid, worker: DeliveryWorker) -> None:
         """Dispatch the agent's deliveries to `worker`, replacing any earlier worker."""

@@ -109,6 +109,7 @@ class HookDeliverer:
         Call this before the turn's last hook fetches messages. Those fetched so far belong to this turn, and later ones
         to the next.
         """
+        await self._executor.send_spooled_replies()
         await self._executor.handle(turn_ended(gid, output, how, self._executor, turn, problem))
 
     async def reply_reminder(self, gid: Gid) -> str:

@@ -8,6 +8,7 @@ The first matching rule applies:
    which every child process inherits.
 3. The owner of the caller's token.
 4. The agent for which the nonce in the prompt was issued. This binds a new thread of the shared Codex server.
+   A saved event may name an open task instead, since nonces do not survive a restart.
 5. Otherwise the session is *dormant*: it receives no messages and no output.
 
 A harness that an agent starts inside its own session is also dormant. It shares the agent's ancestors, but must not
@@ -20,13 +21,14 @@ from __future__ import annotations
 import weakref
 
 from fleettrio.core.model.events import SessionSeen
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.leases import Leases
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.ids import Gid
+from fleettrio.ids import Gid, short_id
 from fleettrio.integrations.acp.command import ACP
+from fleettrio.transports.nonces import short_ids_in
 
 __all__ = ("Sessions",)
 
@@ -69,11 +71,17 @@ class Sessions:
         is_own = not harness or entity.harness in ("", harness) or (is_tool_call and entity.harness == ACP)
         return entity if is_own else None
 
-    def recipient_of(self, prompt: str, harness: str) -> Entity | None:
+    def recipient_of(self, prompt: str, harness: str, *, is_saved: bool = False) -> Entity | None:
         """Identify a session by the frame in its prompt, which was typed into exactly one agent's pane."""
         gid = self._executor.nonces.recipient(self._executor.echoes.pending_marker(prompt))
-        entity = self._roster.entities.get(gid) if gid else None
+        entity = self._roster.entities.get(gid) if gid else self._without_session(prompt) if is_saved else None
         return entity if entity and entity.harness == harness and not entity.is_detached else None
+
+    def _without_session(self, prompt: str) -> Entity | None:
+        """Return the agent whose session is unknown, and whose hooks have yet to report a message in this prompt."""
+        shorts, unreported = short_ids_in(prompt), self._executor.gateway.unreported_messages
+        unknown = (e for e in self._roster.entities.values() if not e.session and e.transport not in COMMAND_TRANSPORTS)
+        return next((entity for entity in unknown if shorts.intersection(map(short_id, unreported(entity.gid)))), None)
 
     async def record(self, gid: Gid, *, session: str = "", api: str = "") -> None:
         """Record an agent's current session id and its harness's API URL. Pass an empty string if unknown."""

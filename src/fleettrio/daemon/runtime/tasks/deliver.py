@@ -177,7 +177,7 @@ async def _report_state(gid: Gid, worker: _Worker, executor: Executor) -> None:
     seen = await worker.transport.state()
     await states.refresh_file(gid)
     state = states.resolve(gid, seen, executor.clock.now().wall)
-    await worker.turns.report()
+    await worker.turns.report(is_poll=True)
     status = _status(state)
     known = executor.gateway.roster.entities.get(gid)
     await executor.handle(

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+import trio
+
 from fleettrio._util.observe import failpoint
 from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, SessionSeen
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS
@@ -27,6 +29,8 @@ from fleettrio.transports.worker_token import worker_token
 
 __all__ = ("TurnReports", "report_received")
 
+SPOOL_RETRY_S = 1.0
+
 
 async def report_received(executor: Executor, env: Mapping[str, str], operator_token: str) -> None:
     """Confirm the deliveries that the previous daemon made but did not record, before any timer can end their tasks."""
@@ -39,7 +43,7 @@ async def report_received(executor: Executor, env: Mapping[str, str], operator_t
 
 
 class TurnReports:
-    """Passes the turns of one transport to the core. It does nothing for a transport that observes none."""
+    """Passes the turns of one transport to the core, if it observes any."""
 
     def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
         self._gid = gid
@@ -48,14 +52,17 @@ class TurnReports:
         self._source = self._recoverable or (transport if isinstance(transport, ManagedTransport) else None)
         self._is_uncommitted = False
 
-    async def report(self) -> None:
+    async def report(self, *, is_poll: bool = False) -> None:
         """Report what the transport has observed, and the session that it happened in."""
         gid, executor, source = self._gid, self._executor, self._source
-        if source is None:
-            return
         known = executor.gateway.roster.entities.get(gid)
         if isinstance(source, AcpTransport) and known is not None and source.session not in ("", known.session):
             await executor.handle(SessionSeen(gid, source.session, ""))
+        if is_poll or executor.gateway.open_task_count(gid):
+            while not await executor.send_spooled_replies():  # noqa: ASYNC110 - the store or the broker is failing
+                await trio.sleep(SPOOL_RETRY_S)
+        if source is None:
+            return
         received, turns = self._recoverable.received() if self._recoverable else (), source.turns_over()
         if received:
             await executor.handle(HookDeliveryObserved(gid, received))
