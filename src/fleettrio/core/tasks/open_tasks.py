@@ -53,7 +53,7 @@ class Task(msgspec.Struct):
     is_ending: bool = False
     """It lapses unless the agent is seen working."""
     is_overtaken: bool = False
-    """It is unconfirmed, and a later message has started a turn."""
+    """No turn has reported it, and a later message has started a turn."""
     is_reminded: bool = False
 
     @property

@@ -40,7 +40,7 @@ from fleettrio.core.model.events import (
 )
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ReplyReminderRequested
-from fleettrio.core.model.rows import AUTO, COMMAND_TRANSPORTS, InboxRow, InboxState
+from fleettrio.core.model.rows import AUTO, COMMAND_TRANSPORTS, Entity, InboxRow, InboxState
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL
 from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
@@ -61,6 +61,7 @@ MAX_WORK = 256
 NAG = "nag"
 SHARED_REPLY_HEADER = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
 _DONE = "done"
+_UNBOUND = (TaskState.UNCONFIRMED, TaskState.DELIVERED)
 
 
 class _Agent(msgspec.Struct):
@@ -133,6 +134,7 @@ class TaskTracker:
     def _restore(self, task: Task) -> None:
         row, agent = task.row, self._agents[task.row.gid]
         agent.work.update(dict.fromkeys(task.pending.work))
+        agent.has_hooks |= _has_session_hooks(self._roster.entities[row.gid])
         if task.pending.is_between_turns:
             task.state = TaskState.OVERDUE if row.answer else TaskState.WAITING
         elif row.turn_id:
@@ -191,9 +193,11 @@ class TaskTracker:
         self._turns.on_delivered(row, turn)
         agent, tasks, actions = self._agents[row.gid], self._tasks.of(row.gid), list[Action]()
         for other in tasks:
-            if other.is_ending and not agent.has_hooks and other.row.key != row.key:
+            is_overtaken = self._overtakes(row, other)
+            is_over = other.is_ending or (is_overtaken and self._is_watched_on_screen(other))
+            if is_over and not agent.has_hooks and other.row.key != row.key:
                 actions += self._lapse(row.gid, other.row.msg_id, now)
-            elif other.state is TaskState.UNCONFIRMED and _starts_turn(row) and row.at > other.row.at:
+            elif is_overtaken and (agent.has_hooks or other.state is TaskState.UNCONFIRMED):
                 other.is_overtaken = True
                 self._set_deadline(other, GRACE_S, now)
         task = self._tasks.get(row.gid, row.msg_id)
@@ -204,6 +208,17 @@ class TaskTracker:
         if task or (row.wants_reply and not row.answer):
             return [*actions, *self._deliver(self._open(row), row, turn, now)]
         return [*actions, *self._continue(self._waiting.continued_by(row), row, turn, now)] if tasks else actions
+
+    def _overtakes(self, row: InboxRow, task: Task) -> bool:
+        """Return whether a message has started a later turn than that of a task, which no hook has named."""
+        is_later = task.state in _UNBOUND and row.at > task.row.at and row.key != task.row.key and _starts_turn(row)
+        return is_later and not any(each is task for each in self._waiting.continued_by(row))
+
+    def _is_watched_on_screen(self, task: Task) -> bool:
+        """Return whether only polls show the end of a model's turn. They miss it if a message follows at once."""
+        entity = self._roster.entities[task.row.gid]
+        is_on_screen = entity.is_model and not entity.session and entity.transport not in COMMAND_TRANSPORTS
+        return is_on_screen and task.is_in_turn and task.worked
 
     def on_sending(self, gid: Gid) -> None:
         """Track the task that is being written to a model, because what the model sends now is for that task."""
@@ -248,7 +263,7 @@ class TaskTracker:
     def _resume(self, task: Task, turn: str, now: Now) -> list[Action]:
         row, actions = task.row, list[Action]()
         if task.is_between_turns:
-            task.worked = self._agents[row.gid].is_working
+            task.worked, task.is_overtaken = self._agents[row.gid].is_working, False
             actions = self._tasks.withdraw_notice(task, now)
             task.pending.finished = []
             self._tasks.advance(task, Trigger.DELIVER)
@@ -260,10 +275,13 @@ class TaskTracker:
         agent = self._agents[task.row.gid]
         self._tasks.advance(task, Trigger.DELIVER)
         if turn and self._tasks.advance(task, Trigger.BIND):
-            task.turn = turn
+            task.turn, task.is_overtaken = turn, False
             self._set_deadline(task, None if turn == agent.turn else GRACE_S, now)
-        is_withheld = task.turn in agent.typed or not self._may_read(task, task.joined or task.row.from_host)
-        return self._tasks.save(task, now, "" if is_withheld else task.turn)
+        if task.turn in agent.typed:
+            task.pending.withheld = "typed"
+        elif task.turn and not self._may_read(task, task.joined or task.row.from_host):
+            task.pending.withheld = "joined"
+        return self._tasks.save(task, now, "" if task.pending.withheld else task.turn)
 
     def _joined_by(self, row: InboxRow, turn: str) -> HostId | None:
         """Return the host whose turn a task has joined.
@@ -342,8 +360,10 @@ class TaskTracker:
         agent = self._agents[event.gid]
         if not event.is_queued and event.turn not in agent.typed:
             agent.typed = [*agent.typed, event.turn][-MAX_TYPED_TURNS:]
-        # A queued prompt may yet join this turn, which a restarted daemon could not tell.
-        return [action for task in self._tasks_of(event.gid, event.turn) for action in self._tasks.save(task, now, "")]
+        tasks = self._tasks_of(event.gid, event.turn)
+        for task in tasks:  # a queued prompt may yet join this turn, which a restarted daemon could not tell
+            task.pending.withheld = "typed"
+        return [action for task in tasks for action in self._tasks.save(task, now, "")]
 
     def on_agent_seen(self, event: AgentSeen, now: Now) -> list[Action]:
         """Apply an observation of the agent's state."""
@@ -367,7 +387,7 @@ class TaskTracker:
     def _on_idle(self, task: Task, now: Now) -> None:
         agent, entity = self._agents[task.row.gid], self._roster.entities[task.row.gid]
         is_unconfirmed, is_run_here = task.state is TaskState.UNCONFIRMED, entity.transport in COMMAND_TRANSPORTS
-        if agent.has_hooks or (is_unconfirmed and entity.session and not is_run_here):  # only hooks name a session
+        if agent.has_hooks or (is_unconfirmed and _has_session_hooks(entity)):
             self._set_deadline(task, GRACE_S, now)
         elif task.worked or (is_unconfirmed and is_run_here):
             self._set_deadline(task, SETTLED_S, now)
@@ -442,6 +462,7 @@ class TaskTracker:
         task = self._tasks.get(gid, msg_id)
         assert task is not None
         how = "unreported" if task.turn else "unproven" if self._agents[gid].has_hooks else _DONE
+        how = how if task.turn else task.pending.withheld or how
         if task.state is TaskState.UNCONFIRMED:
             return self._tasks.end(task, Trigger.GIVE_UP, "unproven", now)
         if how == _DONE and task.pending.has_work:
@@ -462,6 +483,11 @@ class TaskTracker:
     def on_store_recovered(self, now: Now) -> list[Action]:
         """Record what happened to tasks while the store was failing. Call this after the inbox has recovered."""
         return [*self._tasks.on_store_recovered(now), *self._waiting.start(now)]
+
+
+def _has_session_hooks(entity: Entity) -> bool:
+    """Return whether hooks have run before this daemon started. Otherwise only a program that it runs has a session."""
+    return bool(entity.session) and entity.transport not in COMMAND_TRANSPORTS
 
 
 def _starts_turn(row: InboxRow) -> bool:

@@ -1,0 +1,79 @@
+"""A task ends, for the true reason, if its host has missed the start or the end of its turn."""
+
+import pytest
+
+from fleettrio.core.model import events as ev
+from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.tasks.tracker import GRACE_S
+from fleettrio.core.tasks.waiting import RESUME_S
+from tests.support.core.builders import pair
+from tests.support.core.models import Model
+
+
+def write(worker):
+    """Write the next message, of which no hook reports."""
+    worker.world.settle()
+    msg_id = worker.queued()[0].msg_id
+    worker.host.run(ev.AgentReserved(worker.gid, msg_id))
+    worker.run(ev.AgentSeen(worker.gid, "working", True), ev.Injected(worker.gid, msg_id, "submitted", "tmux"))
+
+
+def test_a_task_whose_prompt_was_not_reported_takes_no_later_turn_from_a_waiting_task():
+    world, alpha, beta = pair()
+    worker, waiting = Model(world, beta, "worker"), alpha.send("worker@beta")
+    worker.take()
+    worker.start("a")
+    worker.end(b"Started.")
+    unreported = alpha.send("worker@beta")
+    write(worker)
+    worker.run(ev.AgentSeen(worker.gid, "idle", True), ev.WorkEnded(worker.gid, "a"))
+    worker.wait(RESUME_S)
+    worker.take()
+    worker.end(b"42")
+    assert (alpha.sent(waiting).answer, worker.queued()) == ("auto", [])
+    worker.wait(GRACE_S)
+    assert alpha.sent(unreported).detail == END_DETAILS["unproven"]
+
+
+def test_a_task_whose_prompt_was_not_reported_also_ends_after_a_restart():
+    world, alpha, beta = pair()
+    worker, task = Model(world, beta, "worker"), alpha.send("worker@beta")
+    write(worker)
+    worker.run(ev.AgentSeen(worker.gid, "idle", True))
+    beta.start()
+    beta.open()
+    worker.run(ev.AgentSeen(worker.gid, "idle", True))
+    worker.wait(GRACE_S)
+    assert alpha.sent(task).detail == END_DETAILS["unproven"]
+
+
+def test_the_next_message_to_a_model_without_hooks_ends_the_turn_that_no_poll_saw_end():
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker", has_hooks=False, transport="tmux")
+    first, second = alpha.send("worker@beta"), alpha.send("worker@beta")
+    write(worker)
+    worker.wait(1)
+    write(worker)
+    assert (alpha.sent(first).detail, alpha.sent(second).answer) == (END_DETAILS["done"], "")
+
+
+@pytest.mark.parametrize("how", ["typed", "joined"])
+def test_a_restart_keeps_the_reason_why_a_turn_cannot_answer(how):
+    world, alpha, beta = pair()
+    worker = Model(world, beta, "worker")
+    if how == "joined":
+        beta.send("worker@beta")
+        worker.take()
+        task = alpha.send("worker@beta", when="now")
+        write(worker)
+        worker.run(ev.HookDeliveryObserved(worker.gid, (task,), worker.turn))
+    else:
+        task = alpha.send("worker@beta")
+        worker.take()
+        worker.run(ev.PromptTyped(worker.gid, worker.turn))
+    beta.start()
+    beta.open()
+    worker.run(ev.TurnSeen(worker.gid, worker.turn))
+    worker.end(b"private")
+    worker.wait(GRACE_S)
+    assert (alpha.sent(task).answered_by, alpha.sent(task).detail) == (None, END_DETAILS[how])
