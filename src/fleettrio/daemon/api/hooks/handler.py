@@ -33,7 +33,7 @@ import trio
 
 from fleettrio import schema
 from fleettrio._util.files import read_tail
-from fleettrio._util.observe import COUNTERS, get_logger
+from fleettrio._util.observe import COUNTERS, failpoint, get_logger
 from fleettrio._util.processes import environment_of
 from fleettrio.core.inbound.hook_delivery import HOOK, REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
@@ -292,12 +292,24 @@ class HookMethods:
             if over and not gateway.current_turn(gid):
                 await self._executor.handle(*(WorkEnded(gid, work) for work in over))
 
-    def _agent_of(self, entity: Entity) -> _Agent:
-        gid, session = entity.gid, entity.session
+    def _agent_of(self, entity: Entity, unanswered_at: float = math.inf) -> _Agent:
+        """Return an agent's state, at first from what the previous daemon knew.
+
+        `unanswered_at` is the time of a hook that got no response, and so returned no messages.
+        """
+        gid, session, gateway = entity.gid, entity.session, self._executor.gateway
         if gid not in self._agents:
-            turn = self._executor.gateway.current_turn(gid)
-            self._agents[gid] = _Agent(TurnTracker(gid, session, turn), BackgroundWork(gid), session)
+            turns = TurnTracker(gid, session, gateway.current_turn(gid))
+            if self._spool and (handed := self._spool.load_handed(gid)):
+                turns.restore(handed, gateway.unreported_messages(gid))
+                if unanswered_at <= handed.at:
+                    turns.output_lost()
+            self._agents[gid] = _Agent(turns, BackgroundWork(gid), session)
         return self._agents[gid]
+
+    def _save_handed(self, call: _Call, agent: _Agent) -> None:
+        if self._spool:
+            self._spool.save_handed(call.entity.gid, agent.turns.handed(call.at))
 
     def _watch_sessions(self) -> None:
         if self._spool:
@@ -319,7 +331,7 @@ class HookMethods:
         program, ancestors = _program(params.env, harness), connection.ancestors
         entity = self._sessions.entity_of(caller, connection, harness=harness, session=event.session, program=program)
         if entity is None and (connection is _SAVED or below_server(ancestors) != ancestors):
-            entity = self._sessions.recipient_of(event.prompt, harness)
+            entity = self._sessions.recipient_of(event.prompt, harness, is_saved=connection is _SAVED)
         COUNTERS.count("hook" if entity else "hook-dormant", harness)
         at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
         return _Call(entity, event, integration, connection, program, at) if entity else None
@@ -329,7 +341,8 @@ class HookMethods:
         if call is None:
             return _NOTHING
         entity, harness = call.entity, params.harness
-        agent = self._agent_of(entity)
+        failpoint("H1-event-read")
+        agent = self._agent_of(entity, call.at if connection is _SAVED else math.inf)
         async with agent.lock:
             is_duplicate = self._duplicates.is_duplicate(entity.gid, params.input, call.at)
             wait_s = 0.0
@@ -339,6 +352,7 @@ class HookMethods:
                 COUNTERS.count("hook-repeated", harness)
                 if connection is _SAVED:
                     agent.turns.output_lost()
+                    self._save_handed(call, agent)
                 return _answer(call, b"", wait_s)
             self.last_seen[harness] = self._executor.clock.now().wall
             text = ""
@@ -349,6 +363,8 @@ class HookMethods:
                 except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", harness)
+            self._save_handed(call, agent)
+        failpoint("H2-event-applied")
         return _answer(call, call.dialect.context(call.event, text) if text else b"", wait_s)
 
     async def _open_request(self, call: _Call, env: bytes) -> tuple[bool, float]:

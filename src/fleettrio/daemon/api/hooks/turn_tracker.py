@@ -18,9 +18,10 @@ from __future__ import annotations
 
 import dataclasses
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from fleettrio.core.model.events import Event, HookDeliveryObserved, PromptTyped, TurnSeen
+from fleettrio.daemon.api.hooks.spool import Handed
 from fleettrio.ids import Gid, MsgId
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.transports.nonces import carries_frame
@@ -83,6 +84,20 @@ class TurnTracker:
     def returned(self, ids: Iterable[MsgId]) -> None:
         """Record messages that a hook of the running turn is returning."""
         self._turns[self._turn].returned += ids
+
+    def handed(self, at: float) -> Handed | None:
+        """Return the unconfirmed messages, unless the operator has typed, which a restarted daemon could not tell."""
+        turn = self._turns.get(self._turn)
+        if turn is None or turn.is_typed or self._queued_typed or not (turn.returned or self._queued):
+            return None
+        return Handed(self._turn, tuple(turn.returned), tuple(self._queued), at)
+
+    def restore(self, handed: Handed, unreported: Collection[MsgId]) -> None:
+        """Take over those of the previous daemon's unconfirmed messages for which a task still waits."""
+        returned, queued = ([each for each in ids if each in unreported] for ids in (handed.returned, handed.queued))
+        if (returned or queued) and self._turn in ("", handed.turn):
+            self._turn, self._queued = handed.turn, queued
+            self._turns[handed.turn] = _Turn(0.0, returned=returned)
 
     def output_lost(self) -> None:
         """Forget the unconfirmed messages: the hook gave up before it could print them."""
