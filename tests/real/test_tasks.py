@@ -8,6 +8,7 @@ import pytest
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
 from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.testing.waiting import wait_until
+from fleettrio.transports.text.digest import briefing
 from tests.real.acp import AcpClient
 from tests.real.clients import Client, Request, as_stream, fleet, word
 from tests.real.model import RESULT, Model
@@ -107,9 +108,12 @@ class Command:
     def end_unseen(self):
         """End it while the model is held, and wait until the client has queued its notification."""
         self.end()
-        transcripts = self._client.home / ".claude/projects"
-        queued = re.compile(f'"enqueue".*{self.result}')
-        wait_until("it is queued", lambda: any(queued.search(f.read_text()) for f in transcripts.glob("*/*.jsonl")))
+        wait_notification(self._client, self.result)
+
+
+def wait_notification(client, text):
+    transcripts, queued = client.home / ".claude/projects", re.compile(f'"enqueue".*<task-id>.*{text}')
+    wait_until("it is queued", lambda: any(queued.search(f.read_text()) for f in transcripts.glob("*/*.jsonl")))
 
 
 def subagent(client, prompt):
@@ -131,6 +135,11 @@ def held(client, gate):
     """Wait until the model has used up its reactions, the last of which holds it at `gate`."""
     wait_until("the model is held", lambda: not client.model.reactions)
     return client.model.gates[gate]
+
+
+def test_the_model_is_told_how_its_tasks_are_answered(client):
+    assert give(client, "SAY first").result() == (0, [("first", True)])
+    assert briefing("", replies_automatically=True).rpartition("] ")[2] in client.model.conversation
 
 
 # --- subagents
@@ -166,6 +175,18 @@ def test_the_model_answers_for_a_subagent_that_fails(client):
     wait_progress(client, task, "started")
     client.model.gates[gate].set()
     assert answer_of(task) == result
+
+
+@on("claude", "claude-stream")
+def test_a_subagents_notification_within_the_turn_needs_no_further_one(client):
+    gate, own, result = word(), word(), word()
+    script = subagent(client, f"HOLD {own} {relayed(client.model, result)}")
+    task = give(client, script, (RESULT, f"HOLD {gate} {client.call('Bash', command='true')}"))
+    release = held(client, gate)
+    client.model.gates[own].set()
+    wait_notification(client, result)
+    release.set()
+    assert task.result() == (0, [(result, True)])
 
 
 @on("codex")
@@ -252,7 +273,7 @@ def test_a_command_that_the_model_stops_is_not_awaited(client):
 def test_a_server_holds_neither_its_task_nor_later_ones(client):
     server, reply = Command(client), word()
     task = give(client, server.script, (RESULT, "SAY started"), ("stays open", f"HOLD {reply} CALL {reply}"))
-    if client.route == "claude-stream":  # it has no tools
+    if client.route != "claude":  # its requests list no fleet tools
         client.model.calls[reply] = "Bash", {"command": f"fleettrio reply {task.id} serving"}
     else:
         client.model.calls[reply] = "fleet_reply", {"id": task.id, "text": "serving"}
@@ -317,7 +338,7 @@ def test_compaction_keeps_a_waiting_task_and_clear_ends_it(client):
     client.prompt(f"SAY {(text := word())}")
     client.wait_model(text)
     assert f"id={task.id}" in client.model.conversation
-    client.wait_screen(f"● {text}")
+    client.wait_status("idle")
     client.prompt(client.facts.clear)
     assert task.result() == (3, [])
     assert task.output["messages"][0]["detail"] == END_DETAILS["session"]

@@ -14,6 +14,7 @@ from fleettrio.acp.answer import Answer, text_of
 from fleettrio.acp.approvals import Approvals, Request, title_of
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object
 from fleettrio.acp.lines import LineReader, emit, record
+from fleettrio.acp.sdk_records import SdkRecords
 from fleettrio.acp.session import LOG_IN, Session, open_session
 from fleettrio.integrations.acp.clients import REFUSAL_NOTICE, SideChannel, extra_arguments, is_fleet_tool, is_subagent
 from fleettrio.integrations.acp.command import AcpCommand
@@ -72,6 +73,7 @@ class _Adapter:
         self.session: Session | None = None
         self._in_turn = self._is_cancelled = False
         self._answer, self._side = Answer(), SideChannel()
+        self._sdk = SdkRecords()
         self._chunks = 0
         self._refused = ""
         """The title of the last call that was refused."""
@@ -137,6 +139,7 @@ class _Adapter:
                 await trio.lowlevel.checkpoint()  # on a busy machine, the reader may have been woken just now too
         finally:  # the program may exit right after its response
             self._report(problem or self._side.problem)
+            self._sdk.release()
 
     def _report(self, problem: str) -> None:
         """Write the turn's result. Text is not an answer if it only announced a call that was refused or failed."""
@@ -166,6 +169,8 @@ class _Adapter:
                 self._nursery.start_soon(lambda: self._agent.send(id=message["id"], error=error))
             case "session/update" if session:  # until it is open, updates replay its history
                 self._on_update(session, params)
+            case "_claude/sdkMessage" if self._is_own(params):
+                self._sdk.observe(as_object(params.get("message")), in_turn=self._in_turn)
             case "$/cancel_request" if request := self._requests.get(json.dumps(params.get("requestId"))):
                 request.withdraw()
 
@@ -175,7 +180,7 @@ class _Adapter:
             case {"sessionUpdate": "agent_message_chunk", "content": dict(block)} if is_own and not is_subagent(update):
                 self._chunks += 1
                 is_answer = not self._side.takes(text := text_of(block))
-                if is_answer:
+                if is_answer and (self._in_turn or not self._sdk.is_in_next_turn):
                     self._answer.add(text, update.get("messageId"))
                 record(text, is_fragment=is_answer)
             case {"sessionUpdate": "notice", "title": title}:

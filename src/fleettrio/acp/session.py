@@ -9,7 +9,7 @@ import trio
 
 from fleettrio import __version__
 from fleettrio.acp.connection import AUTH_REQUIRED, AgentError, Connection, Failure, Json, as_object, objects
-from fleettrio.integrations.acp.clients import EXTENSIONS
+from fleettrio.integrations.acp.clients import EXTENSIONS, SESSION_EXTENSIONS
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
 
@@ -87,7 +87,8 @@ async def _open(agent: Connection, hello: Json, saved: str) -> tuple[Json, str]:
     """Return the response that opened the session, with its id, and the reason if it is not the saved one."""
     program, *arguments = mcp_command()
     env = [{"name": name, "value": os.environ[name]} for name in forwarded_variables() if name in os.environ]
-    setup = {"cwd": os.getcwd(), "mcpServers": [{"name": MCP_NAME, "command": program, "args": arguments, "env": env}]}
+    server = {"name": MCP_NAME, "command": program, "args": arguments, "env": env}
+    setup = {"cwd": os.getcwd(), "mcpServers": [server], "_meta": SESSION_EXTENSIONS}
     can = as_object(hello.get("agentCapabilities"))
     offered = {
         "session/resume": as_object(can.get("sessionCapabilities")).get("resume") is not None,

@@ -9,6 +9,7 @@ It extends the `lines` dialect:
             {"type": "blocked", "request": ID, "text": TEXT, "approvable": true}
             {"type": "unblocked", "request": ID, "allowed": true}
             {"type": "result", "text": TEXT, "problem": TEXT}
+            {"type": "sdk", "record": OBJECT}          a `stream-json` record (`acp.sdk_records`)
             {"type": "note" or "text", "text": TEXT}   for `peek`: whole lines, or a fragment of the answer
 
 A new daemon reads the running turn's lines again, and so finds its open permission requests.
@@ -32,7 +33,7 @@ from fleettrio.transports.child_process import MAX_NOTE
 from fleettrio.transports.steering import SteeringError, check_complete
 from fleettrio.transports.stream import POLL_S, StreamTransport
 from fleettrio.transports.text.sanitise import one_line
-from fleettrio.transports.text.stream_dialects import LINES, encode_line, parse_object
+from fleettrio.transports.text.stream_dialects import LINES, STREAM_JSON, encode_line, parse_object
 
 __all__ = ("STARTING_POLL_S", "AcpTransport")
 
@@ -55,7 +56,7 @@ class AcpTransport(StreamTransport):
         argv = [sys.executable, "-P", "-m", "fleettrio.acp", *words]
         super().__init__(argv, env={**env, **command.env}, cwd=cwd, folder=folder, dialect=LINES)
         self._requests: dict[str, _Request] = {}
-        self._has_failed = False
+        self._has_model, self._has_failed = True, False
         self.session = session
         self.problem = ""
         """Why the program last failed, until it is ready again."""
@@ -138,6 +139,10 @@ class AcpTransport(StreamTransport):
                 self._requests[named] = _Request(text, is_approvable)
             case {"type": "unblocked", "request": str(named), "allowed": bool(allowed)} if named in self._requests:
                 self._requests.pop(named).is_allowed = allowed
+            case {"type": "sdk", "record": dict(record)}:
+                self._follow_work(record)
+                if self._is_unprompted and isinstance(turn := STREAM_JSON.decode(record), Turn):
+                    self._end_turn(turn)
             case {"type": "result", "text": str(text), "problem": str(problem)} if problem and self._child.in_turn:
                 self._end_turn(Turn(text.encode("utf-8", "replace"), "error", one_line(problem, _MAX_PROBLEM)))
             case _:

@@ -15,6 +15,7 @@ import msgspec
 
 from fleettrio.ids import MsgId
 from fleettrio.integrations.harnesses.reports import AgentState
+from fleettrio.integrations.harnesses.work import WorkReport
 
 __all__ = (
     "AgentState",
@@ -131,6 +132,10 @@ class Turn(msgspec.Struct, frozen=True):
     how: str
     detail: str = ""
     """The cause of an error, as one sanitised line for the sender."""
+    work: tuple[WorkReport, ...] = ()
+    """What happened to background work before the turn ended."""
+    running: frozenset[str] | None = None
+    """The background work that was running then, if that is known."""
 
 
 @runtime_checkable

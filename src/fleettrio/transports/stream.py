@@ -11,6 +11,7 @@
 5. An interrupt asks the program to end its turn. If it does not support that, or takes longer than `GRACE_S`, it is
    terminated and restarted.
 6. Until a turn that has ended is committed, nothing is delivered and the program is not restarted.
+7. Claude Code starts a turn by itself when background work ends. If a message crosses that, the result is not its own.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ import trio
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.errors import ConfigError
 from fleettrio.ids import MsgId
+from fleettrio.integrations.harnesses.claude.stream_work import StreamWork, ends_nothing, is_unprompted
 from fleettrio.integrations.harnesses.final_message import FinalMessage
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
@@ -72,6 +74,7 @@ class StreamTransport:
         self._program, self._cwd, self._path = argv[0], cwd, env.get("PATH")
         self._child = ChildProcess(argv, env=env, cwd=cwd, folder=folder)
         self._dialect = dialect
+        self._has_model = dialect is STREAM_JSON
         self._turn_s = turn_s
         self._finished: list[Turn] = []
         self._reported_end: int | None = None
@@ -80,6 +83,10 @@ class StreamTransport:
         self._unconfirmed: tuple[MsgId, ...] = ()
         """The messages of the running turn, while the program has shown no sign of them."""
         self._final = FinalMessage()
+        self.work = StreamWork()
+        self._is_briefed = False
+        self._is_unprompted = False
+        """Whether the program has started the running turn by itself."""
         self._was_alive = self._child.is_alive
         self._started_at = float("-inf")
         self._restart_delay_s, self._not_before = MIN_RESTART_DELAY_S, float("-inf")
@@ -95,6 +102,11 @@ class StreamTransport:
     def hold(self, why: str) -> None:
         """Never start the program, unless `why` is empty. One that is already running continues."""
         self._hold = why
+
+    def take_briefing(self) -> bool:
+        """Return, once for each process and each compaction, that a model has yet to be told how to answer tasks."""
+        is_due, self._is_briefed = not self._is_briefed, True
+        return is_due and self._has_model
 
     async def state(self) -> AgentState:
         """Process new output and return the agent's state, starting the program if it is not running."""
@@ -261,6 +273,7 @@ class StreamTransport:
             self._start()
         except OSError as error:
             return NotReady(AgentState.UNKNOWN, f"{self._program} could not be started: {error.strerror}")
+        self.work, self._is_briefed = StreamWork(), False
         log.info("program started", program=self._program, process=self._child.generation)
         self._was_alive, self._started_at = True, now
         return Reserved(self._child.generation, AgentState.IDLE)
@@ -290,7 +303,10 @@ class StreamTransport:
     def _on_line(self, line: bytes, event: Mapping[str, Any]) -> None:
         if self._dialect is STREAM_JSON:
             self._final.observe(event)
+            self._follow_work(event)
         match self._dialect.decode(event) or oversized_result(line):
+            case Turn() if ends_nothing(event) or (is_unprompted(event) and not self._is_unprompted):
+                self._final = FinalMessage()
             case Turn() as turn if self._child.in_turn:
                 if turn.words and (whole := self._final.whole(turn.words.decode())):
                     turn = msgspec.structs.replace(turn, words=whole.encode("utf-8", "replace"))
@@ -301,6 +317,12 @@ class StreamTransport:
                 self._confirm()
                 self._accepts_interrupt |= is_interruptible
 
+    def _follow_work(self, record: Mapping[str, Any]) -> None:
+        if record.get("subtype") == "init" and not self._child.in_turn and self.work.may_start_turn:
+            self._child.in_turn = self._is_unprompted = True
+        self._is_briefed &= record.get("subtype") != "compact_boundary"
+        self.work.observe(record, in_turn=self._child.in_turn)
+
     def _confirm(self) -> None:
         if self._unconfirmed:
             self._received, self._unconfirmed = self._unconfirmed, ()
@@ -310,5 +332,7 @@ class StreamTransport:
         self._unconfirmed = ()
         if self._is_interrupting and turn.how == "error":
             turn = Turn(None, "interrupt")
-        self._last_end, self._final = turn.how, FinalMessage()
+        self._last_end, self._final, self._is_unprompted = turn.how, FinalMessage(), False
+        if (running := self.work.running()) is not None:
+            turn = msgspec.structs.replace(turn, work=self.work.take(), running=running)
         self._finished = [*self._finished, turn][-_MAX_FINISHED_TURNS:]

@@ -10,13 +10,28 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fleettrio._util.answers import OUTPUT_LIMIT
+from fleettrio.integrations.harnesses.claude.stream_work import SUBTYPES
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 
-__all__ = ("EXTENSIONS", "REFUSAL_NOTICE", "SideChannel", "extra_arguments", "is_fleet_tool", "is_subagent")
+__all__ = (
+    "EXTENSIONS",
+    "REFUSAL_NOTICE",
+    "SESSION_EXTENSIONS",
+    "SideChannel",
+    "extra_arguments",
+    "is_fleet_tool",
+    "is_subagent",
+)
 
 _COPILOT_EVENTS = ["assistant.message_delta", "assistant.usage", "session.error", "session.info", "session.warning"]
 EXTENSIONS = {"github.com/copilot": {"events": _COPILOT_EVENTS}}
 """The `_meta` of the client's capabilities, which subscribes to what `SideChannel` reads."""
+_CLAUDE_RECORDS = [
+    *({"type": "system", "subtype": subtype} for subtype in SUBTYPES),
+    *({"type": kind} for kind in ("user", "assistant", "result")),
+]
+SESSION_EXTENSIONS = {"claudeCode": {"emitRawSDKMessages": _CLAUDE_RECORDS}}
+"""The `_meta` of a session, which subscribes to the records of background work."""
 REFUSAL_NOTICE = "Info: Operation cancelled by user"
 """The text that Copilot sends in place of an answer when a refused permission ends its turn."""
 _MAX_PROBLEM = 10_000

@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 import re
 import secrets
+import uuid
 from collections.abc import Mapping
 from typing import Any, Protocol
 
@@ -96,7 +97,8 @@ class _Lines:
 class _StreamJson:
     def encode(self, text: Text) -> bytes:
         content = [{"type": "text", "text": text.framed}]
-        return encode_line({"type": "user", "message": {"role": "user", "content": content}})
+        message = {"role": "user", "content": content}
+        return encode_line({"type": "user", "message": message, "uuid": str(uuid.uuid4())})  # its result repeats that
 
     def decode(self, event: Mapping[str, Any]) -> TurnStarted | Turn | None:
         match event.get("type"):

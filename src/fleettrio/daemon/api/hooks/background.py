@@ -7,21 +7,20 @@ The core stores each task's work, so nothing here has to survive a restart. Rule
 2. Work ends for its task when the model is told. If it is merely missing from the list at the end of a turn, its
    notification may still be queued. It then ends after that turn, and the task gets another one either way.
 3. Only a notification that starts a turn gives that turn to the task. Otherwise the turn belongs to something else.
-4. What a subagent starts counts as that subagent, since the harness tells only the subagent of its end.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
-from fleettrio.core.model.events import COMMAND, SUBAGENT, Event, WorkEnded, WorkStarted
+from fleettrio.core.model.events import COMMAND, Event, WorkEnded, WorkStarted
 from fleettrio.daemon.api.hooks.turn_tracker import Step
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
+from fleettrio.integrations.harnesses.work import NestedWork
 
 __all__ = ("BackgroundWork",)
 
-MAX_NESTED = 256
 _EARLIER_TURN = "-"
 """Names no turn, so that the core remembers the work without giving it to a task."""
 
@@ -31,8 +30,7 @@ class BackgroundWork:
 
     def __init__(self, gid: Gid) -> None:
         self._gid = gid
-        self._owners: dict[str, str] = {}
-        """The agent's own subagent under which each piece of nested work began."""
+        self._nested = NestedWork()
         self._has_list = False
         self._saw_start = False
         """Whether this daemon has seen the first turn of what the agent is doing from its beginning."""
@@ -40,9 +38,7 @@ class BackgroundWork:
     def observe_subagent(self, event: HookEvent) -> None:
         """Apply an event of one of the agent's subagents."""
         for work in event.work.started if event.work else ():
-            self._owners[work] = self._owners.get(event.subagent, event.subagent)
-            if len(self._owners) > MAX_NESTED:
-                del self._owners[next(iter(self._owners))]
+            self._nested.add(work, event.subagent)
 
     def observe(self, event: HookEvent, step: Step, *, is_saved: bool = False) -> list[Event]:
         """Return the events that precede the end of the turn. `is_saved` says that the hook found no daemon."""
@@ -52,13 +48,10 @@ class BackgroundWork:
             self._saw_start = report is None and not is_saved
         if report is None:
             return []
-        turn = step.turn if starts_turn else None
-        events: list[Event] = [WorkStarted(gid, work, kind, step.turn) for work, kind in report.started.items()]
-        events += (WorkEnded(gid, work, turn) for work in report.ended)
-        events += (WorkEnded(gid, work, turn, is_interim=True) for work in report.interim)
+        events = report.events(gid, step.turn, starts_turn=starts_turn)
         if report.running is not None and not step.is_late:
             command_turn = _EARLIER_TURN if self._saw_start and not self._has_list else step.turn
-            for work, kind in self._own(report.running).items():
+            for work, kind in self._nested.own(report.running).items():
                 events += [WorkStarted(gid, work, kind, command_turn if kind == COMMAND else step.turn)] if kind else []
             self._has_list = True
         return events
@@ -67,13 +60,5 @@ class BackgroundWork:
         """Return the events that follow the end of a turn. `known` is the work that the core believes to be running."""
         if event.work is None or event.work.running is None:
             return []
-        running = self._own(event.work.running)
+        running = self._nested.own(event.work.running)
         return [WorkEnded(self._gid, work) for work in known if work not in running and work not in event.work.running]
-
-    def _own(self, running: Mapping[str, str]) -> dict[str, str]:
-        own: dict[str, str] = {}
-        for work, kind in running.items():
-            owner = self._owners.get(work, work)
-            if own.get(owner) != SUBAGENT:
-                own[owner] = kind if owner == work else kind or COMMAND
-        return own

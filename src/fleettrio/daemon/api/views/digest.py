@@ -51,7 +51,7 @@ class Digests:
             address=address(gid, host),
             takes=entity.takes,
             is_model=entity.is_model,
-            replies_automatically=self._gateway.components.spawns.reply_mode(gid) == AUTO,
+            replies_automatically=self._gateway.spawns.reply_mode(gid) == AUTO,
             failed=await self.take_failures(gid, interface),
             peers=self._other_agents(gid),
             waiting=waiting_by_sender(self._executor, gid),

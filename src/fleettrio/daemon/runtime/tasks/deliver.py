@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import secrets
 
+import msgspec
 import trio
 
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.core.model.actions import Nudge, Reserve
 from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected
-from fleettrio.core.model.rows import Entity, InboxRow
+from fleettrio.core.model.rows import AUTO, Entity, InboxRow, Waits
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.runtime.executor import DeliveryAction, Executor, not_delivered
 from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport
@@ -41,7 +42,7 @@ from fleettrio.transports.base import (
 )
 from fleettrio.transports.factory import HeldTransport
 from fleettrio.transports.stream import StreamTransport
-from fleettrio.transports.text.digest import summarise_queued
+from fleettrio.transports.text.digest import briefing, summarise_queued
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
@@ -191,6 +192,8 @@ def _poll_interval_s(entity: Entity, executor: Executor, busy_s: float, idle_s: 
     """Return how long to wait for work before checking the agent's state again."""
     if entity.status in ("working", "blocked") or executor.gateway.is_turn_ending(entity.gid):
         return min(busy_s, idle_s)
+    if entity.transport == "stream" and entity.waits is Waits.WORK:  # only its output shows when it continues
+        return min(BUSY_POLL_S, idle_s)
     if entity.status == "away":
         away_s = (executor.clock.now().wall - entity.since) / 1000
         return min(max(away_s, AWAY_POLL_S), IDLE_POLL_S if idle_s >= AWAY_POLL_S else idle_s)
@@ -252,6 +255,8 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
         try:
             with isolated("framing", row.gid) as outcome:
                 text = await framed_write(row, executor)
+                if row.wants_reply and isinstance(transport, StreamTransport) and transport.take_briefing():
+                    text = _briefed(text, row.gid, executor)
             error = outcome.error
         except* StoreError as errors:
             error = f"the body cannot be read: {first_of(errors)}"
@@ -270,6 +275,11 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
         with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
             await _report_delivery(row, delivery, transport, executor)
     return delivery.outcome
+
+
+def _briefed(text: Text, gid: Gid, executor: Executor) -> Text:
+    rules = briefing(text.nonce, replies_automatically=executor.gateway.spawns.reply_mode(gid) == AUTO)
+    return msgspec.structs.replace(text, framed=f"{rules}\n{text.framed}")
 
 
 async def _report_delivery(row: InboxRow, delivery: Delivery, transport: Transport, executor: Executor) -> None:

@@ -5,26 +5,30 @@ Rules:
    then the end of its turn.
 2. The transport forgets a turn only when the result is in the store. Until then it accepts no message, so a turn that
    the next daemon reports again cannot answer a later task.
+3. Background work ends for its task when the model is told, or else after the turn, so that the task gets another one.
+   If the program runs hooks, they report it, and they end the turns that they have named.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import trio
 
 from fleettrio._util.observe import failpoint
-from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, SessionSeen
+from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, SessionSeen, WorkEnded
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
+from fleettrio.integrations.harnesses.work import WorkReport
 from fleettrio.transports.acp import AcpTransport
 from fleettrio.transports.base import ManagedTransport, RecoverableTransport, Transport, Turn
 from fleettrio.transports.factory import open_transport_or_null
 from fleettrio.transports.process import ProcessTransport
+from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.worker_token import worker_token
 
 __all__ = ("TurnReports", "report_received")
@@ -66,15 +70,32 @@ class TurnReports:
         received, turns = self._recoverable.received() if self._recoverable else (), source.turns_over()
         if received:
             await executor.handle(HookDeliveryObserved(gid, received))
+        later = source.work.take() if isinstance(source, StreamTransport) else ()
         is_in_doubt = self._is_uncommitted or bool(executor.gateway.store_error)
         for turn in turns:
             failpoint("T1-turn-read")
-            await self._end(turn)
+            await (self._end(turn) if turn.running is None else self._end_with_work(turn, turn.running))
             failpoint("T2-turn-stored")
+        if later:
+            await self._report_work(later)
         if self._recoverable and (turns or self._is_uncommitted):
             self._is_uncommitted = (is_in_doubt and not await self._flush()) or bool(executor.gateway.store_error)
             if not self._is_uncommitted:
                 self._recoverable.commit_turns()
+
+    async def _report_work(self, reports: Iterable[WorkReport]) -> None:
+        if not self._executor.agent_states.has_hooks(self._gid):
+            events = (event for one in reports for event in one.events(self._gid, "", starts_turn=one.starts_turn))
+            await self._executor.handle(*events)
+
+    async def _end_with_work(self, turn: Turn, running: frozenset[str]) -> None:
+        gid, executor = self._gid, self._executor
+        if not executor.agent_states.has_hooks(gid):
+            await self._report_work(turn.work)
+            missing = [WorkEnded(gid, work) for work in executor.gateway.background_work(gid) if work not in running]
+            await executor.handle(turn_ended(gid, turn.words, turn.how, executor, problem=turn.detail), *missing)
+        elif turn.how != "done" or not executor.gateway.current_turn(gid):  # otherwise the next one may be running
+            await self._end(turn)
 
     async def _end(self, turn: Turn) -> None:
         gid, executor = self._gid, self._executor
