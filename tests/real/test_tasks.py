@@ -335,10 +335,10 @@ def test_compaction_keeps_a_waiting_task_and_clear_ends_it(client):
     wait_progress(client, task, "waiting")
     client.prompt("/compact")
     client.wait_screen("Compacted")
-    client.prompt(f"SAY {(text := word())}")
-    client.wait_model(text)
+    client.model.reactions.append((text := word(), f"SAY {text}"))
+    client.prompt(text)
+    client.wait_screen(f"● {text}")
     assert f"id={task.id}" in client.model.conversation
-    client.wait_status("idle")
     client.prompt(client.facts.clear)
     assert task.result() == (3, [])
     assert task.output["messages"][0]["detail"] == END_DETAILS["session"]

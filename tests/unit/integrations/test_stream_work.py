@@ -70,12 +70,12 @@ def test_a_result_belongs_to_the_message_that_joined_its_turn():
     assert [ends_nothing(result) for result in results] == [False, False, False, True]
 
 
-def test_the_adapter_reports_a_prompts_result_before_the_turn_that_follows(capsys):
+def test_the_adapter_reports_a_prompts_result_before_the_turn_that_follows(capfd):
     records = SdkRecords()
     records.observe(RESULT, in_turn=True)
     records.observe(INIT, in_turn=True)
     records.observe(UNPROMPTED, in_turn=False)
-    assert (capsys.readouterr().out, records.is_in_next_turn) == ("", True)
+    assert (capfd.readouterr().out, records.is_in_next_turn) == ("", True)
     records.release()
-    lines = [json.loads(line)["record"] for line in capsys.readouterr().out.splitlines()]
+    lines = [json.loads(line)["record"] for line in capfd.readouterr().out.splitlines()]
     assert lines == [INIT, {"type": "result", "result": "text"}]
