@@ -273,7 +273,8 @@ class TaskTracker:
 
     def _enter_turn(self, task: Task, turn: str, now: Now) -> list[Action]:
         agent = self._agents[task.row.gid]
-        self._tasks.advance(task, Trigger.DELIVER)
+        if self._tasks.advance(task, Trigger.DELIVER):
+            task.is_overtaken = False
         if turn and self._tasks.advance(task, Trigger.BIND):
             task.turn, task.is_overtaken = turn, False
             self._set_deadline(task, None if turn == agent.turn else GRACE_S, now)

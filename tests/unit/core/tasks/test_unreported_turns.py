@@ -47,6 +47,20 @@ def test_a_task_whose_prompt_was_not_reported_also_ends_after_a_restart():
     assert alpha.sent(task).detail == END_DETAILS["unproven"]
 
 
+def test_an_overtaken_task_that_is_confirmed_late_ends_with_the_next_turn():
+    world, alpha, beta = pair()
+    worker, task = Model(world, beta, "worker", has_hooks=False, transport="tmux"), alpha.send("worker@beta")
+    world.settle()
+    worker.run(ev.AgentReserved(worker.gid, task), ev.Injected(worker.gid, task, "unconfirmed", "tmux"))
+    worker.wait(1)
+    alpha.send("worker@beta", wants_reply=False)
+    write(worker)
+    worker.run(ev.AgentSeen(worker.gid, "idle", True), ev.HookDeliveryObserved(worker.gid, (task,)))
+    worker.run(ev.AgentSeen(worker.gid, "working", True), ev.AgentSeen(worker.gid, "idle", True))
+    worker.wait(GRACE_S)
+    assert alpha.sent(task).detail == END_DETAILS["done"]
+
+
 def test_the_next_message_to_a_model_without_hooks_ends_the_turn_that_no_poll_saw_end():
     world, alpha, beta = pair()
     worker = Model(world, beta, "worker", has_hooks=False, transport="tmux")
