@@ -7,7 +7,7 @@
 4. The outcome is `submitted` once the command has read the message, fetched it by its id or exited with code 0. If it
    started but did none of these, the outcome is `unconfirmed`.
 5. An interrupt ends the command and every process in its session.
-6. Each run is a turn, which fails unless the command exits with 0. Only the daemon that started it learns the code.
+6. Each run is a turn, which fails unless the command exits with 0. The code is lost if it exits after a restart.
 """
 
 from __future__ import annotations
@@ -55,12 +55,13 @@ _ID_VARIABLE = "FLEETTRIO_MSG_ID"
 
 
 class _Run(msgspec.Struct):
-    """The pid file. It is written before the command starts, and again with its process."""
+    """The pid file. It is written before the command starts, again with its process, and again if it fails."""
 
     pid: int = 0
     started: int = 0
     short_id: str = ""
     messages: tuple[MsgId, ...] = ()
+    code: int | None = None
 
 
 def find_program(program: str, cwd: str, path: str | None) -> str | None:
@@ -103,13 +104,14 @@ class ProcessTransport:
         """Where the output of the latest run starts in the file."""
         self._pid_file = output and output.with_suffix(".pid")
         run = _read_pid_file(self._pid_file) if self._pid_file else None
+        self._run = run or _Run()
         self._inherited = run and (Process(run.pid, run.started) if run.pid else self._find(run))
         """The command that an earlier daemon started last, until its end is noticed."""
         self._received = run.messages if run and self._inherited else ()
         self._unread: tuple[int, tuple[MsgId, ...]] | None = None
         """The input and the messages of a running command that was too slow to read them."""
         self._is_in_turn = self._inherited is not None
-        self._is_interrupted = False
+        self._is_read = self._is_interrupted = False
         self._finished: list[Turn] = []
 
     def _find(self, run: _Run) -> Process | None:
@@ -206,13 +208,17 @@ class ProcessTransport:
         """Return whether a command is running, and note what it has done since the previous call."""
         if self._is_ending or not self._is_in_turn:
             return self._is_ending
-        code = self._running.poll() if self._running else None
+        code = self._running.poll() if self._running else self._run.code
         is_running = self._inherited.is_alive if self._inherited else code is None
         if self._unread and ((has_read := self._has_read(self._unread[0], code)) or not is_running):
             (source, messages), self._unread = self._unread, None
-            self._received = messages if has_read else ()
+            self._received, self._is_read = messages if has_read else (), has_read
             os.close(source)
         if not is_running:
+            if code and self._running:
+                messages = self._run.messages if self._is_read else ()
+                with contextlib.suppress(OSError):
+                    self._save(msgspec.structs.replace(self._run, messages=messages, code=code))
             self._finished.append(Turn(None, "interrupt") if self._is_interrupted else _turn_of(code))
             self._inherited, self._is_in_turn, self._is_interrupted = None, False, False
         return is_running
@@ -235,7 +241,7 @@ class ProcessTransport:
         finally:
             os.close(output)
         failpoint("R5-command-started")
-        self._running, self._is_in_turn = child, True
+        self._running, self._is_in_turn, self._is_read = child, True, False
         self._runs += 1
         self._record(child.pid, run)
         threading.Thread(target=self._watch, args=(child,), name=f"wait-{child.pid}", daemon=True).start()
@@ -248,6 +254,7 @@ class ProcessTransport:
         return process
 
     def _save(self, run: _Run) -> None:
+        self._run = run
         if self._pid_file:
             save_record(self._pid_file, msgspec.json.encode(run))
 
@@ -264,6 +271,7 @@ class ProcessTransport:
             if code is not None:
                 return Delivery.unconfirmed(f"the command exited with code {code} without reading its input")
             await backoff.pause()
+        self._is_read = True
         return Delivery(DeliveryOutcome.SUBMITTED, f"process {child.pid}", saw_work=True)
 
     def _has_read(self, source: int, code: int | None) -> bool:

@@ -190,21 +190,22 @@ async def test_each_run_is_a_turn_that_says_how_the_command_ended(tmp_path, endi
     await transport.deliver(await reserve(transport), msgspec.structs.replace(framed(), ids=("a",)))
     await wait_until_idle(transport)
     await transport.state()
-    assert [(turn.how, turn.detail[-1:]) for turn in transport.turns_over()] == [(how, number)]
+    (turn,) = transport.turns_over()
+    assert (turn.how, turn.detail[-1:]) == (how, number)
     later = ProcessTransport(argv, output=output)
     assert await later.state() is AgentState.IDLE
-    assert (later.received(), later.turns_over()) == (("a",), [Turn(None, process.EXIT_UNKNOWN)])
+    assert (later.received(), later.turns_over()) == (("a",), [turn if number else Turn(None, process.EXIT_UNKNOWN)])
 
 
 @pytest.mark.parametrize(("command", "received"), [("cat", ("a",)), ("true", ())])
 async def test_message_that_is_read_late_is_confirmed(tmp_path, command, received):
     script = f"while [ ! -e go ]; do sleep 0.01; done; {command}; exit 1"
-    transport = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), read_bound_s=0.05)
+    transport = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), output=tmp_path / "out", read_bound_s=0.05)
     result = await transport.deliver(await reserve(transport), msgspec.structs.replace(framed(), ids=("a",)))
     (tmp_path / "go").touch()
     await wait_until_idle(transport)
     assert (result.outcome, await transport.state()) == (DeliveryOutcome.UNCONFIRMED, AgentState.IDLE)
-    assert transport.received() == received
+    assert transport.received() == ProcessTransport(["true"], output=tmp_path / "out").received() == received
 
 
 async def test_the_command_outlives_the_process_that_started_it(tmp_path: Path) -> None:
