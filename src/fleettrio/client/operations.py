@@ -45,7 +45,7 @@ from fleettrio.client.files import AttachOptions, Files, split_options
 from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
-from fleettrio.client.tracker import Change, Tracker
+from fleettrio.client.tracker import Change, Tracker, is_earlier_daemon
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
 from fleettrio.limits import MAX_POLL_S
@@ -366,6 +366,7 @@ class Operations(Generic[M, K]):
                 raise wait_error(tracker, awaited.key)
             limit_s = _poll_s(awaited.deadline)
             params = schema.Wait(tracker.ids, limit_s=limit_s, questions=bool(on_question), max_answers=1)
+            params.changes = not is_earlier_daemon(self.pool.welcome.version)
             waited: schema.Waited = yield from channel.call("wait", params)
             if waited.finished is None:
                 yield from earlier_wait.complete(waited, tracker.until, channel.call)

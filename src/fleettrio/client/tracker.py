@@ -22,7 +22,17 @@ if TYPE_CHECKING:
 
     from fleettrio.schema import InboxMessage, MessageView, Waited
 
-__all__ = ("NO_BODY", "Change", "Tracker", "ViewKey", "contest_of", "is_queued", "losers", "view_key")
+__all__ = (
+    "NO_BODY",
+    "Change",
+    "Tracker",
+    "ViewKey",
+    "contest_of",
+    "is_earlier_daemon",
+    "is_queued",
+    "losers",
+    "view_key",
+)
 
 ViewKey = tuple[str, str]
 NO_BODY = "no-body"
@@ -79,6 +89,11 @@ class Change:
     @property
     def is_hold(self) -> bool:
         return self.has_new_reason and self.view.state == "held" and bool(self.view.reason)
+
+
+def is_earlier_daemon(version: str) -> bool:
+    """Return whether a daemon of this version can neither report changes nor await a scheduled message."""
+    return version.startswith(("0.1.", "0.2.", "0.3."))
 
 
 class Tracker:

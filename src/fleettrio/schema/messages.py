@@ -132,6 +132,8 @@ class Wait(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """If false, this call does not listen for questions to the caller."""
     max_answers: Annotated[int, Meta(ge=1)] | None = None
     """Return at most this many replies, and leave the others queued."""
+    changes: bool = False
+    """Also return if a message's `wait_reason`, `waits_for` or `progress` differs from the connection's last result."""
 
 
 class InboxMessage(msgspec.Struct, kw_only=True):
@@ -178,8 +180,7 @@ class Waited(msgspec.Struct):
     done: bool
     """If false, the wait is not over: call `wait` again.
 
-    A call also returns within a second if a message is held, or if its `wait_reason`, `waits_for` or `progress` differs
-    from that in the connection's previous result.
+    A call also returns within a second if a message is held, or for what `changes` asks for.
     """
     messages: list[MessageView]
     """The current status of the awaited messages."""

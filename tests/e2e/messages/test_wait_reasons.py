@@ -8,7 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import fleettrio
+from fleettrio.daemon.api.messages.watch import CHECK_S
 from fleettrio.errors import FAILED, WAITING
+from fleettrio.schema import Wait
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import MARK, unframe
@@ -191,3 +193,14 @@ def test_a_batch_does_not_count_a_cancelled_message_as_failed(fleet, lead):
     wait_state(alpha, task, "recalled")
     done = alpha.cli("wait", task, "f" * 8, token=lead)
     assert (done.code, "1 of 2 failed" in done.err, "1 of 2 cancelled" in done.err) == (FAILED, True, True)
+
+
+def test_a_socket_wait_returns_for_a_change_only_if_asked_to(fleet, worker):
+    task = send(fleet["alpha"], worker.address)
+    worker.suspend()
+    assert not call(fleet["alpha"], "wait", Wait([task.msg_id], changes=True)).done
+    with ThreadPoolExecutor() as pool:
+        plain = pool.submit(call, fleet["alpha"], "wait", Wait([task.msg_id]))
+        assert not call(fleet["alpha"], "wait", Wait([task.msg_id], limit_s=3 * CHECK_S)).done
+        worker.finish()
+        assert plain.result().done

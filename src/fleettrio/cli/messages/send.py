@@ -34,6 +34,7 @@ from fleettrio.cli.messages.sending import (
     submit,
 )
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.client.tracker import is_earlier_daemon
 from fleettrio.errors import FAILED
 from fleettrio.limits import MAX_BUDGET
 from fleettrio.schema import Coord, Retry, SendResult
@@ -222,7 +223,7 @@ def _retry_with_kept_body(client: Client, message_id: str) -> SendResult:
 
 def _check_can_wait(client: Client, wait: str | None, after_s: float) -> None:
     """Refuse to schedule a message that the daemon would then report as missing."""
-    if wait and after_s and client.welcome.version.startswith(("0.1.", "0.2.", "0.3.")):
+    if wait and after_s and is_earlier_daemon(client.welcome.version):
         text = "the running daemon is older than this command, and cannot wait for a scheduled message"
         raise CallFailed(text, hint="run `fleettrio restart`", reason="daemon-outdated", exit_code=FAILED)
 

@@ -87,7 +87,7 @@ class WaitMethods:
         assert isinstance(result, calls.WaitResult)
         async with abandon_on_cancel(self._executor, (call,), connection):
             rows = in_order([*(row for row in rows if row.is_head), *result.rows])
-            if params.limit_s:  # otherwise the client only reads the status, and has yet to wait
+            if params.changes and params.limit_s:  # otherwise the client only reads the status, and has yet to wait
                 self._told[connection.session] = self._awaited().statuses(rows)
             earlier = await self._earlier_replies(rows, result.answers) if params.until == "answer" else []
             is_last = is_done and not result.answers  # otherwise the next call offers the replies that are queued
@@ -203,7 +203,7 @@ class WaitMethods:
                 while not results:
                     with trio.move_on_at(min(deadline, trio.current_time() + CHECK_S)):
                         results = await group.next_results()
-                    if not results and (trio.current_time() >= deadline or self._has_news(rows, params.until, told)):
+                    if not results and (trio.current_time() >= deadline or self._has_news(rows, params, told)):
                         await executor.handle(ask.CallTimedOut(call, connection.session))
                         results = await group.next_results()
         finally:
@@ -212,12 +212,16 @@ class WaitMethods:
             raise CallFailed(result)
         return result
 
-    def _has_news(self, rows: Sequence[SentRow], until: str, told: Mapping[Key, Status]) -> bool:
+    def _has_news(self, rows: Sequence[SentRow], params: schema.Wait, told: Mapping[Key, Status]) -> bool:
         """Return whether a message is held, has a new status, or has won a claim and so outdates its copies."""
         gateway, now, awaited = self._gateway, self._executor.clock.now(), self._awaited()
         return any(
             (claim_of(row) if row.answered_by else hold_of(row, gateway, now))
-            or (calls.is_awaited(row, until) and awaited.status(row) != told.get(row.key, ORDINARY))
+            or (
+                params.changes
+                and calls.is_awaited(row, params.until)
+                and awaited.status(row) != told.get(row.key, ORDINARY)
+            )
             for row in map(gateway.outbox.latest, rows)
         )
 
