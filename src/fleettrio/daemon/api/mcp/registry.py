@@ -167,12 +167,12 @@ TOOLS = (
     ),
     Tool(
         "fleet_ask",
-        "Ask the agent or user who is waiting for your reply, and return the answer. Fails unless they are in a "
-        "waiting call; otherwise use fleet_send with wait=answer.",
+        "Ask the sender of your task, or an agent in a waiting call, and return the answer. For anyone else, "
+        "use fleet_send with wait=answer.",
         args.AskArgs,
         message_tools.ask,
     ),
-    Tool("fleet_answer", "Answer a question asked with fleet_ask.", args.AnswerArgs, message_tools.answer),
+    Tool("fleet_answer", "Answer an agent's question.", args.AnswerArgs, message_tools.answer),
     Tool(
         "fleet_list", "List agents, hosts, spawn profiles and your name.", args.ListArgs, agent_tools.list_fleet, True
     ),
