@@ -380,3 +380,24 @@ def test_a_chain_of_agents_returns_the_last_ones_outcome(client, helpers, ending
     wait_until("the middle agent has ended its turn", lambda: "asked" in middle.host.ok("peek", middle.name).text)
     last.model.gates[gate].set()
     assert answer_of(task) == result
+
+
+@on(*TERMINALS, "claude-stream", "claude-acp")
+def test_replies_that_are_ready_together_share_a_turn(client):
+    host, result, questions = client.host, word(), [word() for _ in range(3)]
+    if client.route in TERMINALS:
+        script = client.call("fleet_send", to=f"human@{host.name}", texts=questions, wait="answer", wait_s=1)
+    else:  # it has no fleet tools
+        sends = (f"fleettrio send human@{host.name} {question} --wait --timeout 1s" for question in questions)
+        script = client.call("Bash", command="; ".join((*sends, "true")))
+    task = give(client, script, (RESULT, "SAY started"))
+    wait_progress(client, task, "started")
+    seen = len(client.model.inputs)
+    requests = host.ok("inbox", "--take", "--json").json()["messages"]
+    host.ok("pause", client.name)
+    for request in (request for request in requests if request["text"] in questions):
+        host.ok("reply", request["short"], f"SAY {result}")
+    host.ok("resume", client.name)
+    assert answer_of(task) == result
+    named = [[question in text for question in questions] for text in client.model.inputs[seen:]]
+    assert {tuple(each) for each in named if any(each)} == {(True, True, True)}
