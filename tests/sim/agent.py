@@ -20,6 +20,10 @@ __all__ = ("Agent", "AgentTransport")
 class Agent:
     """Records the text injected into it and changes state at random. It survives daemon restarts."""
 
+    is_model = False
+    reports_turns = False
+    """Whether its host learns of the end of a turn that it has not watched."""
+
     def __init__(self, world: World, party: Party) -> None:
         self._world = world
         self.party = party
@@ -75,7 +79,9 @@ class AgentTransport:
         return self._agent.state
 
     async def report_state(self) -> None:
-        await self._process.executor.handle(AgentSeen(self._agent.party.gid, str(self._agent.state)))
+        """Report the state, which only some programs show on their screen."""
+        party = self._agent.party
+        await self._process.executor.handle(AgentSeen(party.gid, str(self._agent.state), observed=party.name == "w1"))
 
     async def reserve(self, when: str) -> Reserved | NotReady:
         agent = self._agent

@@ -13,8 +13,7 @@ from typing import TypeVar
 
 import trio
 
-from fleettrio.core.model.actions import Fail, RecordSent, StoreAction
-from fleettrio.core.model.rows import SentRow
+from fleettrio.core.model.actions import Fail, StoreAction
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.daemon.store.handoff import Job, Ticket
 from fleettrio.daemon.store.health import IncidentKind, StoreHealth
@@ -106,20 +105,19 @@ class _SyncReader(Reader):
 class SyncStore(Store):
     """One process's store on the host's disk.
 
-    `step` is called before and after each commit and may crash the process. `on_status` is called with each outbox row
-    as it becomes visible to senders.
+    `step` is called before and after each commit and may crash the process. `on_written` is called with each write
+    as it becomes visible to users.
     """
 
     def __init__(
-        self, disk: sqlite3.Connection, step: Callable[[], None], on_status: Callable[[SentRow], None]
+        self, disk: sqlite3.Connection, step: Callable[[], None], on_written: Callable[[StoreAction], None]
     ) -> None:
         super().__init__(DUMMY_PATH, _SyncWriter(disk, step), _SyncReader(disk))
-        self._on_status = on_status
+        self._on_written = on_written
 
     def submit(self, actions: Sequence[StoreAction], at: WallMs, *, may_wait: bool = False) -> Ticket:
         check_write_order(actions)
         ticket = super().submit(actions, at, may_wait=may_wait)
-        for action in actions:
-            if isinstance(action, RecordSent) and ticket._error is None:
-                self._on_status(action.row)
+        for action in actions if ticket._error is None else ():
+            self._on_written(action)
         return ticket

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
-__all__ = ("FILE_FAULTS", "KINDS", "STEERING_CHANCES", "Faults")
+__all__ = ("FILE_FAULTS", "KINDS", "STEERING_CHANCES", "TASK_CHANCES", "Faults")
 
 CHANCES = {
     "crash": 1 / 120,
@@ -49,11 +49,13 @@ FILE_FAULTS = frozenset((*FILE_CHANCES, "full-disk"))
 """The faults of runs with attachments. `tests.sim.files.workload` schedules the full disks."""
 STEERING_CHANCES = {"late-hook": 1 / 4, "lost-hook": 1 / 6}
 """The faults of hook events, which only `tests.sim.steering` enables."""
+TASK_CHANCES = {"lost-report": 1 / 15, "crash-in-a-turn": 1 / 25, "full-disk-in-a-turn": 1 / 20}
+"""The faults that only `tests.sim.tasks` enables."""
 SHARE = 0.33
 """The fraction of runs that enable each kind."""
 RARE = {"cloned-state": 0.12}
 """Lower fractions for faults that disable most of the checks."""
-_CHANCES = CHANCES | FILE_CHANCES | STEERING_CHANCES
+_CHANCES = CHANCES | FILE_CHANCES | STEERING_CHANCES | TASK_CHANCES
 
 
 class Faults:

@@ -11,7 +11,7 @@ import hashlib
 import math
 from typing import TYPE_CHECKING
 
-from fleettrio.core.model.rows import SentRow
+from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.ids import Gid, MsgId
 from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.files import Content
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 __all__ = (
     "FORGED",
     "TRANSFER_S",
+    "Arrival",
     "History",
     "Injection",
     "Message",
@@ -79,6 +80,7 @@ class Message:
     route: str = ""
     """`queue`, `any` or `after` if the send had that option, or `wait` for a reply that a waiting call received."""
     is_scheduled: bool = False
+    is_call: bool = False
     files: dict[Content, bytes] = dataclasses.field(default_factory=dict)
     """The attached files."""
 
@@ -134,6 +136,23 @@ class Status:
     """When the state changed, according to the source of the status."""
     position: int
     """The index in `History.statuses`."""
+    is_ended: bool = False
+    """Whether the sender is told to expect no reply."""
+    detail: str = ""
+    re: MsgId | None = None
+
+
+@dataclasses.dataclass(slots=True)
+class Arrival:
+    """A message in its recipient's inbox."""
+
+    at: float
+    row: InboxRow
+    text: str
+    lost_at: float = math.inf
+    """When it left the inbox without a confirmed delivery."""
+    loss: str = ""
+    """The state in which it did so."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -175,7 +194,10 @@ class History:
         self.exempt: dict[tuple[int, Gid], str] = {}
         """The messages for which no guarantee holds, and why."""
         self.statuses: list[Status] = []
+        self.arrivals: dict[tuple[MsgId, Gid], Arrival] = {}
         self.questions: dict[int, Question] = {}
+        self.lost_questions: set[int] = set()
+        """The numbers of the questions whose askers' stores were replaced."""
         self.injections: list[Injection] = []
         self.pulls: list[PulledMessage] = []
         self.confirmed: set[tuple[int, Gid]] = set()
@@ -186,6 +208,8 @@ class History:
         """The agents that were stopped, failed to start, or were lost with their machine."""
         self.has_lost_control = False
         """Whether the broker dropped a control message, such as a receipt, a QUERY or a heartbeat."""
+        self.has_lost_reply = False
+        """Whether the broker dropped a reply."""
         self.has_clone = False
         """Whether two machines used one key for a time, each unaware of the other's deliveries."""
         self.presence_violations: list[str] = []
@@ -242,6 +266,7 @@ class History:
         envelope = decode_envelope(header) if header else None
         if envelope and envelope.kind in MESSAGE_KINDS:
             self.dropped |= {one.number for one in self.messages.values() if one.msg_id == envelope.msg_id}
+            self.has_lost_reply |= envelope.kind == "REPLY"
         elif not (envelope and envelope.kind in FILE_KINDS):
             self.has_lost_control = True
 
@@ -273,6 +298,7 @@ class History:
         self.messages = {key: one for key, one in self.messages.items() if key not in self.exempt}
         self.injections = [one for one in self.injections if (one.number, one.agent.gid) not in self.exempt]
         self.pulls = [one for one in self.pulls if (one.number, one.client.gid) not in self.exempt]
+        self.questions = {key: one for key, one in self.questions.items() if key not in self.lost_questions}
         return list(self.exempt.values())
 
     def record_retry(self, message: Message) -> None:
@@ -284,7 +310,7 @@ class History:
     def record_status(self, row: SentRow) -> None:
         is_answered, changed_at = row.answered_by is not None, self._world.seconds(row.at)
         fields = str(row.state), row.reason, row.said_by, is_answered, changed_at, len(self.statuses)
-        status = Status(self._world.now, row.msg_id, row.gid, *fields)
+        status = Status(self._world.now, row.msg_id, row.gid, *fields, row.answer == "ended", row.detail, row.re)
         self.statuses.append(status)
         if (task := self.tasks.get(row.msg_id)) and task.to.gid != row.gid:
             self._move(task, row.gid)
@@ -294,6 +320,15 @@ class History:
             if message.send_state == "scheduled" and message.msg_id == row.msg_id:
                 message.send_state = status.state
         self.note("told", status.state, status.reason, status.source)
+
+    def record_arrival(self, row: InboxRow, body: bytes) -> None:
+        self.arrivals[row.key] = Arrival(self._world.now, row, body.decode(errors="replace"))
+
+    def record_departure(self, row: InboxRow) -> None:
+        """Record the first outcome of a message at its recipient, if that is not a confirmed delivery."""
+        arrival = self.arrivals.get(row.key)
+        if arrival and not (arrival.loss or row.state.is_open or row.state in ("injected", "drained")):
+            arrival.lost_at, arrival.loss = self._world.now, str(row.state)
 
     def _move(self, task: Message, gid: Gid) -> None:
         """Address a task to a member or, while it is queued, to its sender's gateway."""
@@ -345,7 +380,7 @@ class History:
 
 def is_warning(text: str) -> bool:
     """Return whether a gateway sent this: a warning or an automatic reply, which start with the agent's address."""
-    return "@" in text.partition(" ")[0] or text.startswith(("[shared reply", "scheduled message "))
+    return "@" in text.partition(" ")[0] or text.startswith(("[shared reply", "scheduled message ", "the pool "))
 
 
 def message_number(text: str) -> int:

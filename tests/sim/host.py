@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import functools
+import sqlite3
 from typing import TYPE_CHECKING
 
 from fleettrio.core.control import pause
 from fleettrio.core.fleet.encryption import setting_name
 from fleettrio.core.gateway import RestoredState, Settings
 from fleettrio.core.inbound import budgets
+from fleettrio.core.model.actions import RecordInbox, RecordSent, StoreAction, StoreMessage
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.events import TrustChanged
-from fleettrio.core.model.rows import Entity, SentRow, Spawnable
+from fleettrio.core.model.rows import Entity, Spawnable
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.receipts.refused_copies import stored_copies
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
@@ -63,6 +65,7 @@ class Host:
         self.clock = Clock(world)
         self.store_number = 1
         """Identifies the store, because the at-most-once guarantees hold per store."""
+        self.stores_lost_at: list[float] = []
         self.disk = new_disk(WallMs(START - 86_400_000))
         self.folder = Folder(world, self)
         self.is_partitioned = False
@@ -81,11 +84,8 @@ class Host:
         ]
         self.parties = [Party(e.gid, e.name, name, e.takes == "push") for e in self.entities]
         self.agents: dict[Gid, Agent] = {p.gid: self.new_agent(p) for p in self.parties if p.is_push}
-        self.hooks = (
-            [Hooks(self, worker_agent, world.hooks_rng) for worker_agent in self.agents.values()]
-            if world.has_hooks
-            else []
-        )
+        hooked = [one for one in self.agents.values() if world.has_hooks and not one.is_model]
+        self.hooks = [Hooks(self, worker_agent, world.hooks_rng) for worker_agent in hooked]
         self.clients = [Client(self, p) for p in self.parties if not p.is_push]
         for client in self.clients:
             world.after(world.rng.uniform(1.0, 6.0), client.tick)
@@ -106,10 +106,24 @@ class Host:
             theirs.answer = mine.answer
         return clone
 
-    def record_status(self, row: SentRow) -> None:
-        """Record a status that senders on this host can now see. Statuses on a clone are ignored."""
-        if self.store_number != CLONE_STORE:
-            self.world.history.record_status(row)
+    def replace_store(self, disk: sqlite3.Connection) -> None:
+        """Give the stopped host an empty or an older store. It forgets what it has sent, and no longer resends it."""
+        history = self.world.history
+        self.disk, self.store_number = disk, self.store_number + 1
+        self.stores_lost_at.append(self.world.now)
+        history.dropped.update(one.number for one in history.messages.values() if one.sender.host == self.name)
+        history.lost_questions.update(key for key, one in history.questions.items() if one.asker.host == self.name)
+
+    def record_write(self, action: StoreAction) -> None:
+        """Record a status or a message that users of this host can now see. Those on a clone are ignored."""
+        if self.store_number == CLONE_STORE:
+            return
+        if isinstance(action, RecordSent):
+            self.world.history.record_status(action.row)
+        elif isinstance(action, StoreMessage):
+            self.world.history.record_arrival(action.row, action.body)
+        elif isinstance(action, RecordInbox):
+            self.world.history.record_departure(action.row)
 
     @property
     def lead(self) -> Party:

@@ -11,6 +11,7 @@ from tests.sim.regions.run import Relays
 from tests.sim.run import run_features
 from tests.sim.spawning import Spawns
 from tests.sim.steering.run import Steering
+from tests.sim.tasks.run import Tasks
 from tests.sim.world import World
 
 FEATURES = {
@@ -23,6 +24,7 @@ FEATURES = {
         Spawns,
         Pauses,
         Steering,
+        Tasks,
         KeyChanges,
         Relays,
         Leads,

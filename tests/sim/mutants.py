@@ -30,20 +30,27 @@ from fleettrio.core.fleet.peer_records import PeerRecords
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.hook_delivery import HookDelivery
+from fleettrio.core.inbound.intake import Intake
 from fleettrio.core.inbound.pull import PullDelivery
 from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.rows import InboxState, SentRow, SentState, Source
+from fleettrio.core.model.rows import Entity, InboxState, SentRow, SentState, Source
 from fleettrio.core.model.topology import InboxQueue
+from fleettrio.core.notify.outcomes import OutcomeNotices
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.receipts import incoming
+from fleettrio.core.receipts.follow import Follower
 from fleettrio.core.state import outbox
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.core.tasks.open_tasks import OpenTasks
+from fleettrio.core.tasks.pending import Pending
+from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker
+from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.daemon.runtime import distribution
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer
@@ -58,6 +65,7 @@ from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
 from tests.sim.run import Run, run_seed
 from tests.sim.steering.run import run_steering
+from tests.sim.tasks.run import run_tasks
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
 
@@ -101,6 +109,11 @@ def first_failing_run(mutant: Mutant) -> Run | None:
 def _with_faults(*faults: str) -> Callable[[int], Run]:
     """Return a simulation with only these faults, for a bug that few random selections expose."""
     return functools.partial(run_seed, faults=faults)
+
+
+def _tasks_with(*faults: str) -> Callable[[int], Run]:
+    """Return the simulation of tasks with only these faults."""
+    return functools.partial(run_tasks, faults=faults)
 
 
 # --- patches
@@ -390,6 +403,32 @@ def _hold_after_failure(on_steered: Any) -> Any:
     return broken
 
 
+def _constant(value: object) -> Callable[[Any], Any]:
+    return lambda _: property(lambda _: value)
+
+
+def _only_remind(on_due: Any) -> Any:
+    def broken(self: WaitingTasks, gid: Any, msg_id: Any, now: Any) -> Any:
+        return on_due(self, gid, msg_id, now) if self._tasks.get(gid, msg_id).pending.has_work else []
+
+    return broken
+
+
+def _every_open_task(tasks_of: Any) -> Any:
+    def broken(self: TaskTracker, gid: Any, turn: str) -> Any:
+        return [*tasks_of(self, gid, turn), *(task for task in self._tasks.of(gid) if task.is_between_turns)]
+
+    return broken
+
+
+def _list_own_status(_: Any) -> Any:
+    return property(lambda entity: entity.status)
+
+
+def _count_scripts_as_models(_: Any) -> Any:
+    return property(lambda entity: entity.takes == "push")
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=60),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=22),
@@ -501,6 +540,21 @@ MUTANTS = (
     Mutant("steering: joined turn interrupted", ((Steering, "_why_not_own", _ignore_other_tasks),), run_steering),
     Mutant("steering: request never times out", ((Steering, "_on_timeout", _returning([])),), run_steering),
     Mutant("steering: output published as plaintext", ((Encryption, "readers", _plaintext("STEERED")),), run_steering),
+    Mutant("tasks: settled by the first turn", ((Pending, "has_work", _constant(False)),), _tasks_with()),
+    Mutant("tasks: requests do not count", ((Requests, "_counts", lambda _: lambda *_, **__: False),), _tasks_with()),
+    Mutant("tasks: no wake-up", ((WaitingTasks, "_on_due", _only_remind),), _tasks_with()),
+    Mutant("tasks: answered by another task's turn", ((TaskTracker, "_tasks_of", _every_open_task),), _tasks_with()),
+    Mutant("tasks: unconfirmed task not followed", ((TaskTracker, "on_unconfirmed", _returning(None)),), _tasks_with()),
+    Mutant(
+        "tasks: answer dropped after a failed commit",
+        ((OpenTasks, "undo", _returning(None)),),
+        _tasks_with("full-disk-in-a-turn"),
+    ),
+    Mutant("tasks: not followed after delivery", ((Follower, "_ask", _returning([])),), _tasks_with("drop")),
+    Mutant("tasks: an outcome wakes nobody", ((OutcomeNotices, "_tell", _returning([])),), _tasks_with()),
+    Mutant("tasks: reply held by a full inbox", ((Intake, "requester_of", _returning(None)),), _tasks_with()),
+    Mutant("tasks: waiting agent announced as idle", ((Entity, "listed_status", _list_own_status),), _tasks_with()),
+    Mutant("tasks: scripts are woken", ((Entity, "is_model", _count_scripts_as_models),), _tasks_with()),
 )
 
 

@@ -71,7 +71,7 @@ class Process:
     def __init__(self, host: Host, number: int, **ports: Port) -> None:
         self.host, self.world, self.number = host, host.world, number
         self.is_dead = False
-        self.store = SyncStore(host.disk, self._commit_step, host.record_status)
+        self.store = SyncStore(host.disk, self._commit_step, host.record_write)
         gateway = _Gateway(*host.settings())
         gateway.world = host.world
         self._stall_detector = StallDetector(BROKER_TIMEOUT_S, lambda: (host.clock.now().mono, Seconds(0.0)))

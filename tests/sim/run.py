@@ -18,7 +18,7 @@ from fleettrio.core.inbound.pull import LEASE_S
 from fleettrio.core.model.requests import CloneCleared
 from fleettrio.wire.fleet import Fleet
 from tests.sim.asker import Asker
-from tests.sim.checker import Exemptions, find_violations
+from tests.sim.checker import find_violations
 from tests.sim.fault_plan import schedule_host_faults
 from tests.sim.feature import BUSY_S, DISCOVERY_S, Feature, Stage
 from tests.sim.files.checker import find_file_violations, settle
@@ -27,6 +27,7 @@ from tests.sim.host import Host, combine
 from tests.sim.meetings import find_meetings
 from tests.sim.messages import Forgery, Leads, Messages
 from tests.sim.sender import REPLY_LIFETIME_S, Sender
+from tests.sim.silent_waits import find_silent_waits, show_a_turn
 from tests.sim.world import VirtualClock, World
 
 __all__ = (
@@ -98,7 +99,7 @@ def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | No
         world.folder = Path(folder)
         own = trio.run(simulate, world, clock=VirtualClock(world))
         of_files = find_file_violations(world)
-    history, exemptions = world.history, Exemptions()
+    history, exemptions = world.history, world.exemptions
     messages = len(history.messages)
     exemptions.update(f"every check: {reason}" for reason in history.remove_exempt())
     violations = [*world.wiretap.violations, *of_files, *find_violations(history, exemptions), *(own or ())]
@@ -136,7 +137,10 @@ async def _simulate(stage: Stage, types: Sequence[type[Feature]], world: World) 
         await feature.recover()
     await wait_for_recovery(world, hosts)
     violations = [violation for feature in features for violation in await feature.check_settled()]
+    await show_a_turn(world)
+    violations += find_silent_waits(world, is_final=False)
     await skip_past_expiry(world, hosts)
+    violations += find_silent_waits(world, is_final=True)
     return violations + [violation for feature in features for violation in feature.check_expired()]
 
 

@@ -74,25 +74,26 @@ class Sender:
 
     async def send_queued(self, sender: Party, to: Party, lifetime_s: int) -> None:
         """Send a message that waits for the link if necessary."""
-        await self._send_with(sender, to, lifetime_s, "queue", to=(to.gid,), queue=True)
+        await self.send_with(sender, to, lifetime_s, "queue", to=(to.gid,), queue=True)
 
     async def send_scheduled(self, sender: Party, to: Party, lifetime_s: int) -> None:
         """Send a message after a delay."""
-        await self._send_with(sender, to, lifetime_s, "after", is_scheduled=True, to=(to.gid,))
+        await self.send_with(sender, to, lifetime_s, "after", is_scheduled=True, to=(to.gid,))
 
     async def send_task(
         self, sender: Party, members: list[Party], lifetime_s: int, *, is_scheduled: bool = False
-    ) -> None:
+    ) -> Message | None:
         """Send a task to a pool. The history follows it from member to member."""
         pool, to = Party(Gid(""), "pool", sender.host, is_push=True), tuple(party.gid for party in members)
-        await self._send_with(sender, pool, lifetime_s, "any", is_scheduled=is_scheduled, to=to, any=True)
+        return await self.send_with(sender, pool, lifetime_s, "any", is_scheduled=is_scheduled, to=to, any=True)
 
-    async def _send_with(
+    async def send_with(
         self, sender: Party, recipient: Party, lifetime_s: int, route: str, *, is_scheduled: bool = False, **fields
-    ) -> None:
+    ) -> Message | None:
+        """Send a message with these fields of `SendRequested` and return it, unless the sender's daemon is down."""
         process = self._hosts[sender.host].process
         if process is None:
-            return
+            return None
 
         async def callback(result: object) -> None:
             message.send_state = str(result.rows[0].state) if isinstance(result, Accepted) else "refused"
@@ -101,6 +102,7 @@ class Sender:
 
         message, call = self.record(sender, recipient, "SEND", "idle", lifetime_s), process.calls.new()
         message.route, message.is_scheduled, process.calls.callbacks[call] = route, is_scheduled, callback
+        message.is_call = fields.get("is_call", False)
         if route == "any":
             self._world.history.tasks[message.msg_id] = message
         elif is_scheduled:
@@ -121,9 +123,10 @@ class Sender:
             await process.executor.handle(ask.ScheduleRequested(call, request, after_ms) if after_ms else request)
 
         await process.enter(step)
+        return message
 
     async def _request(self, process: Process, message: Message, lifetime_s: int, older: Message | None) -> None:
-        call = self._new_call(process, [message])
+        call, message.is_call = self._new_call(process, [message]), message.number % 3 == 0
         await process.executor.handle(
             ask.SendRequested(
                 call=call,
@@ -136,7 +139,7 @@ class Sender:
                 when=message.when,
                 expires_in_ms=lifetime_s * 1000,
                 supersedes=older.msg_id if older else None,
-                is_call=message.number % 3 == 0,
+                is_call=message.is_call,
             )
         )
 

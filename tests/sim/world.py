@@ -20,6 +20,7 @@ import trio
 
 from fleettrio.ids import Now, Seconds, WallMs
 from tests.sim.broker import Broker
+from tests.sim.checker import Exemptions
 from tests.sim.faults import Faults
 from tests.sim.history import History
 from tests.sim.wiretap import Wiretap
@@ -68,6 +69,7 @@ class World:
         """Seconds since the start of the run."""
         self.faults = Faults(self.rng)
         self.history = History(self)
+        self.exemptions = Exemptions()
         self.wiretap = Wiretap(self)
         self.broker = Broker(self)
         self.leads = Broker(self, "leads")

@@ -123,8 +123,8 @@ class Member(Host):
         write_rotation(self.paths, Rotation())
         self.paths.fleet_file.write_bytes(fleet_file)
         now = self.clock.now().wall
-        self.disk, self.store_number = new_disk(now - 86_400_000), self.store_number + 1
-        store = SyncStore(self.disk, lambda: None, self.record_status)
+        self.replace_store(new_disk(now - 86_400_000))
+        store = SyncStore(self.disk, lambda: None, self.record_write)
         await adopt_series(store, load_identity(self.paths, self.config), self.paths, now)
 
     def settings(self):

@@ -70,8 +70,6 @@ class KeyChanges(Feature):
         """The hosts whose revocation succeeded after the last restore, and before it."""
         self.replacements = []
         """The host, its last key generation and the time of each replacement."""
-        self.lost_questions = set()
-        """The numbers of the questions whose askers' machines were replaced."""
         self.keys = {}
         """Every public key that any revision has listed, by host and generation."""
         self.world.wiretap.revoked_keys = self._revoked_keys
@@ -187,10 +185,7 @@ class KeyChanges(Feature):
         key = msgspec.structs.replace(next_key(old), gen=gen)
         add = functools.partial(owner.add_host, replace=True)
         await self._command(add, public_key(key), fleet.grants(host.name))
-        history = self.world.history
-        history.has_missing_key, self.known[host.name] = True, {}
-        history.dropped.update(one.number for one in history.messages.values() if one.sender.host == host.name)
-        self.lost_questions.update(key for key, one in history.questions.items() if one.asker.host == host.name)
+        self.world.history.has_missing_key, self.known[host.name] = True, {}
         await host.reinstall(key, self.paths.fleet_file.read_bytes())
 
     async def _command(self, function, *arguments, revokes=None):
@@ -250,7 +245,6 @@ class KeyChanges(Feature):
             elif is_refused and self.hosts[message.sender.host].has_rotated and key not in delivered:
                 history.exempt[key] = "key refused"
         history.exempt_revoked()
-        history.questions = {key: one for key, one in history.questions.items() if key not in self.lost_questions}
 
 
 class _Membership(KeyChanges):

@@ -48,6 +48,7 @@ class SteeredAgent(Agent):
     def __init__(self, world, party, host, style):
         super().__init__(world, party)
         self.host, self.style, self.turns, self.running = host, style, [], None
+        self.reports_turns = style != SCREEN
         self.polls = style != HOOKS  # a simulated poll does not block its turn, whose end would confirm a lost result
         self._rng = world.rng
         self.on_message = lambda *_: None

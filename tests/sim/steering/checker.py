@@ -78,16 +78,23 @@ class Checker:
     # --- the daemon
 
     def on_event(self, process, event, actions):
-        if isinstance(event, TurnEnded) and event.final_output:
+        if isinstance(event, TurnEnded) and event.final_output and not process.host.agents[event.gid].is_model:
             self._on_turn_ended(process, event, actions)
-        if isinstance(event, Steered):
-            job = next(job for job in process.jobs if job.action.job == event.job)
+        if isinstance(event, Steered) and (job := next((j for j in process.jobs if j.action.job == event.job), None)):
             process.jobs.remove(job)
             self._on_finished(job, event.response, actions)
         if isinstance(event, SteerRequested | Arrived):
             call = self.calls.get(event.msg_id if isinstance(event, SteerRequested) else event.message.envelope.msg_id)
             if call and call.agent.host is process.host:
                 self._on_request(process, call, [action for action in actions if isinstance(action, do.Steer)])
+
+    def adopt(self, process, action):
+        """Return the job for an interrupt that another feature, or a gateway in the name of an agent, has requested."""
+        body = action.request
+        (by,) = (party for host in self._world.hosts for party in host.parties if party.gid == body.by)
+        call = Call(by, process.host.agents[body.agent], body, process, 0, "")
+        process.jobs.append(Job(action, process, call))
+        return process.jobs[-1]
 
     def _on_turn_ended(self, process, event, actions):
         agent = process.host.agents[event.gid]

@@ -70,7 +70,7 @@ class SteeringProcess(Process):
             self.job = job
             await steering._run(action, self.executor, self.host.paths)
 
-        job = next(job for job in self.jobs if job.action is action)
+        job = next((job for job in self.jobs if job.action is action), None) or self.host.checker.adopt(self, action)
         self.schedule(self.world.short_delay(), run)
 
     # --- permission requests
@@ -79,7 +79,8 @@ class SteeringProcess(Process):
         """Do nothing: the agent's record is always current."""
 
     def current(self, gid):
-        turn = self.host.agents[gid].running if gid in self.host.agents else None
+        agent = self.host.agents.get(gid)
+        turn = agent.running if agent and not agent.is_model else None
         return DialogView(request=turn.request, text=SECRET) if turn and turn.request else None
 
     async def decide(self, gid, request, *, allow, incomplete):

@@ -78,7 +78,8 @@ class _Workload:
     def __init__(self, stage, checker):
         self._stage, self._world, self._rng, self._checker = stage, stage.world, stage.world.rng, checker
         self._hosts, self._sender = stage.hosts, stage.sender
-        self._agents = {gid: agent for host in stage.hosts.values() for gid, agent in host.agents.items()}
+        agents = (agent for host in stage.hosts.values() for agent in host.agents.values())
+        self._agents = {agent.party.gid: agent for agent in agents if not agent.is_model}
         self._own = set()
         for agent in self._agents.values():
             agent.on_message = self._on_message

@@ -1,0 +1,61 @@
+"""Check in every run that, once faults have stopped, each delivered task is answered, has ended or is being worked on.
+
+A pull client may answer at any time, so its tasks count as being worked on. `tests.sim.checker` covers those that were
+not delivered, and `tests.sim.tasks.checker` checks the answers and the reasons.
+"""
+
+import functools
+
+from fleettrio.core.model.events import AgentSeen
+from fleettrio.daemon.store.tables import OUTBOX
+from fleettrio.transports.base import AgentState
+
+LAPSE_S = 4.0
+"""Long enough for the tasks of an agent without hooks to end after its turn, and for their senders to learn that."""
+TASK_S = 40.0
+"""Long enough for any simulated agent to finish a task once faults have stopped."""
+_REQUESTS = f"SELECT {OUTBOX.columns} FROM outbox WHERE wants_reply AND kind = 'SEND' ORDER BY ts"  # noqa: S608
+
+
+def requests_of(host):
+    """Return the requests that were sent from this host, as `fleettrio show` would find them."""
+    rows = map(OUTBOX.row, host.disk.execute(_REQUESTS))
+    return [host.process.executor.gateway.outbox.get(row.key) or row for row in rows]
+
+
+async def show_a_turn(world):
+    """Let each idle agent that reports no turns be seen working. Until then, its host cannot know that it is done."""
+    for host in world.hosts:
+        idle = [gid for gid, one in host.agents.items() if one.state is AgentState.IDLE and not one.reports_turns]
+        for gid in filter(host.process.workers.__contains__, idle):
+            for status in ("working", "idle"):
+                seen = AgentSeen(gid, status, observed=True)
+                await host.process.enter(functools.partial(host.process.executor.handle, seen))
+    await world.pass_time(LAPSE_S)
+
+
+def find_silent_waits(world, *, is_final):
+    """Describe each sender that waits in vain. With `is_final`, every host has reconnected since the faults stopped."""
+    history, hosts = world.history, {host.name: host for host in world.hosts}
+    delivered_at = {history.find(one.number, one.agent).msg_id: one.at for one in history.injections if one.number}
+    violations = []
+    for host, row in [(each, row) for each in world.hosts for row in requests_of(each)]:
+        agent = hosts[row.to_host].agents.get(row.gid)
+        if agent is None or row.state not in ("injected", "unconfirmed") or row.answered_by or row.answer:
+            continue
+        is_late = delivered_at.get(row.msg_id, 0.0) > history.settled_at - TASK_S
+        is_remote = row.to_host != host.name
+        if not world.exemptions.apply(
+            "task ends" if is_final else "task ends in time",
+            clone=history.has_clone,
+            late_delivery=is_late and not (is_final and agent.reports_turns),
+            lost_control=is_remote and not is_final and (history.has_lost_control or history.has_lost_reply),
+            large_skew=is_remote and not is_final and history.has_large_skew,
+        ):
+            number = next((one.number for one in history.messages.values() if one.msg_id == row.msg_id), "?")
+            when = "for ever" if is_final else "after the faults"
+            violations.append(
+                f"T0 {host.name} waits {when} for #{number} to {agent.party.address}: "
+                + " ".join(filter(None, (row.state, row.reason, row.waits_for)))
+            )
+    return violations

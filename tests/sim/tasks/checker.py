@@ -1,0 +1,229 @@
+"""Compare what senders learnt about their tasks with what the models really did.
+
+Invariants, besides T0 in `tests.sim.silent_waits`:
+T1. An automatic reply is the final message of a completed turn of that task, after which nothing was pending.
+T2. A task that no failure, interrupt or operator has ended is answered, and so is one with an explicit reply.
+T3. The reason why a task has ended is true.
+T4. A model reads a task once, even if a store is restored or replaced.
+T5. A model is told the outcome of each of its requests, unless it has ended that itself.
+T6. A gateway sends a script no message, except about an interrupted or scheduled one.
+T7. Other hosts do not list a model as idle while its background work keeps a task open.
+
+The daemon cannot know what a lost report would have said (`Client.has_gap`), or which turn started the work that is
+running when it starts (`Work.listed_in`). A result is written to a model at most once.
+"""
+
+import math
+
+from fleettrio.core.fleet.links import HOST_REVOKED
+from fleettrio.core.model.events import COMMAND
+from fleettrio.core.state.outcomes import REPLY_FAILED
+from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING
+from fleettrio.ids import short_id
+from tests.sim.checker import LEDGER_LOST, NOT_DELIVERED
+from tests.sim.silent_waits import TASK_S, requests_of
+from tests.sim.tasks.records import DONE, ERROR, INTERRUPT, SCREEN
+
+DOUBT_S = 15.0
+"""For how long a lost report can leave the daemon in doubt about which turn is running."""
+_DETAIL_CHARS = 60
+_HOWS = {text[:_DETAIL_CHARS]: how for how, text in END_DETAILS.items()}
+"""By the beginning of a status's detail, since a receipt may shorten it."""
+
+
+class Checker:
+    def __init__(self, world, models):
+        self._world, self._history, self._counts = world, world.history, world.faults.fault_counts
+        self._models = {model.party.gid: model for model in models}
+        self._hosts = {host.name: host for host in world.hosts}
+        self.interrupts = {}
+        """When an interrupt was first requested for each task."""
+        self.violations = []
+
+    def check(self):
+        """Return the violations. Call this after all deadlines have passed."""
+        sent = {row.key: row for host in self._world.hosts for row in requests_of(host)}
+        for arrival in self._history.arrivals.values():
+            if arrival.row.auto and (model := self._models.get(arrival.row.sender)):
+                self._check_answer(model, arrival)
+            elif arrival.row.intent == "warning":
+                self._check_warning(arrival)
+        for status in {
+            (one.msg_id, one.state, one.detail): one for one in reversed(self._history.statuses) if one.is_ended
+        }.values():
+            if status.gid in self._models and not status.is_answered:
+                self._check_reason(self._models[status.gid], status)
+        for model in self._models.values():
+            for task in model.tasks.values():
+                self._check_task(model, task, sent.get(task.row.key))
+            for row in (row for row in sent.values() if row.sender == model.party.gid):
+                self._check_told(model, row)
+        return self.violations
+
+    def _name(self, msg_id):
+        return next((one.name for one in self._history.messages.values() if one.msg_id == msg_id), "a message")
+
+    # --- answers
+
+    def _check_answer(self, model, arrival):
+        task, prefix = model.tasks.get(arrival.row.re), f"{model.party.address} "
+        name = next(line for line in arrival.text.split("\n") if line.startswith(prefix)).removeprefix(prefix)
+        turn = next(turn for turn in model.turns if turn.name == name)
+        self._counts["task-answered-later"] += bool(task) and turn is not task.turns[0]
+        if task is None or not self._is_turn_of(model, task, turn):
+            problem = "which was not for it"
+        elif turn.how != DONE or (turn.is_typed and not _is_typing_forgotten(model, turn)):
+            problem = "which failed, or was the operator's"
+        elif pending := self._pending(model, task, turn.ended_at):
+            problem = f"although {pending[0]} was pending"
+        else:
+            return
+        self.violations.append(f"T1 {self._name(arrival.row.re)} was answered by turn {name}, {problem}")
+
+    def _is_turn_of(self, model, task, turn):
+        return task in turn.tasks or (task in turn.related and (not turn.has_new_task or _has_gap(model, turn)))
+
+    def _pending(self, model, task, at):
+        """Describe the work and the requests for which the task was certainly waiting."""
+        work = [one for one in task.work if one.turn.began_at < at < one.ended_at and not _has_gap(model, one.turn)]
+        requests = [one for one in task.requests if one.turn.began_at < at and not _has_gap(model, one.turn)]
+        awaited = (one.message for one in requests if one.is_needed and one.is_acknowledged)
+        return [*(one.id for one in work), *(one.name for one in awaited if self._over_at(model, one) > at)]
+
+    def _over_at(self, model, message):
+        """Return when the model had learnt all that it can about a request."""
+        if message.was_cancelled or message.send_state in (*NOT_DELIVERED, "refused"):
+            return 0.0
+        return self._told_at(model, message.msg_id)
+
+    def _told_at(self, model, msg_id):
+        results = (
+            one for one in self._history.arrivals.values() if (one.row.re, one.row.gid) == (msg_id, model.party.gid)
+        )
+        return min([model.heard.get(msg_id, math.inf), *(one.lost_at for one in results if one.loss == "unconfirmed")])
+
+    def _check_task(self, model, task, sent):
+        if task.reads > 1:
+            self.violations.append(f"T4 {task.name} was read {task.reads} times")
+        if sent is None or sent.answered_by or self._is_cut_off(task) or self._has_lost_store(model, task.at):
+            return
+        if task.is_replied:
+            self.violations.append(f"T2 the reply to {task.name} never reached its sender")
+        elif not any(self._causes(model, task, math.inf).values()):
+            self.violations.append(f"T2 {task.name} was finished, but is {sent.state} ({sent.reason or sent.detail})")
+
+    def _is_cut_off(self, task):
+        return not self._history.cut_off.isdisjoint((task.row.from_host, self._models[task.row.gid].party.host))
+
+    def _has_lost_store(self, model, since):
+        return any(at >= since for at in model.host.stores_lost_at)
+
+    # --- reasons
+
+    def _causes(self, model, task, at):
+        """Return, for each reason, whether it was true of the task by this time."""
+        turns = [turn for turn in model.turns if turn.began_at <= at and task in turn.related]
+        ends = {turn.how for turn in turns if turn.ended_at <= at}
+        first, has_gap = task.turns[0], model.client.has_gap(task.at - DOUBT_S, min(at, turns[-1].ended_at + DOUBT_S))
+        is_interrupted = INTERRUPT in ends or self.interrupted_at(task.row.msg_id, task.row.sender) <= at
+        hosts = {one.row.from_host for turn in turns for one in turn.arrivals} - {task.row.from_host}
+        commands = (work for work in model.work if work.kind == COMMAND and task in work.possible_tasks)
+        return {
+            "done": model.style == SCREEN and bool(ends),
+            "interrupt": is_interrupted,
+            "error": ERROR in ends,
+            "typed": any(turn.is_typed for turn in turns),
+            "joined": (first.arrivals[0].row is not task.row and bool(hosts)) or has_gap,
+            "unreported": is_interrupted or has_gap,
+            "unproven": has_gap,
+            STILL_RUNNING: any(work.ended_at > min(at, self._history.settled_at) for work in commands),
+        }
+
+    def interrupted_at(self, msg_id, sender):
+        """Return when an interrupt was requested for a message, or for a task that it may have been sent for."""
+        parents = self._models[sender].tasks_around(msg_id) if sender in self._models else ()
+        earlier = (task for task in parents if task.row.msg_id < msg_id)
+        times = [self.interrupted_at(task.row.msg_id, task.row.sender) for task in earlier]
+        times += [turn.ended_at for task in parents for turn in task.turns if turn.how == INTERRUPT]
+        return min([self.interrupts.get(msg_id, math.inf), *times])
+
+    def _check_reason(self, model, status):
+        task = model.tasks.get(status.msg_id)
+        how = _HOWS.get(status.detail.partition(":")[0][:_DETAIL_CHARS], status.reason)
+        self._counts[f"task-ended-{'unconfirmed' if status.state == 'unconfirmed' else how}"] += 1
+        if status.state == "unconfirmed":  # it says no more than that, and T2 demands the answer if there is one
+            return
+        causes = self._causes(model, task, max(status.at, task.at)) if task else {}
+        if how == STILL_RUNNING and task:  # the receipt may be late
+            causes = self._causes(model, task, status.changed_at - 1.0 if self._has_true_clocks else task.at + 1.0)
+        if not (causes | self._losses(model, status)).get(how):
+            self.violations.append(
+                f"T3 {self._name(status.msg_id)} ended at {status.at:.1f} with the false reason {how}"
+            )
+
+    def _losses(self, model, status):
+        """Return whether each of the reasons is true that the hosts find without the agent."""
+        history = self._history
+        message = next(one for one in history.messages.values() if one.msg_id == status.msg_id)
+        replies = {one.msg_id for one in history.statuses if one.re == status.msg_id}
+        return {
+            LEDGER_LOST: self._has_lost_store(model, message.sent_at if self._has_true_clocks else 0.0),
+            HOST_REVOKED: not history.cut_off.isdisjoint((message.sender.host, model.party.host)),
+            REPLY_FAILED: any(one.msg_id in replies and one.state in NOT_DELIVERED for one in history.statuses),
+        }
+
+    @property
+    def _has_true_clocks(self):
+        return not any(self._counts[kind] for kind in ("clock-skew", "clock-step"))
+
+    # --- notices
+
+    def _check_told(self, model, row):
+        history = self._history
+        message = next((one for one in history.messages.values() if one.msg_id == row.msg_id), None)
+        statuses = (one for one in history.statuses if one.msg_id == row.msg_id and one.gid == row.gid)
+        at = next(
+            (one.at for one in statuses if one.is_answered or one.is_ended or one.state in NOT_DELIVERED), math.inf
+        )
+        if at > history.settled_at - TASK_S or self._has_lost_store(model, message.sent_at):
+            return
+        self._counts["outcome-told"] += row.msg_id in model.heard and not row.answered_by
+        is_own_doing = message.was_superseded or self.interrupted_at(row.msg_id, row.sender) < math.inf
+        if self._over_at(model, message) == math.inf and not is_own_doing:
+            outcome = "answered" if row.answered_by else f"{row.state} ({row.reason or row.detail})"
+            self.violations.append(f"T5 {message.name} is {outcome}, but its sender was not told")
+
+    def _check_warning(self, arrival):
+        history, gid = self._history, arrival.row.gid
+        if gid in self._models or any(host.parties[0].gid == gid for host in self._world.hosts):
+            return
+        interrupted = {one.msg_id for one in history.statuses if one.detail == END_DETAILS["interrupt"]}
+        subjects = (one for one in history.messages.values() if one.sender.gid == gid)
+        if not any(
+            short_id(one.msg_id) in arrival.text for one in subjects if one.is_scheduled or one.msg_id in interrupted
+        ):
+            self.violations.append(f"T6 a script was sent {arrival.text!r}")
+
+    def check_announcement(self, model):
+        """Check how a model is listed. Call this only when no fault can have delayed its host's heartbeats."""
+        now, history = self._world.now, self._history
+        for task in model.tasks.values():
+            is_waiting = any(work.turn.ended_at < now - 2.0 for work in model.running_work(task))
+            if not is_waiting or task.is_over or task.at < history.healed_at or self._is_cut_off(task):
+                continue
+            if self.interrupted_at(task.row.msg_id, task.row.sender) < math.inf:
+                continue
+            for viewer in (host for host in self._world.hosts if host.name not in (model.host.name, *history.cut_off)):
+                listed = viewer.process.executor.gateway.roster.remote_entities.get(model.party.gid)
+                self._counts["announcement-checked"] += 1
+                if listed and listed.status == "idle":
+                    self.violations.append(f"T7 {viewer.name} lists {model.party.address} as idle during {task.name}")
+
+
+def _is_typing_forgotten(model, turn):
+    """Return whether the daemon that knew of the operator's prompt has died. It stores that only with a task."""
+    return _has_gap(model, turn) or bool(turn.typing_known_to and turn.typing_known_to.is_dead)
+
+
+def _has_gap(model, turn):
+    return model.client.has_gap(turn.began_at - DOUBT_S, turn.ended_at)

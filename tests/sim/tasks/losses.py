@@ -1,0 +1,74 @@
+"""Faults that lose data: a store that is restored from a backup, and a broker that is rebuilt without its messages."""
+
+import sqlite3
+
+from fleettrio.daemon.store.rollback import make_safe
+
+RESTORE, REBUILD = "store-restore", "broker-rebuild"
+
+
+class Losses:
+    def __init__(self, stage):
+        self._stage, self._world = stage, stage.world
+        self._restored_at = {}
+
+    def schedule(self):
+        self._stage.at_random(self._back_up, self._world.rng.choice(self._world.hosts))
+        self._stage.at_random(self._rebuild_soon, self._world.rng.choice(self._world.hosts))
+
+    async def _back_up(self, host):
+        world, store_number, copied_at = self._world, host.store_number, self._world.now
+        if RESTORE not in world.faults.enabled:
+            return
+        copy = sqlite3.connect(":memory:", isolation_level=None)
+        host.disk.backup(copy)
+
+        async def restore():
+            if host.store_number != store_number or not world.faults.fires_scheduled(RESTORE):
+                return
+            if host.process:
+                host.process.die()
+            make_safe(copy, host.clock.now().wall)
+            host.replace_store(copy)
+            self._restored_at[host.name] = world.now
+            for model in host.models:
+                model.client.gaps.append((copied_at, world.now))
+
+        world.after(world.rng.uniform(0.5, 15.0), restore)
+
+    async def _rebuild_soon(self, host):
+        """Let messages for one host collect at the broker, and then lose them with all others."""
+        world = self._world
+        if not world.faults.fires_scheduled(REBUILD):
+            return
+        _disconnect(host)
+
+        async def stop():
+            for each in () if world.faults.is_healed else world.hosts:
+                _disconnect(each)
+            world.after(0.5, rebuild)
+
+        async def rebuild():
+            if world.faults.is_healed:
+                return
+            for queue in world.broker.queues.values():
+                while entry := queue.take(world.broker.now):
+                    world.history.record_drop(entry.message.headers.get("fleet"))
+            world.broker.created_at = world.wall_ms
+            for each in world.hosts:
+                each.is_partitioned = False
+
+        world.after(world.rng.uniform(2.0, 10.0), stop)
+
+    def exempt_forgotten(self):
+        """Treat what a restored host had sent like the messages of a replaced machine, whose statuses are gone too."""
+        history = self._world.history
+        for key, message in history.messages.items():
+            if message.sent_at <= self._restored_at.get(message.sender.host, -1.0):
+                history.exempt[key] = "sender replaced"
+
+
+def _disconnect(host):
+    host.is_partitioned = True
+    if host.process:
+        host.process.lose("closed by the broker")

@@ -1,0 +1,93 @@
+"""What a simulated model really did. The checker judges by these records, and never by the core's."""
+
+import dataclasses
+import math
+
+HOOKS, REWAKE, STREAM, SCREEN = "hooked", "rewake", "stream", "terminal"
+"""How a client reports: by hooks, by hooks that also fetch messages, by a stream of events, or not at all."""
+DONE, ERROR, INTERRUPT = "done", "error", "interrupt"
+
+
+@dataclasses.dataclass(eq=False)
+class Task:
+    """A message that wants a reply, and that the model has read."""
+
+    row: object
+    name: str
+    at: float
+    turns: list = dataclasses.field(default_factory=list)
+    work: list = dataclasses.field(default_factory=list)
+    requests: list = dataclasses.field(default_factory=list)
+    reads: int = 0
+    reminders: int = 0
+    is_over: bool = False
+    """Whether the model will start nothing more for it."""
+    is_replied: bool = False
+    """Whether the daemon has accepted an explicit reply."""
+
+
+@dataclasses.dataclass(eq=False)
+class Turn:
+    name: str
+    began_at: float
+    steps: int
+    """How many more tools it uses."""
+    tasks: list = dataclasses.field(default_factory=list)
+    """The tasks that it works for."""
+    concerns: list = dataclasses.field(default_factory=list)
+    """The further tasks of whose requests it has had news."""
+    finished: list = dataclasses.field(default_factory=list)
+    """The work of whose end it was told."""
+    arrivals: list = dataclasses.field(default_factory=list)
+    ended_at: float = math.inf
+    how: str = ""
+    is_typed: bool = False
+    typing_known_to: object = None
+    """The daemon that was told of that, if the turn had no task yet."""
+
+    @property
+    def related(self):
+        """The tasks that it works for or has had news of."""
+        return [*self.tasks, *self.concerns, *(task for work in self.finished for task in work.possible_tasks)]
+
+    @property
+    def has_new_task(self):
+        return any(arrival.row.wants_reply for arrival in self.arrivals)
+
+
+@dataclasses.dataclass(eq=False)
+class Work:
+    """A subagent or a background command."""
+
+    id: str
+    kind: str
+    turn: Turn
+    tasks: list
+    ended_at: float = math.inf
+    """When the client reported its end."""
+    known_to: object = None
+    """The latest daemon to which it was reported."""
+    listed_in: list = dataclasses.field(default_factory=list)
+    """The turns at whose end a daemon first heard of it, and could not tell whether they had started it."""
+
+    @property
+    def possible_tasks(self):
+        earlier = (work for turn in self.listed_in for work in turn.finished)
+        return [
+            *self.tasks,
+            *(task for turn in self.listed_in for task in (*turn.tasks, *turn.concerns)),
+            *(task for work in earlier for task in work.possible_tasks),
+        ]
+
+
+@dataclasses.dataclass(eq=False)
+class Request:
+    """A message that the model sent for its tasks, and that wants a reply."""
+
+    message: object
+    turn: Turn
+    tasks: list
+    is_needed: bool
+    """Whether the tasks cannot be finished without its result."""
+    is_acknowledged: bool = False
+    """Whether the call returned within its turn."""
