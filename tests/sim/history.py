@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.ids import Gid, MsgId
+from fleettrio.wire.bodies import SteerBody
 from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.files import Content
 from fleettrio.wire.kinds import FILE_KINDS, MESSAGE_KINDS
@@ -198,6 +199,8 @@ class History:
         self.questions: dict[int, Question] = {}
         self.lost_questions: set[int] = set()
         """The numbers of the questions whose askers' stores were replaced."""
+        self.interrupts: dict[tuple[Gid, str], float] = {}
+        """When each party first asked to interrupt a task or, without naming one, an agent."""
         self.injections: list[Injection] = []
         self.pulls: list[PulledMessage] = []
         self.confirmed: set[tuple[int, Gid]] = set()
@@ -313,13 +316,16 @@ class History:
         status = Status(self._world.now, row.msg_id, row.gid, *fields, row.answer == "ended", row.detail, row.re)
         self.statuses.append(status)
         if (task := self.tasks.get(row.msg_id)) and task.to.gid != row.gid:
-            self._move(task, row.gid)
+            self.move_task(task, row.gid)
         if row.msg_id in self.scheduled:
             self.scheduled[row.msg_id].mailbox = row.gid
         for message in self.messages.values() if status.state not in ("accepted", "written") else ():
             if message.send_state == "scheduled" and message.msg_id == row.msg_id:
                 message.send_state = status.state
         self.note("told", status.state, status.reason, status.source)
+
+    def record_interrupt(self, body: SteerBody) -> None:
+        self.interrupts.setdefault((body.by, body.task or body.agent), self._world.now)
 
     def record_arrival(self, row: InboxRow, body: bytes) -> None:
         self.arrivals[row.key] = Arrival(self._world.now, row, body.decode(errors="replace"))
@@ -330,7 +336,7 @@ class History:
         if arrival and not (arrival.loss or row.state.is_open or row.state in ("injected", "drained")):
             arrival.lost_at, arrival.loss = self._world.now, str(row.state)
 
-    def _move(self, task: Message, gid: Gid) -> None:
+    def move_task(self, task: Message, gid: Gid) -> None:
         """Address a task to a member or, while it is queued, to its sender's gateway."""
         members = (one.party for host in self._world.hosts for one in (*host.agents.values(), *host.clients))
         del self.messages[task.key]

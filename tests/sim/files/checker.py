@@ -76,6 +76,7 @@ def find_file_violations(world):
 def _check_failures(world):
     history = world.history
     messages = {message.msg_id: message for message in history.messages.values()}
+    stores = {host.name: host.store_number for host in world.hosts}
     refused = set()  # the refusal of a misrouted copy ends the transfer, even if the original has arrived
     for status in history.statuses:
         message, reason = messages.get(status.msg_id), status.reason
@@ -88,6 +89,7 @@ def _check_failures(world):
             is_true = message.to.host in history.lacked_space or (message.route == "any" and history.lacked_space)
         else:
             is_true = any((message.sender.host, content, reason) in history.spoiled for content in message.files)
+            is_true |= reason == "file-missing" and message.store != stores[message.sender.host]  # it was restored
         if not is_true and (status.msg_id, reason) not in refused:
             yield f"{message.name} failed with {reason} without a cause"
 

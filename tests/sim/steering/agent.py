@@ -4,7 +4,7 @@ import dataclasses
 import itertools
 
 from fleettrio._util.answers import OUTPUT_LIMIT
-from fleettrio.core.model.events import AgentSeen
+from fleettrio.core.model.events import AgentSeen, SessionSeen
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS
 from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
@@ -144,7 +144,7 @@ class SteeredAgent(Agent):
             turn.idle_seen_by = None
             status = "blocked" if event.kind is EventType.NEEDS_INPUT else "working"
             await executor.handle(AgentSeen(gid, status, observed=True))
-        await executor.handle(*step.events)
+        await executor.handle(*step.events, SessionSeen(gid, event.session))
         if step.end:
             await executor.handle(
                 turn_ended(

@@ -134,6 +134,8 @@ class _Workload:
             body = SteerBody(op=op, agent=agent.party.gid, by=by.gid, **fields)
             call = Call(by, agent, body, process, process.calls.new(), process.executor.new_msg_id())
             self._checker.calls[call.msg_id] = call
+            if op == "interrupt":
+                self._world.history.record_interrupt(body)
             process.calls.callbacks[call.number] = functools.partial(self._follow_up, call)
             await process.executor.handle(SteerRequested(call.number, agent.host.name, body, call.msg_id, TRACE))
 

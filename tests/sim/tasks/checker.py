@@ -36,8 +36,6 @@ class Checker:
         self._world, self._history, self._counts = world, world.history, world.faults.fault_counts
         self._models = {model.party.gid: model for model in models}
         self._hosts = {host.name: host for host in world.hosts}
-        self.interrupts = {}
-        """When an interrupt was first requested for each task."""
         self.violations = []
 
     def check(self):
@@ -145,7 +143,7 @@ class Checker:
         earlier = (task for task in parents if task.row.msg_id < msg_id)
         times = [self.interrupted_at(task.row.msg_id, task.row.sender) for task in earlier]
         times += [turn.ended_at for task in parents for turn in task.turns if turn.how == INTERRUPT]
-        return min([self.interrupts.get(msg_id, math.inf), *times])
+        return min([self._history.interrupts.get((sender, msg_id), math.inf), *times])
 
     def _check_reason(self, model, status):
         task = model.tasks.get(status.msg_id)
@@ -189,6 +187,7 @@ class Checker:
             return
         self._counts["outcome-told"] += row.msg_id in model.heard and not row.answered_by
         is_own_doing = message.was_superseded or self.interrupted_at(row.msg_id, row.sender) < math.inf
+        is_own_doing |= (row.sender, row.gid) in history.interrupts
         if self._over_at(model, message) == math.inf and not is_own_doing:
             outcome = "answered" if row.answered_by else f"{row.state} ({row.reason or row.detail})"
             self.violations.append(f"T5 {message.name} is {outcome}, but its sender was not told")

@@ -63,9 +63,14 @@ class Losses:
     def exempt_forgotten(self):
         """Treat what a restored host had sent like the messages of a replaced machine, whose statuses are gone too."""
         history = self._world.history
-        for key, message in history.messages.items():
+        members = {one.number: one.agent for one in history.injections} | {
+            one.number: one.client for one in history.pulls
+        }
+        for message in [*history.messages.values()]:
             if message.sent_at <= self._restored_at.get(message.sender.host, -1.0):
-                history.exempt[key] = "sender replaced"
+                if message.route == "any" and message.number in members:  # a delivery to any other remains a violation
+                    history.move_task(message, members[message.number].gid)
+                history.exempt[message.key] = "sender replaced"
 
 
 def _disconnect(host):

@@ -135,8 +135,8 @@ class Tasks(Feature):
         async def interrupt():
             host = self.stage.hosts[task.row.from_host]
             if (process := host.process) and not self.world.faults.is_healed:
-                self._checker.interrupts.setdefault(task.row.msg_id, self.world.now)
                 body = SteerBody(op="interrupt", agent=model.party.gid, by=task.row.sender, task=task.row.msg_id)
+                self.world.history.record_interrupt(body)
                 request = SteerRequested(
                     process.calls.new(), model.host.name, body, process.executor.new_msg_id(), TRACE
                 )
