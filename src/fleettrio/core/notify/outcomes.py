@@ -30,8 +30,8 @@ from fleettrio.core.model.calls import NO_CALL, Accepted, CallRegistry, WaitResu
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.envelopes import GatewayIdentity, claim_of
 from fleettrio.core.model.notices import request_of, subject_of
-from fleettrio.core.model.outcome import Outcome, has_failed, may_get_reply, outcome_of
-from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, SentRow
+from fleettrio.core.model.outcome import UNDELIVERED_STATES, Outcome, has_failed, may_get_reply, outcome_of
+from fleettrio.core.model.rows import Answer, Entity, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.open_requests import OpenRequests
 from fleettrio.core.notify.operator import OperatorAlerts
@@ -111,6 +111,36 @@ class OutcomeNotices:
 
     def settle(self, actions: Sequence[Action], now: Now) -> list[Action]:
         """Finish a batch: queue and withdraw notices, and start their delivery, which can end other requests."""
+        if self._notices:
+            if next(reversed(self._notices.values())) not in self._ledger.rows:
+                self._notices.popitem()
+            return self._settle(actions, now)
+        for action in actions:
+            if type(action) is RecordSent and action.row.wants_reply and self._is_followed(action.row):
+                return self._settle(actions, now)
+        return []
+
+    def before_pull(self, gid: Gid, now: Now) -> list[Action]:
+        """Withdraw the notices of the failures that a pull is about to return."""
+        return self._withdraw([row.key for row in self._failures.unreported(gid)], now) if self._notices else []
+
+    def check(self, row: InboxRow, now: Now) -> Hold | None:
+        """Hold a notice while more are likely to follow. This is a delivery policy for `core.inbound.gate`."""
+        if not self._paces or (pace := self._paces.get(row.gid)) is None or now.wall >= pace.at:
+            return None
+        if self.open_requests.count(row.gid) <= BATCH or not request_of(row, self._me.gid):
+            return None
+        return Hold("more outcomes of its requests are being collected", allows_overtaking=True, until=pace.at)
+
+    # --- reading a batch
+
+    def _is_followed(self, row: SentRow) -> bool:
+        """Return whether a change to a request can matter while no notice is queued."""
+        sender = self._roster.entities.get(row.sender)
+        may_have_ended = row.answer is Answer.ENDED or row.state in UNDELIVERED_STATES
+        return may_have_ended or (sender is not None and bool(sender.harness)) or bool(claim_of(row))
+
+    def _settle(self, actions: Sequence[Action], now: Now) -> list[Action]:
         outcomes: dict[Key, SentRow] = {}
         known: list[Key] = []
         for action in actions:
@@ -128,21 +158,7 @@ class OutcomeNotices:
         self._awaited = {call: keys for call, keys in self._awaited.items() if self._calls.is_waiting(call)}
         added += [action for row in outcomes.values() for action in self._tell(row, now)]
         added += self._inbox.intake.end_batch(now)
-        return [*added, *self.settle(added, now)]
-
-    def before_pull(self, gid: Gid, now: Now) -> list[Action]:
-        """Withdraw the notices of the failures that a pull is about to return."""
-        return self._withdraw([row.key for row in self._failures.unreported(gid)], now) if self._notices else []
-
-    def check(self, row: InboxRow, now: Now) -> Hold | None:
-        """Hold a notice while more are likely to follow. This is a delivery policy for `core.inbound.gate`."""
-        if not self._paces or (pace := self._paces.get(row.gid)) is None or now.wall >= pace.at:
-            return None
-        if self.open_requests.count(row.gid) <= BATCH or not request_of(row, self._me.gid):
-            return None
-        return Hold("more outcomes of its requests are being collected", allows_overtaking=True, until=pace.at)
-
-    # --- reading a batch
+        return [*added, *self._settle(added, now)]
 
     def _on_changed(self, action: RecordSent, outcomes: dict[Key, SentRow], known: list[Key]) -> None:
         row, before = action.row, action.before
@@ -162,8 +178,6 @@ class OutcomeNotices:
             if len(result.rows) > 1 and type(result) is Accepted and claim_of(result.rows[0]):
                 self._note_rivals(result.rows)
             for row in result.rows:
-                if row.wants_reply and type(result) is Accepted:
-                    self.open_requests.update(row)
                 if self._notices:
                     known.append(row.key)  # if it has no outcome, it is being retried
                 if outcomes and _has_no_answer(row):
