@@ -112,11 +112,10 @@ class Router:
     def _route(
         self, row: SentRow, envelope: Envelope, body: bytes, keyed: RecordKey | None, now: Now, *, is_durable: bool
     ) -> tuple[SentRow, list[Action]]:
+        is_kept = is_durable and self._backlog.covers(row)
         if row.to_host == self._me.host:
             routed = self.deliver_locally(row, envelope, row.header, body, now)
-        elif ((is_kept := is_durable and self._backlog.covers(row)) and self._backlog.must_wait(row)) or (
-            self._backlog.meets_full_inbox(row)
-        ):
+        elif (is_kept and self._backlog.must_wait(row)) or (row.re and self._backlog.meets_full_inbox(row)):
             routed = self._backlog.add(row, body, now)
         else:
             if is_kept:
