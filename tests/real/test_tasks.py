@@ -158,6 +158,19 @@ def test_the_answer_follows_the_subagent(client, restarts):
     assert answer_of(task) == result
 
 
+@on("claude", "codex", "claude-stream")
+@pytest.mark.parametrize("command", ["interrupt", "cancel"])
+def test_an_interrupt_ends_a_task_that_waits_for_a_subagent(client, command):
+    gate, result, address = word(), word(), f"{client.name}@lab"
+    task = give(client, subagent(client, f"HOLD {gate} {relayed(client.model, word())}"), (RESULT, "SAY started"))
+    wait_progress(client, task, "started")
+    client.sender.ok(command, *([address] if command == "interrupt" else [task.id, "--interrupt"]))
+    assert task.result() == (3, [])
+    assert task.output["messages"][0]["detail"] == END_DETAILS["interrupt"]
+    assert give(client, f"SAY {result}").result() == (0, [(result, True)])
+    client.model.gates[gate].set()
+
+
 @on("opencode", "claude-acp")
 def test_a_turn_that_lasts_as_long_as_its_subagent_gives_the_answer(client):
     gate, result = word(), word()

@@ -69,6 +69,9 @@ def interrupt(agent: str, turn: str, as_json: bool) -> int:
     The senders of the turn's tasks are notified, and the next queued message is delivered. To prevent that, run
     `fleettrio pause AGENT` first. Changes that the agent has already made are not undone.
 
+    If no turn is running, the tasks that wait for pending work end instead. What the agent has delegated for a task
+    ends with it, but its subagents and background commands keep running.
+
     Anyone can interrupt a turn that received their own message. Other turns require an operator, and on another host
     the `interrupt` grant, or `own` on both hosts.
     """
