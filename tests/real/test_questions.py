@@ -1,9 +1,12 @@
 """Each real client's own questions and plans, from another host."""
 
 import contextlib
+import re
+from pathlib import Path
 
 import pytest
 
+from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, word
 from tests.real.model import Model
@@ -39,10 +42,13 @@ def wait_question(host, token=None, other_than=""):
     return wait_until("a question arrives", lambda: [one for one in questions(host, token) if one != other_than])[0]
 
 
-@pytest.fixture(scope="class", params=["claude", "opencode"])
+@pytest.fixture(scope="class", params=["claude", "opencode-keys", "opencode-http"])
 def session(request, broker):
-    with running(broker, request.param) as running_session:
-        yield running_session
+    harness, _, variant = request.param.partition("-")
+    with held_port() as holder:
+        options = f"--port {holder.getsockname()[1]}" if variant == "http" else ""
+        with running(broker, harness, options) as running_session:
+            yield running_session
 
 
 class TestQuestions:
@@ -112,12 +118,18 @@ def test_plan_is_approved_only_with_the_right_to_approve(broker):
     with running(broker, "claude", "--permission-mode plan") as (operator, client):
         host, token = operator.host, attach(operator.host, "script")
         assert operator.send(client.call("ToolSearch", query="select:ExitPlanMode", max_results=1)).result()[0] == 0
+        assert operator.send(client.call("ExitPlanMode", plan="none")).result()[0] == 0  # the error names the file
+        file, plan = Path(re.search(r"/\S+/plans/\S+\.md", client.model.inputs[-1])[0]), word()
+        file.parent.mkdir(exist_ok=True)
+        file.write_text(f"# Plan\n1. {plan}\n")
 
         def propose():
             task = operator.send(client.call("ExitPlanMode"))
-            return task, wait_question(host), operator.wait_dialog("ExitPlanMode")
+            return task, wait_question(host), operator.wait_dialog(plan)
 
         task, question, request = propose()
+        assert plan in host.ok("show", question, "--body").text
+        client.wait_screen(plan)
         assert host.cli("approve", AGENT, "--request", request, token=token).code != 0
         host.ok("answer", question, feedback := f"yes {word()}")
         assert (task.result(), len(client.model.saw(feedback))) == ((0, [("done", True)]), 1)

@@ -241,11 +241,11 @@ class HttpTransport:
             async with self._lock:
                 if not await self._is_busy() or not is_running():
                     raise SteeringError("turn-over", "the turn has already ended")
-                await self._reject_permissions()  # first, because the plugin reports a reply as activity
+                await self._close_dialogs()  # first, because the plugin reports a reply as activity
                 await self._request("POST", f"/session/{self._session}/abort")
                 while await self._is_busy() and is_running():  # noqa: ASYNC110 - the server has to be polled
                     await trio.sleep(POLL_S)
-                await self._reject_permissions()
+                await self._close_dialogs()
         except (_Unavailable, ResponseError, msgspec.ValidationError) as error:
             raise SteeringError("not-interrupted", str(error)) from error
 
@@ -253,16 +253,22 @@ class HttpTransport:
         statuses = msgspec.convert(await self._request("GET", "/session/status"), dict[str, dict[str, Any]])
         return statuses.get(self._session, {}).get("type") not in (None, "idle")
 
-    async def _reject_permissions(self) -> None:
+    async def _close_dialogs(self) -> None:
+        """Close the dialogs, which an abort would leave open."""
+        await self._reject("permission", "reply", {"reply": "reject"})
+        with contextlib.suppress(_Unavailable, ResponseError, msgspec.ValidationError):  # earlier versions have none
+            await self._reject("question", "reject", None)
+
+    async def _reject(self, kind: str, action: str, body: object) -> None:
         """Reject the open requests of the session and of its subagents."""
-        for request in msgspec.convert(await self._request("GET", "/permission"), list[_Permission]):
+        for request in msgspec.convert(await self._request("GET", f"/{kind}"), list[_Permission]):
             with contextlib.suppress(_Unavailable):  # rejecting one request closes the others of its session
                 session: str | None = request.session
                 while session not in (None, self._session):
                     found = await self._request("GET", f"/session/{quote(str(session), safe='')}")
                     session = msgspec.convert(found, _Session).parent
                 if session:
-                    await self._request("POST", f"/permission/{quote(request.id, safe='')}/reply", {"reply": "reject"})
+                    await self._request("POST", f"/{kind}/{quote(request.id, safe='')}/{action}", body)
 
     async def _submit(self, reserved: Reserved, text: Text) -> Delivery:
         found = await self.reserve("now" if reserved.state is AgentState.WORKING else "idle")
