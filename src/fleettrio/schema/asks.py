@@ -14,7 +14,7 @@ __all__ = ("METHODS", "Answer", "Ask")
 
 # Defaults are omitted because a daemon of release 0.1.0, which may still be running, rejects `key`.
 class Ask(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
-    """Ask a question and wait for the answer. Fails if the recipient is not currently listening."""
+    """Ask a question and wait for the answer. The recipient must be listening, unless it sent a model's task."""
 
     to: Line
     """The recipient, as `name` or `name@host`."""

@@ -69,7 +69,7 @@ def ask(to: str, body: str | None, file: str | None, timeout: float, no_wait: bo
 
     The recipient must be listening, for example in `send --wait` or `inbox --take --wait`, and responds with `fleettrio
     answer`. Unlike messages, questions are not queued: if the recipient is not listening, the command exits immediately
-    with 3.
+    with 3. Only a model's question to the sender of its task stays open, and wakes a model or notifies an operator.
 
     Only the answer is written to standard output. Ctrl-C withdraws the question.
     """
