@@ -3,6 +3,6 @@
 - `operator`: alerts for the operator, and the time of the operator's last command.
 - `failures`: failed sends that have not been reported to their sender yet.
 - `outcomes`: notices for the senders of requests that get no answer.
-- `open_requests`: how many of a model's requests have no outcome yet.
+- `request_counts`: how many of a model's requests have no outcome yet.
 - `nudges`: reminders typed into the terminal of a pull client that has queued messages.
 """

@@ -33,8 +33,8 @@ from fleettrio.core.model.notices import request_of, subject_of
 from fleettrio.core.model.outcome import UNDELIVERED_STATES, Outcome, has_failed, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Answer, Entity, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.notify.failures import Failures
-from fleettrio.core.notify.open_requests import OpenRequests
 from fleettrio.core.notify.operator import OperatorAlerts
+from fleettrio.core.notify.request_counts import RequestCounts
 from fleettrio.core.outbound.scheduler import Scheduler
 from fleettrio.core.state.recent import Recent
 from fleettrio.core.tasks.open_tasks import OpenTasks
@@ -92,7 +92,7 @@ class OutcomeNotices:
         self._failures = failures
         self._alerts = alerts
         self._is_own_interrupt = is_own_interrupt
-        self.open_requests = OpenRequests(roster)
+        self.open_requests = RequestCounts(roster)
         self._notices: dict[Key, Key] = {}
         """The notice about each request. Only the ledger says whether it is still queued."""
         self._awaited: dict[int, list[Key]] = {}

@@ -8,12 +8,12 @@ from fleettrio.core.model.rows import SentRow
 from fleettrio.core.tasks.requests import name_of
 from fleettrio.ids import Gid
 
-__all__ = ("OpenRequests",)
+__all__ = ("RequestCounts",)
 
 MAX_PER_SENDER = 10_000
 
 
-class OpenRequests:
+class RequestCounts:
     """The count informs a model and paces its wake-ups. No task depends on it, so a restart may lose the oldest."""
 
     def __init__(self, roster: Roster) -> None:
