@@ -10,7 +10,6 @@ import pytest
 import fleettrio
 from fleettrio.daemon.api.messages.watch import CHECK_S
 from fleettrio.errors import FAILED, WAITING
-from fleettrio.schema import Wait
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import MARK, unframe
@@ -198,9 +197,9 @@ def test_a_batch_does_not_count_a_cancelled_message_as_failed(fleet, lead):
 def test_a_socket_wait_returns_for_a_change_only_if_asked_to(fleet, worker):
     task = send(fleet["alpha"], worker.address)
     worker.suspend()
-    assert not call(fleet["alpha"], "wait", Wait([task.msg_id], changes=True)).done
+    assert not call(fleet["alpha"], "wait", ids=[task.msg_id], changes=True).done
     with ThreadPoolExecutor() as pool:
-        plain = pool.submit(call, fleet["alpha"], "wait", Wait([task.msg_id]))
-        assert not call(fleet["alpha"], "wait", Wait([task.msg_id], limit_s=3 * CHECK_S)).done
+        plain = pool.submit(call, fleet["alpha"], "wait", ids=[task.msg_id])
+        assert not call(fleet["alpha"], "wait", ids=[task.msg_id], limit_s=3 * CHECK_S).done
         worker.finish()
         assert plain.result().done
