@@ -194,8 +194,11 @@ class Pools:
     def reclaim(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
         """Return a task to its queue if `row` proves that it did not reach its member. Otherwise return None."""
         task = self._tasks.get(row.msg_id)
-        if task is None or row.is_unassigned or now.wall >= row.expires_at or not _never_arrived(row):
+        if task is None or row.is_unassigned or not _never_arrived(row):
             return None
+        if now.wall >= row.expires_at:  # a withdrawal that is confirmed this late would count as a cancellation
+            is_withdrawn = row.state is SentState.RECALLED and row.at < row.expires_at
+            return self._outbox.move(before, msgspec.structs.replace(row, at=now.wall), now) if is_withdrawn else None
         self.members.on_task_changed(row, now)
         actions: list[Action] = []
         if row.said_by is Source.PEER:
@@ -295,7 +298,7 @@ class Pools:
         reserved: set[Gid] = set()
         for msg_id, check_at in list(self._handed_out.items()):
             row = self._row(msg_id)
-            if row is None or row.expires_at <= now.wall:
+            if row is None or (row.expires_at <= now.wall and not row.recalling):
                 actions += self.release(msg_id)
                 continue
             is_being_sent = row.state in AWAITING_CONFIRM or row.reason == SLOW_LINK

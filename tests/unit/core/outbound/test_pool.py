@@ -9,10 +9,12 @@ from fleettrio.core.agents.listeners import LAPSE_S
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import WaitResult
+from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.pool_members import HOLD_S
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE, Host, World, agent, fleet_of
+from tests.support.core.following import withhold
 
 LOST = ev.SessionClosed(1, "link lost")
 
@@ -231,6 +233,24 @@ def test_task_never_returns_to_a_member_that_it_was_withdrawn_from() -> None:
     fleet.alpha.open()
     fleet.wait(10)
     assert fleet.holder(task) == "second"
+
+
+def test_task_whose_withdrawal_is_confirmed_after_its_lifetime_has_expired() -> None:
+    fleet = Pool("first@beta")
+    (task,) = fleet.send(expires_in_ms=10_000)
+    fleet.join("second@beta")
+    withheld = []
+    for _ in range(12):
+        fleet.world.clock.advance(1)
+        fleet.alpha.expire()
+        for publish in fleet.alpha.pop_publishes():
+            fleet.world.route(fleet.alpha, publish)
+        withheld += withhold(fleet.world, fleet.beta, Kind.OUTCOME)
+    assert fleet.beta.state(task, "first") == "recalled"
+    for receipt in withheld:
+        fleet.alpha.receive(receipt)
+    assert outcome_of(fleet.alpha.sent(task)) is Outcome.EXPIRED
+    assert not fleet.alpha.jobs
 
 
 def test_duplicate_receipt_from_an_earlier_member_changes_nothing() -> None:
