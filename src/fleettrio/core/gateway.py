@@ -97,6 +97,7 @@ class Gateway:
         self.components.listeners.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
+        actions += self.components.inbox.intake.mark_stored(restored.unmarked_replies, now)
         actions += [*self.components.follower.all_changed(now), *self.components.rights_notices.update(now)]
         self._restored = RestoredState()
         return self.settle(actions, now)
@@ -427,6 +428,7 @@ class Gateway:
             return [self.coordination.reject_cancel(event)]
         if event.row.kind == Kind.ASK:
             return self.components.pending_asks.cancel(event, now)
+        self.components.task_requests.on_cancel(event.call)
         released = [*self.scheduler.cancel(event.row, now), *self.pools.release(event.row.msg_id)]
         return [*released, *self.components.outbound.cancel(event, now)]
 

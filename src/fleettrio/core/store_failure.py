@@ -34,6 +34,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.errors import FAILED
 from fleettrio.ids import Now, Seconds
@@ -62,6 +63,7 @@ class StoreFailureHandler:
         self,
         inbox: Inbox,
         tasks: TaskTracker,
+        requests: Requests,
         outbox: Outbox,
         outbound: Sender,
         loader: RowLoader,
@@ -76,6 +78,8 @@ class StoreFailureHandler:
         """The reason why the store is not writable; empty if it is."""
         self._inbox = inbox
         self._tasks = tasks
+        self._requests = requests
+        self._outbox = outbox
         self._outbound = outbound
         self._loader = loader
         self._roster = roster
@@ -83,7 +87,7 @@ class StoreFailureHandler:
         self._undo: dict[type, Undo] = {
             StoreMessage: lambda action, now: inbox.undo(action.row, None, now),
             RecordInbox: self._undo_inbox,
-            RecordSent: lambda action, now: outbox.undo(action.row, action.before, now),
+            RecordSent: self._undo_sent,
             **undo,
         }
         """For each store action, the function that rolls back its in-memory effect."""
@@ -99,6 +103,10 @@ class StoreFailureHandler:
     def _undo_inbox(self, action: RecordInbox, now: Now) -> None:
         self._inbox.undo(action.row, action.before, now)
         self._tasks.undo(action)
+
+    def _undo_sent(self, action: RecordSent, now: Now) -> None:
+        self._outbox.undo(action.row, action.before, now)
+        self._requests.undo_sent(action)
 
     def _suspend(self, reason: str, now: Now) -> list[Action]:
         is_first, self.error = not self.error, reason

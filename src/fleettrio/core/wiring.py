@@ -592,6 +592,7 @@ class Components:
         return StoreFailureHandler(
             self.inbox,
             self.task_tracker,
+            self.task_requests,
             self.outbox,
             self.outbound,
             self.loader,

@@ -406,6 +406,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             entities=tuple(entities.values()),
             inbox=contents.inbox,
             delivered=contents.delivered,
+            unmarked_replies=contents.unmarked_replies,
             sent=contents.sent,
             peers=contents.peers,
             remote_entities=contents.peer_entities,

@@ -216,6 +216,7 @@ class Host:
             entities=tuple(self.entities.values()),
             inbox=tuple(rows),
             delivered=tuple(self._last_delivered()),
+            unmarked_replies=tuple(filter(self._is_unmarked_reply, self.ledger.values())),
             sent=tuple(self.outbox.values()),
             peers=tuple(self.peers.values()),
             remote_entities=tuple(self.remote_entities.values()),
@@ -229,6 +230,10 @@ class Host:
         self.out, self.deliveries, self.results = [], [], {}
         self.gateway = Gateway(settings, restored)
         return self.perform(self.gateway.start(self.clock.now))
+
+    def _is_unmarked_reply(self, row: InboxRow) -> bool:
+        request = self.outbox.get((row.re, row.sender)) if row.kind == Kind.REPLY else None
+        return request is not None and request.wants_reply and not (request.answered_by or request.answer)
 
     def open(self) -> list[do.Action]:
         return self.run(ev.SessionOpened(1))

@@ -288,4 +288,4 @@ class Inbox:
                     row, now, result.state, reason=result.reason, detail=result.detail, via=result.via
                 )
         self._unrecorded.clear()
-        return [*actions, *self.pump_all(list(self._roster.entities), now)]
+        return [*actions, *self.intake.on_store_recovered(now), *self.pump_all(list(self._roster.entities), now)]

@@ -8,6 +8,7 @@ Invariants:
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
@@ -37,6 +38,8 @@ from fleettrio.wire.signing import VerifiedEnvelope
 __all__ = ("DEFAULT_PRIORITY", "Intake")
 
 DEFAULT_PRIORITY = 4
+MAX_RECENT_REPLIES = 512
+_UNDELIVERED = (InboxState.FAILED, InboxState.EXPIRED, InboxState.RECALLED, InboxState.SUPERSEDED)
 
 
 class Intake:
@@ -75,6 +78,7 @@ class Intake:
         self._seq = seq
         self._batch: dict[Gid, list[Key]] = {}
         """Messages received in the current batch, by recipient."""
+        self._recent_replies = deque[InboxRow](maxlen=MAX_RECENT_REPLIES)
 
     def receive(self, message: VerifiedEnvelope, gid: Gid, now: Now, sender: Gid | None = None) -> list[Action]:
         """Store and queue a verified message for `gid`.
@@ -170,7 +174,19 @@ class Intake:
                 return []
             return self._outbox.answered(row, reply.msg_id, now, auto=reply.auto)
 
+        self._recent_replies.append(reply)
         return self._with_original(reply, mark, now)
+
+    def mark_stored(self, replies: Iterable[InboxRow], now: Now) -> list[Action]:
+        """Mark the requests that stored replies answer. If one had to be loaded, its own commit may have been lost."""
+        rows = [self._ledger.get(reply.key) or reply for reply in replies]
+        free = (row for row in rows if row.state is not InboxState.WAITING or not self._is_held(row, now))
+        return [action for row in free if row.state not in _UNDELIVERED for action in self._mark_answered(row, now)]
+
+    def on_store_recovered(self, now: Now) -> list[Action]:
+        replies = [reply for reply in self._recent_replies if self._ledger.get(reply.key)]
+        self._recent_replies.clear()
+        return self.mark_stored(replies, now)
 
     def reply_failed(self, reply: InboxRow, reason: str, now: Now) -> list[Action]:
         """End the waits for a reply that has arrived but cannot be delivered."""

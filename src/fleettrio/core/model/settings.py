@@ -112,6 +112,8 @@ class RestoredState(msgspec.Struct, frozen=True, kw_only=True):
     inbox: tuple[InboxRow, ...] = ()
     delivered: tuple[InboxRow, ...] = ()
     """The latest messages delivered to each entity, oldest first (`core.model.depth`)."""
+    unmarked_replies: tuple[InboxRow, ...] = ()
+    """The received replies whose requests are not recorded as answered."""
     sent: tuple[SentRow, ...] = ()
     peers: tuple[Peer, ...] = ()
     remote_entities: tuple[PeerEntity, ...] = ()

@@ -237,6 +237,9 @@ class OpenTasks:
     def undo(self, action: RecordInbox) -> None:
         """Keep a result that could not be stored. An explicit reply is not kept, since its call fails."""
         row, before = action.row, action.before
+        if before is not None and before.pending and (task := self.get(row.gid, row.msg_id)):
+            # What finished a request was rolled back too, and happens again.
+            task.pending.requests = Pending.decode(before.pending).requests | task.pending.requests
         if before is not None and row.answer is not before.answer and (action.reply or row.answer is Answer.ENDED):
             self._rolled_back.setdefault(row.key, action)  # the latest change is undone first
 

@@ -63,6 +63,7 @@ class Requests:
         self._tasks = tasks
         self._working_on = working_on
         self._noted: list[SentRow] = []
+        self._cancel_call = NO_CALL
 
     def is_for_task(self, sender: Gid, msg_id: MsgId) -> bool:
         """Return whether a local agent sent a message for one of its open tasks."""
@@ -72,6 +73,15 @@ class Requests:
         """Have the next `observe` read what the recipient's host has said about a message that is still queued."""
         if any(name_of(row) in task.pending.requests for task in self._tasks.of(row.sender)):
             self._noted.append(row)
+
+    def on_cancel(self, call: int) -> None:
+        """Note that a call returns a message because it cancels that, rather than because it has sent it."""
+        self._cancel_call = call
+
+    def undo_sent(self, action: RecordSent) -> None:
+        """Forget a request that could not be stored."""
+        for task in self._tasks.of(action.row.sender) if action.before is None else ():
+            task.pending.requests.pop(name_of(action.row), None)
 
     def observe(self, actions: Sequence[Action]) -> list[Task]:
         """Apply a batch of actions, and return the tasks that it changed."""
@@ -86,8 +96,9 @@ class Requests:
                     changed += self._on_sent((action.row,), is_awaited=True)
                 elif action.row.wants_reply:
                     outcomes.append(action.row)
-            elif type(action) is Resolve and action.call != NO_CALL and type(action.result) is Accepted:
-                changed += self._on_sent(action.result.rows)
+            elif type(action) is Resolve and type(action.result) is Accepted:
+                is_sending = action.call not in (NO_CALL, self._cancel_call)
+                changed += self._on_sent(action.result.rows) if is_sending else ()
         for row in outcomes:  # last, because the message with the result may follow the outcome
             changed += self._on_outcome(row)
         return changed

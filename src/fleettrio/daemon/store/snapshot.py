@@ -52,6 +52,8 @@ class StoreContents(msgspec.Struct, frozen=True, kw_only=True):
     """Rows that are open, have a pending receipt, or were injected and await a reply, in arrival order."""
     delivered: tuple[InboxRow, ...]
     """The last two messages injected into or offered to each entity, oldest first."""
+    unmarked_replies: tuple[InboxRow, ...]
+    """Received replies whose requests are not recorded as answered, in arrival order."""
     sent: tuple[SentRow, ...]
     """Rows that have no terminal status or have a pending notice, in send order.
 
@@ -98,6 +100,10 @@ _SENT_AT_START = (
     f" UNION SELECT {OUTBOX.columns} FROM outbox WHERE (msg_id, gid) IN ({_OPEN_REQUESTS})"
     f" UNION SELECT {OUTBOX.columns} FROM outbox WHERE owes <> '' ORDER BY ts"
 )
+_UNMARKED_REPLIES = (
+    f"SELECT {LEDGER.columns} FROM ledger WHERE kind = 'REPLY' AND (re, sender) IN ("
+    "SELECT msg_id, gid FROM outbox WHERE wants_reply = 1 AND answered_by IS NULL AND answer = '') ORDER BY seq"
+)
 _LAST_TWO = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM ("
     " SELECT msg_id, gid, row_number() OVER (PARTITION BY gid ORDER BY at DESC, seq DESC) AS number FROM ("
@@ -125,6 +131,7 @@ def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
             delivered=tuple(row for row in map(LEDGER.row, run(_LAST_TWO)) if row.gid in gids),
             inbox=tuple(sorted(map(LEDGER.row, run(_INBOX_AT_START)), key=lambda row: row.seq)),
             sent=tuple(map(OUTBOX.row, run(_SENT_AT_START, (now,)))),
+            unmarked_replies=tuple(map(LEDGER.row, run(_UNMARKED_REPLIES))),
             peers=tuple(map(PEER.row, run(_PEERS))),
             peer_entities=tuple(map(PEER_ENTITY.row, run(_PEER_ENTITIES))),
             spawns=tuple(map(SPAWN.row, run(_SPAWNS))),

@@ -1,0 +1,75 @@
+"""A task waits for exactly the requests that exist, and a request is answered by a reply that was stored."""
+
+import pytest
+
+from fleettrio.core.model import actions as do
+from fleettrio.core.model import events as ev
+from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.tasks.waiting import RESUME_S
+from tests.support.core.builders import pair
+from tests.support.core.models import Model
+
+
+class Scene:
+    def __init__(self):
+        self.world, self.alpha, self.beta = pair()
+        self.worker, self.helper = (Model(self.world, self.beta, name) for name in ("worker", "helper"))
+        self.task = self.alpha.send("worker@beta")
+        self.worker.take()
+
+    def repair(self):
+        self.beta.store_broken = False
+        self.beta.run(ev.StoreRecovered())
+        self.beta.open()
+        self.world.settle()
+
+
+def test_a_request_that_could_not_be_stored_holds_no_task():
+    scene = Scene()
+    scene.beta.store_broken = True
+    scene.worker.send("helper@beta")
+    scene.repair()
+    scene.worker.end(b"42")
+    assert outcome_of(scene.alpha.sent(scene.task)) is Outcome.ANSWERED
+
+
+def test_a_request_whose_cancellation_could_not_be_stored_still_holds_its_task():
+    scene = Scene()
+    request = scene.worker.send("helper@beta")
+    scene.beta.store_broken = True
+    scene.beta.cancel(request)
+    scene.repair()
+    scene.worker.end(b"Waiting.")
+    scene.worker.wait(RESUME_S)
+    assert (outcome_of(scene.alpha.sent(scene.task)), scene.worker.queued()) == (Outcome.DELIVERED, [])
+
+
+def test_cancelling_an_earlier_request_too_late_does_not_make_it_the_running_tasks():
+    scene = Scene()
+    request = scene.worker.send("helper@beta")
+    scene.helper.take()
+    scene.worker.end(b"Waiting.")
+    other = scene.alpha.send("worker@beta")
+    scene.worker.take()
+    scene.beta.cancel(request)
+    scene.worker.end(b"42")
+    assert outcome_of(scene.alpha.sent(other)) is Outcome.ANSWERED
+
+
+@pytest.mark.parametrize("fault", ["crash", "full disk"])
+def test_a_stored_reply_answers_its_request_although_the_next_commit_was_lost(fault):
+    scene = Scene()
+    alpha, record = scene.alpha, scene.alpha._record
+    alpha.start()  # the request has left memory, so it is marked in a commit of its own
+    alpha.open()
+
+    def record_until_the_reply(action):
+        record(action)
+        alpha.store_broken |= isinstance(action, do.StoreMessage)
+
+    alpha._record = record_until_the_reply
+    scene.worker.end(b"42")
+    assert outcome_of(alpha.sent(scene.task)) is Outcome.DELIVERED
+    alpha._record, alpha.store_broken = record, False
+    alpha.start() if fault == "crash" else alpha.run(ev.StoreRecovered())
+    assert outcome_of(alpha.sent(scene.task)) is Outcome.ANSWERED
