@@ -148,6 +148,13 @@ def test_crash_at_the_end_of_a_turn_answers_its_task_and_not_the_next(fleet, sta
     agent.assert_works()
 
 
+def test_answer_above_the_body_limit_is_whole_after_a_crash_at_its_commit(fleet, start):
+    agent = start("acp")
+    task = crash_on(fleet, agent, "T3-answer-recorded", "pad 300000")
+    agent.host.up()
+    agent.assert_answered(*task, padding=300_000)
+
+
 def test_task_that_a_hook_returned_before_a_crash_is_answered(start):
     agent = start("hook", harness="codex")
     first = agent.send()

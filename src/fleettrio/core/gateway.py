@@ -243,6 +243,11 @@ class Gateway:
         """Return the number of delivered tasks that await a reply from the agent."""
         return len(self.tasks.of(gid))
 
+    def answer_files(self, gid: Gid, turn: str, output: bytes) -> set[bytes]:
+        """Return the files that the replies may need if the agent's turn ends now with this final message."""
+        answers = self.components.task_tracker.possible_answers(gid, turn, output)
+        return {self.components.auto_replier.attachment(task, answer) for task, answer in answers} - {b""}
+
     def is_turn_ending(self, gid: Gid) -> bool:
         """Return whether a task is in the grace period after the end of the agent's turn."""
         return self.components.task_tracker.is_ending(gid)

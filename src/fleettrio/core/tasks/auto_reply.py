@@ -54,6 +54,11 @@ def announced_limit(body_limit: int) -> str:
     return f"{_LIMIT}{body_limit}"
 
 
+def _with_progress(task: InboxRow, answer: bytes) -> bytes:
+    progress = task.progress.encode()
+    return answer + PROGRESS_HEADER + progress if progress and progress != answer.strip() else answer
+
+
 class AutoReplier:
     """Sends the final message of a turn as a REPLY marked `auto`.
 
@@ -87,22 +92,25 @@ class AutoReplier:
         entity, host = self._roster.entities.get(task.gid), task.from_host
         if entity is None or (host == self._me.host and task.sender not in self._roster.entities):
             return []
-        text, progress = reply.text, task.progress.encode()
-        if progress and progress != text.strip():
-            text += PROGRESS_HEADER + progress
-        depth = self._depths.answer_depth(task.gid, task)
+        text, depth = _with_progress(task, reply.text), self._depths.answer_depth(task.gid, task)
         envelope = self._envelope(entity, task.sender, reply.msg_id, task.trace_id, task.msg_id, depth, now)
         if len(text) <= MIN_BODY_BYTES:
             return self._dispatch(envelope, host, text, now)
         self._beginnings.put((reply.msg_id, task.sender), text[:MIN_BODY_BYTES])
-        can_attach = not self._roster.unsupported_kind_error(host, Kind.CHUNK)
-        limit = self._limit_for(host, can_attach=can_attach)
-        if len(text) <= limit or not can_attach:
+        limit = self._limit_for(host)
+        if not self.attachment(task, reply.text):
             return self._dispatch(envelope, host, fit_answer(text, limit), now)
         why = f"the answer exceeds the limit of {limit} bytes; all of it is attached as {ANSWER_FILE}"
         body = cut_answer(text, limit, f"{why}, unless that file could not be transferred")
         files = encode_files([AttachedFile(ANSWER_FILE, Content(hashlib.sha256(text).digest(), len(text)))])
         return [StoreFile(text), *self._dispatch(msgspec.structs.replace(envelope, files=files), host, body, now)]
+
+    def attachment(self, task: InboxRow, answer: bytes) -> bytes:
+        """Return the file that `send` would attach to this answer, or nothing."""
+        text, host = _with_progress(task, answer), task.from_host
+        return (
+            text if len(text) > MIN_BODY_BYTES and len(text) > self._limit_for(host) and self._can_attach(host) else b""
+        )
 
     def on_failed(self, row: SentRow, now: Now) -> list[Action]:
         """Send the beginning of an automatic reply that was too much for its recipient's host."""
@@ -120,7 +128,10 @@ class AutoReplier:
         envelope = self._envelope(entity, row.gid, msg_id, row.trace_id, row.re, failed.depth, now)
         return self._dispatch(envelope, row.to_host, body, now)
 
-    def _limit_for(self, host: HostId, *, can_attach: bool) -> int:
+    def _can_attach(self, host: HostId) -> bool:
+        return not self._roster.unsupported_kind_error(host, Kind.CHUNK)
+
+    def _limit_for(self, host: HostId) -> int:
         """Return the size of the largest body for `host`. If that is unknown, an attachment is the safer way."""
         if host == self._me.host:
             return self._body_limit
@@ -128,7 +139,7 @@ class AutoReplier:
         for word in peer.kinds if peer else ():
             if word.startswith(_LIMIT) and (number := word.removeprefix(_LIMIT)).isdecimal():
                 return min(self._body_limit, max(int(number), MIN_BODY_BYTES))
-        return min(self._body_limit, DEFAULT_BODY_BYTES) if can_attach else self._body_limit
+        return min(self._body_limit, DEFAULT_BODY_BYTES) if self._can_attach(host) else self._body_limit
 
     def _envelope(
         self, entity: Entity, to: Gid, msg_id: MsgId, trace_id: TraceId, re: MsgId | None, depth: int | None, now: Now

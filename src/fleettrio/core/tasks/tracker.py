@@ -177,6 +177,11 @@ class TaskTracker:
             return tasks
         return [task] if (task := self._tasks.get(gid, row.msg_id)) else self._waiting.continued_by(row) or tasks
 
+    def possible_answers(self, gid: Gid, turn: str, output: bytes) -> list[tuple[InboxRow, bytes]]:
+        """Return the tasks that a turn may answer if it ends now with this final message, each with its answer."""
+        tasks = self._tasks_of(gid, turn)
+        return [(self._tasks.row(task), _answer(output, len(tasks))) for task in tasks if not task.pending.has_work]
+
     def is_typed_in(self, gid: Gid, turn: Turn) -> bool:
         """Return whether the operator has typed in a turn."""
         return turn.name in self._agents[gid].typed
@@ -408,7 +413,6 @@ class TaskTracker:
         if agent.work:
             agent.work = {work: None if began == event.turn else began for work, began in agent.work.items()}
         first, ids = (tasks[0].joined or tasks[0].row.from_host) if tasks else HostId(""), iter(event.ids)
-        header = SHARED_REPLY_HEADER % len(tasks) if len(tasks) > 1 else b""
         for task in tasks:
             may_read = self._may_read(task, first)
             if event.problem:
@@ -418,7 +422,7 @@ class TaskTracker:
             elif how == _DONE and task.pending.has_work:
                 actions += self._suspend(task, output, now)
             elif how == _DONE and output is not None and (msg_id := next(ids, None)):
-                actions += self._tasks.answer(task, AutoReply(msg_id, header + output), now)
+                actions += self._tasks.answer(task, AutoReply(msg_id, _answer(output, len(tasks))), now)
             else:
                 actions += self._tasks.end(task, Trigger.FAIL, how, now)
         return actions
@@ -489,6 +493,10 @@ class TaskTracker:
 def _has_session_hooks(entity: Entity) -> bool:
     """Return whether hooks have run before this daemon started. Otherwise only a program that it runs has a session."""
     return bool(entity.session) and entity.transport not in COMMAND_TRANSPORTS
+
+
+def _answer(output: bytes, task_count: int) -> bytes:
+    return SHARED_REPLY_HEADER % task_count + output if task_count > 1 else output
 
 
 def _starts_turn(row: InboxRow) -> bool:

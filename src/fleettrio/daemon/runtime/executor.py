@@ -551,6 +551,8 @@ def _failpoints(records: Sequence[do.Action]) -> None:
     for action in records:
         if isinstance(action, do.StoreMessage):
             failpoint("R2-committed", msg_id=action.row.msg_id)
+        elif isinstance(action, do.RecordInbox) and action.reply:
+            failpoint("T3-answer-recorded", msg_id=action.row.msg_id)
         elif isinstance(action, do.RecordSpawn) and action.before is None:
             failpoint("P1-recorded")
         elif isinstance(action, do.RecordInbox) and action.row.state is InboxState.READY and not action.row.notified:

@@ -22,7 +22,7 @@ from fleettrio.daemon.api.server.results import abandon_on_cancel, result_within
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import framed, interface_of
-from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
+from fleettrio.daemon.runtime.tasks.turn_end import end_turn
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.transports.base import Text
@@ -110,7 +110,7 @@ class HookDeliverer:
         to the next.
         """
         await self._executor.send_spooled_replies()
-        await self._executor.handle(turn_ended(gid, output, how, self._executor, turn, problem))
+        await end_turn(gid, output, how, self._executor, turn, problem)
 
     async def reply_reminder(self, gid: Gid) -> str:
         """Return a reminder of the agent's unanswered messages, or an empty string if its turn may end."""

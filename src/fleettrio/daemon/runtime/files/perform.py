@@ -26,7 +26,7 @@ from fleettrio.errors import StoreError
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.files import CHUNK_BYTES, FILE_MISSING, FILES_QUOTA, Chunk, Content
 
-__all__ = ("InUse", "perform", "with_room")
+__all__ = ("InUse", "keep", "perform", "with_room")
 
 InUse = Callable[[], Collection[BlobId]]
 """Returns the files that must not be deleted. It is slow, so it is called only before one may be."""
@@ -40,7 +40,7 @@ def perform(blobs: Blobs, me: HostId, actions: Sequence[FileAction], in_use: InU
     """Execute a batch in order. Consecutive chunks of one file share a flush."""
     in_use = functools.cache(in_use)
     for data in (action.data for action in actions if isinstance(action, StoreFile)):  # before any of it is read
-        _keep(blobs, me, data, in_use, now)
+        keep(blobs, me, data, in_use, now)
     events: list[Event] = [_read(blobs, me, action.id) for action in actions if isinstance(action, ReadChunk)]
     writes = (action for action in actions if not isinstance(action, ReadChunk | StoreFile))
     for (_, host), run in itertools.groupby(writes, lambda action: (type(action), action.host)):
@@ -73,7 +73,8 @@ def with_room(
     return attempt()
 
 
-def _keep(blobs: Blobs, me: HostId, data: bytes, in_use: InUse, now: WallMs) -> None:
+def keep(blobs: Blobs, me: HostId, data: bytes, in_use: InUse, now: WallMs) -> None:
+    """Store `data` as a file of this host, if there is room."""
     if len(data) > blobs.limits.message_bytes:
         return
     with contextlib.suppress(StoreError, OSError):

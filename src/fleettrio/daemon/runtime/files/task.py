@@ -14,7 +14,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.actions import FileAction
 from fleettrio.daemon.clock import Clock
 from fleettrio.daemon.runtime.files.handles import Handles
-from fleettrio.daemon.runtime.files.perform import perform
+from fleettrio.daemon.runtime.files.perform import keep, perform
 from fleettrio.daemon.store.files.blobs import BlobId, Blobs
 
 __all__ = ("FileTask",)
@@ -47,6 +47,11 @@ class FileTask:
     async def call(self, work: Callable[[], T]) -> T:
         """Run `work` in a thread while nothing else uses `blobs`."""
         return await trio.to_thread.run_sync(work, limiter=self._turn)
+
+    async def keep(self, data: bytes) -> None:
+        """Do the work of `StoreFile` now."""
+        me, now = self._gateway.settings.me.host, self._clock.now().wall
+        await self.call(partial(keep, self.blobs, me, data, self.in_use, now))
 
     def in_use(self) -> Collection[BlobId]:
         """Return the files that open messages need. Call this from `work`."""

@@ -21,7 +21,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
-from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
+from fleettrio.daemon.runtime.tasks.turn_end import end_turn
 from fleettrio.ids import Gid
 from fleettrio.panes.processes import Process
 
@@ -103,8 +103,10 @@ async def _check_session_file(gid: Gid, executor: Executor) -> None:
     if gid in entities and entities[gid].status == "away":  # a program that was killed leaves its last report behind
         states.forget_hook(gid, entities[gid].since)
     elif end := states.ended_silently(gid, executor.clock.now().wall):
-        turn = end.turn or executor.gateway.current_turn(gid)
-        ended = [turn_ended(gid, end.output.encode() if end.output else None, end.how, executor, turn)] if turn else []
-        await executor.handle(*ended, AgentSeen(gid, "idle", observed=True))
+        idle = AgentSeen(gid, "idle", observed=True)
+        if turn := end.turn or executor.gateway.current_turn(gid):
+            await end_turn(gid, end.output.encode() if end.output else None, end.how, executor, turn, "", idle)
+        else:
+            await executor.handle(idle)
     elif states.not_ready(gid, "idle") and gid in entities and entities[gid].status != state:
         await executor.handle(AgentSeen(gid, str(state), observed=True))

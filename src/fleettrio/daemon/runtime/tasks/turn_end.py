@@ -1,12 +1,21 @@
-"""Build the event that reports the end of an agent's turn to the core."""
+"""Report the end of an agent's turn to the core."""
 
 from __future__ import annotations
 
-from fleettrio.core.model.events import TurnEnded
+from fleettrio.core.model.events import Event, TurnEnded
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import Gid
 
-__all__ = ("turn_ended",)
+__all__ = ("end_turn", "turn_ended")
+
+
+async def end_turn(
+    gid: Gid, output: bytes | None, how: str, executor: Executor, turn: str = "", problem: str = "", *then: Event
+) -> None:
+    """Report a turn's end, and `then` in the same batch. A long answer is stored before the reply that refers to it."""
+    for data in executor.gateway.answer_files(gid, turn, output) if output else ():
+        await executor.files.keep(data)
+    await executor.handle(turn_ended(gid, output, how, executor, turn, problem), *then)
 
 
 def turn_ended(

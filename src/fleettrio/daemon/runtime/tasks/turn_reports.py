@@ -20,7 +20,7 @@ from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, Session
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
-from fleettrio.daemon.runtime.tasks.turn_end import turn_ended
+from fleettrio.daemon.runtime.tasks.turn_end import end_turn
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.work import WorkReport
@@ -93,14 +93,14 @@ class TurnReports:
         if not executor.agent_states.has_hooks(gid):
             await self._report_work(turn.work)
             missing = [WorkEnded(gid, work) for work in executor.gateway.background_work(gid) if work not in running]
-            await executor.handle(turn_ended(gid, turn.words, turn.how, executor, problem=turn.detail), *missing)
+            await end_turn(gid, turn.words, turn.how, executor, "", turn.detail, *missing)
         elif turn.how != "done" or not executor.gateway.current_turn(gid):  # otherwise the next one may be running
             await self._end(turn)
 
     async def _end(self, turn: Turn) -> None:
         gid, executor = self._gid, self._executor
         if turn.how != "done" or not isinstance(self._source, ProcessTransport):
-            await executor.handle(turn_ended(gid, turn.words, turn.how, executor, problem=turn.detail))
+            await end_turn(gid, turn.words, turn.how, executor, problem=turn.detail)
         elif executor.gateway.open_task_count(gid):  # it lapses in a moment, unless a background process replies
             await executor.handle(AgentSeen(gid, "idle", observed=True))
 
