@@ -41,6 +41,8 @@ def texts(content: Any) -> list[str]:
             found.append(RESULT + " ".join(map(str, part["functionResponse"]["response"].values())))
         elif isinstance(part.get("text"), str):
             found.append(part["text"])
+        elif "encrypted_content" in part:  # the task of a Codex subagent
+            found.append(part["encrypted_content"])
     return found
 
 

@@ -16,6 +16,8 @@ from tests.real.model import RESULT, Model
 TERMINALS = ["claude", "codex", "opencode"]
 COMMANDS = ["claude", "claude-stream", "claude-acp"]
 """The routes that report the end of a background command."""
+OPTIONS = {"claude": "--allowedTools Bash Monitor", "codex-v2": "--enable multi_agent_v2"}
+"""Most of Codex's real models select version 2 of its subagent tools, but the scripted one does not."""
 NOTICE = "finish it now"
 on = pytest.mark.only
 
@@ -39,13 +41,13 @@ def started(route, host, name):
             stack.callback(client.end_processes)
             stack.enter_context(as_stream(client))
         else:
-            options = "--allowedTools Bash Monitor" if route == "claude" else ""
-            client = stack.enter_context(Client(route, host, model, name, home=name).running("launch", options))
+            client = Client(route.removesuffix("-v2"), host, model, name, home=name)
+            stack.enter_context(client.running("launch", OPTIONS.get(route, "")))
         client.route = route
         yield client
 
 
-@pytest.fixture(scope="module", params=sorted({*TERMINALS, *COMMANDS}))
+@pytest.fixture(scope="module", params=sorted({*TERMINALS, *COMMANDS, "codex-v2"}))
 def session(request, hosts):
     with started(request.param, hosts["lab"], word()) as client:
         wait_until("desk knows the agent", lambda: hosts["desk"].agent(f"{client.name}@lab"))
@@ -120,6 +122,8 @@ def subagent(client, prompt):
     match client.harness:
         case "claude":
             return client.call("Agent", description="test", prompt=prompt)
+        case "codex" if client.route == "codex-v2":
+            return client.call("spawn_agent", message=prompt, task_name=word(), fork_turns="none")
         case "codex":
             return client.call("spawn_agent", message=prompt)
     return client.call("task", description="test", prompt=prompt, subagent_type="general")
@@ -145,7 +149,7 @@ def test_the_model_is_told_how_its_tasks_are_answered(client):
 # --- subagents
 
 
-@on("claude", "codex", "claude-stream")
+@on("claude", "codex", "codex-v2", "claude-stream")
 @pytest.mark.parametrize("restarts", [False, True], ids=["", "restart"])
 def test_the_answer_follows_the_subagent(client, restarts):
     gate, result = word(), word()
@@ -158,7 +162,7 @@ def test_the_answer_follows_the_subagent(client, restarts):
     assert answer_of(task) == result
 
 
-@on("claude", "codex", "claude-stream")
+@on("claude", "codex", "codex-v2", "claude-stream")
 @pytest.mark.parametrize("command", ["interrupt", "cancel"])
 def test_an_interrupt_ends_a_task_that_waits_for_a_subagent(client, command):
     gate, result, address = word(), word(), f"{client.name}@lab"
@@ -180,7 +184,7 @@ def test_a_turn_that_lasts_as_long_as_its_subagent_gives_the_answer(client):
     assert answer_of(task) == result
 
 
-@on("claude", "codex", "claude-stream")
+@on("claude", "codex", "codex-v2", "claude-stream")
 def test_the_model_answers_for_a_subagent_that_fails(client):
     gate, result = word(), word()
     reactions = (RESULT, "SAY started"), ("scripted failure", f"SAY {result}")
@@ -202,8 +206,8 @@ def test_a_subagents_notification_within_the_turn_needs_no_further_one(client):
     assert task.result() == (0, [(result, True)])
 
 
-@on("codex")
-def test_a_subagent_that_ends_within_the_turn_needs_no_further_one(client):
+@on("codex", "codex-v2")
+def test_a_subagent_that_ends_just_before_the_turn_is_still_awaited(client):
     gate, result = word(), word()
     task = give(client, subagent(client, relayed(client.model, result)), (RESULT, f"HOLD {gate} SAY started"))
     release = held(client, gate)
@@ -211,7 +215,7 @@ def test_a_subagent_that_ends_within_the_turn_needs_no_further_one(client):
     done = re.compile(f"task_complete.*{result}")
     wait_until("the subagent ends", lambda: any(done.search(f.read_text()) for f in rollouts.rglob("*.jsonl")))
     release.set()
-    assert task.result() == (0, [(result, True)])
+    assert answer_of(task) == result
 
 
 @on("claude", "claude-stream")

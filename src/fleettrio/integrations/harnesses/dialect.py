@@ -149,8 +149,8 @@ class Dialect(abc.ABC):
     """
     whole_output: Callable[[bytes, float, str], str | None] | None = None
     """Likewise complete an output of which the hook may report only the end."""
-    work_told: Callable[[bytes, float, Collection[str]], list[str]] | None = None
-    """Select the background work of whose end the model was told by a time, from a transcript's tail."""
+    work_at_end: Callable[[bytes, float, str, Collection[str]], WorkReport] | None = None
+    """Find a turn's background work, from a transcript's tail, the turn's end time and id, and the work so far."""
     work_over: Callable[[str, Collection[str]], list[str]] | None = None
     """Select the background work that has ended, from the transcript's path, if no hook reports that. May block."""
 

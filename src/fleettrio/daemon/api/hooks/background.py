@@ -7,13 +7,15 @@ The core stores each task's work, so nothing here has to survive a restart. Rule
 2. Work ends for its task when the model is told. If it is merely missing from the list at the end of a turn, its
    notification may still be queued. It then ends after that turn, and the task gets another one either way.
 3. Only a notification that starts a turn gives that turn to the task. Otherwise the turn belongs to something else.
+4. If only the harness's files show that a subagent has ended, the model may end its next turn without having been told.
+   The subagent then counts once more, which gives that turn's task another one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
-from fleettrio.core.model.events import COMMAND, Event, WorkEnded, WorkStarted
+from fleettrio.core.model.events import COMMAND, SUBAGENT, Event, WorkEnded, WorkStarted
 from fleettrio.daemon.api.hooks.turn_tracker import Step
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
@@ -31,6 +33,9 @@ class BackgroundWork:
     def __init__(self, gid: Gid) -> None:
         self._gid = gid
         self._nested = NestedWork()
+        self.untold: set[str] = set()
+        """The subagents of rule 4."""
+        self._repeated: set[str] = set()
         self._has_list = False
         self._saw_start = False
         """Whether this daemon has seen the first turn of what the agent is doing from its beginning."""
@@ -49,12 +54,24 @@ class BackgroundWork:
         if report is None:
             return []
         events = report.events(gid, step.turn, starts_turn=starts_turn)
+        self.untold -= {*report.ended}
+        if event.kind is EventType.TURN_ENDED and not step.is_late:
+            events += (WorkStarted(gid, work, SUBAGENT, step.turn) for work in sorted(self.untold))
+            self._repeated, self.untold = self.untold, set()
         if report.running is not None and not step.is_late:
             command_turn = _EARLIER_TURN if self._saw_start and not self._has_list else step.turn
             for work, kind in self._nested.own(report.running).items():
                 events += [WorkStarted(gid, work, kind, command_turn if kind == COMMAND else step.turn)] if kind else []
             self._has_list = True
         return events
+
+    def found_over(self, over: Collection[str], awaited: Collection[str]) -> list[Event]:
+        """Return the events for subagents whose end the harness's files show between turns.
+
+        `awaited` is the work that keeps a task open.
+        """
+        self.untold |= {work for work in over if work in awaited and work not in self._repeated}
+        return [WorkEnded(self._gid, work) for work in over]
 
     def missing(self, event: HookEvent, known: Collection[str]) -> list[Event]:
         """Return the events that follow the end of a turn. `known` is the work that the core believes to be running."""

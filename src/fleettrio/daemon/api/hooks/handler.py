@@ -37,7 +37,7 @@ from fleettrio._util.observe import COUNTERS, failpoint, get_logger
 from fleettrio._util.processes import environment_of
 from fleettrio.core.inbound.hook_delivery import HOOK, REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
-from fleettrio.core.model.events import AgentSeen, ConversationReplaced, TurnSeen, WorkEnded
+from fleettrio.core.model.events import AgentSeen, ConversationReplaced, TurnSeen
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.background import BackgroundWork
@@ -58,7 +58,6 @@ from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.integrations.harnesses import HARNESSES, find_integration, integration_of
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, HookEvent, Unreadable
 from fleettrio.integrations.harnesses.record import Integration
-from fleettrio.integrations.harnesses.work import WorkReport
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in, short_ids_in
 
@@ -279,7 +278,7 @@ class HookMethods:
                     await self._handle(params, Caller(), _SAVED)
 
     async def _poll_work(self, entity: Entity) -> None:
-        """Report the work that has ended while the agent is idle. The model learns of it with its next prompt."""
+        """Report the work that has ended while the agent is idle."""
         gid, gateway, integration = entity.gid, self._executor.gateway, find_integration(entity.harness)
         if integration is None or (find := integration.dialect.work_over) is None or gateway.current_turn(gid):
             return
@@ -290,7 +289,8 @@ class HookMethods:
         if agent.transcript:
             over = await trio.to_thread.run_sync(find, agent.transcript, gateway.background_work(gid))
             if over and not gateway.current_turn(gid):
-                await self._executor.handle(*(WorkEnded(gid, work) for work in over))
+                awaited = {work for task in gateway.tasks.of(gid) for work in task.pending.work}
+                await self._executor.handle(*agent.work.found_over(over, awaited))
 
     def _agent_of(self, entity: Entity, unanswered_at: float = math.inf) -> _Agent:
         """Return an agent's state, at first from what the previous daemon knew.
@@ -422,11 +422,14 @@ class HookMethods:
         return dataclasses.replace(call, event=event)
 
     async def _complete_work(self, call: _Call) -> _Call:
-        find, path = call.dialect.work_told, call.event.transcript
-        if find is None or not path or not (known := self._executor.gateway.background_work(call.entity.gid)):
+        find, event = call.dialect.work_at_end, call.event
+        if find is None or not event.transcript:
             return call
-        told = await trio.to_thread.run_sync(lambda: find(read_tail(path, ANSWER_TAIL_BYTES), call.wall, known))
-        return dataclasses.replace(call, event=msgspec.structs.replace(call.event, work=WorkReport(ended=tuple(told))))
+        known = {*self._executor.gateway.background_work(call.entity.gid), *self._agent_of(call.entity).work.untold}
+        work = await trio.to_thread.run_sync(
+            lambda: find(read_tail(event.transcript, ANSWER_TAIL_BYTES), call.wall, event.turn, known)
+        )
+        return dataclasses.replace(call, event=msgspec.structs.replace(event, work=work))
 
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""

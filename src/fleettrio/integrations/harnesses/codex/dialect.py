@@ -45,7 +45,7 @@ class Codex(CommandDialect):
     turn_field = "turn_id"
     input_marks = (b'"type":"response_item"',)
     whole_output = staticmethod(with_plan)
-    work_told = staticmethod(work.work_told)
+    work_at_end = staticmethod(work.work_at_end)
     work_over = staticmethod(work.work_over)
 
     def event_of(self, fields: Fields) -> HookEvent:

@@ -14,6 +14,7 @@ __all__ = ("OpenCode",)
 _EVENT_TYPES = {
     "plugin.started": EventType.OTHER,
     "session.created": EventType.SESSION_STARTED,
+    "session.compacted": EventType.COMPACTED,
     "chat.message": EventType.PROMPT,
     "tool.execute.after": EventType.TOOL_USE,
     "permission.asked": EventType.NEEDS_INPUT,

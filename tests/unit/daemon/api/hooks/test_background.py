@@ -7,10 +7,14 @@ import pytest
 
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
 from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.daemon.api.hooks.background import BackgroundWork
 from fleettrio.daemon.api.hooks.delivery import HookDeliverer
+from fleettrio.daemon.api.hooks.turn_tracker import Step
 from fleettrio.daemon.api.server.listener import Connection
 from fleettrio.ids import short_id
-from fleettrio.integrations.harnesses.codex.work import work_over, work_told
+from fleettrio.integrations.harnesses.codex.work import work_at_end, work_over
+from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
+from fleettrio.integrations.harnesses.work import WorkReport
 from tests.support.core.hook_delivery import ALL
 from tests.support.recorded_hooks import recorded_session
 
@@ -132,6 +136,9 @@ async def test_a_summary_lists_a_task_until_a_new_conversation_ends_it(agent):
     assert row.detail == END_DETAILS["session"]
 
 
+OUTPUT = {"type": "message", "role": "assistant"}
+
+
 def rollout(*payloads):
     lines = [{"timestamp": "2026-01-01T00:00:00.000Z", "payload": payload} for payload in payloads]
     return "".join(json.dumps(line, separators=(",", ":")) + "\n" for line in lines)
@@ -147,7 +154,7 @@ def told(work):
 @pytest.mark.parametrize("agent", ["codex"], indirect=True)
 @pytest.mark.parametrize("is_told", [False, True])
 async def test_a_codex_subagent_counts_until_the_rollout_has_its_notification(agent, tmp_path, is_told):
-    (path := tmp_path / "rollout.jsonl").write_text(rollout(told("a1" if is_told else "a2")))
+    (path := tmp_path / "rollout.jsonl").write_text(rollout(told("a1" if is_told else "a2"), OUTPUT))
     task = await agent.task("t1")
     await agent.fire("PostToolUse", "t1", tool_name="spawn_agent", tool_response='{"agent_id":"a1"}')
     await agent.fire("Stop", "t1", last_assistant_message="text", transcript_path=str(path))
@@ -157,8 +164,42 @@ async def test_a_codex_subagent_counts_until_the_rollout_has_its_notification(ag
 def test_a_codex_notification_counts_only_in_time_and_until_the_next_input():
     at = datetime(2026, 1, 1, tzinfo=UTC).timestamp()
     again = {"type": "function_call", "name": "send_input", "arguments": '{"target": "a2"}'}
-    data = rollout(told("a1"), told("a2"), again).encode()
-    assert (work_told(data, at, ["a1", "a2"]), work_told(data, at - 1, ["a1"])) == (["a1"], [])
+    data, known = rollout(told("a1"), told("a2"), OUTPUT, again, told("a3")).encode(), ["a1", "a2", "a3"]
+    assert [work_at_end(data, until, "t1", known).ended for until in (at, at - 1)] == [("a1",), ()]
+
+
+def activity(kind, turn, call="call"):
+    item = {"type": "SubAgentActivity", "id": call, "kind": kind, "agent_thread_id": "a1", "agent_path": "/root/a"}
+    return {"type": "item_completed", "turn_id": turn, "item": item}
+
+
+RESULT = {"type": "agent_message", "author": "/root/a", "content": [{"text": "Message Type: FINAL_ANSWER\n"}]}
+FOLLOW_UP = {"type": "function_call", "name": "followup_task", "call_id": "follow-up"}
+
+
+@pytest.mark.parametrize(
+    ("records", "is_running"),
+    [
+        ([activity("completed", "t1"), OUTPUT], True),
+        ([OUTPUT, RESULT], True),
+        ([RESULT, OUTPUT], False),
+        ([activity("interrupted", "t1")], False),
+        ([RESULT, OUTPUT, activity("interacted", "t1")], False),
+        ([RESULT, OUTPUT, FOLLOW_UP, activity("interacted", "t1", "follow-up")], True),
+    ],
+)
+def test_a_codex_subagent_of_version_2_counts_until_the_model_has_its_result(records, is_running):
+    report = work_at_end(rollout(activity("started", "t1"), *records).encode(), float("inf"), "t1", ["a1"])
+    assert ([*report.started], report.ended) == ((["a1"], ()) if is_running else ([], ("a1",)))
+
+
+def test_a_subagent_that_the_model_never_hears_of_gives_only_one_more_turn():
+    work, stop = BackgroundWork("gid"), HookEvent(kind=EventType.TURN_ENDED, name="Stop", work=WorkReport())
+    repeats = []
+    for turn in ("t2", "t3"):
+        work.found_over(["a1", "of the operator"], awaited=["a1"])
+        repeats.append([event.id for event in work.observe(stop, Step(turn, is_late=False))])
+    assert repeats == [["a1"], []]
 
 
 def test_a_codex_subagent_is_over_when_its_own_rollout_says_so(tmp_path):
