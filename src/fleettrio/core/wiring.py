@@ -43,7 +43,7 @@ from fleettrio.core.fleet.offsets import ClockOffsets
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.presence import HeartbeatSender
-from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.fleet.roster import Roster, announced_limit
 from fleettrio.core.inbound.fleet_files import FleetFileCarrier
 from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
@@ -94,7 +94,7 @@ from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import JobOwner, StoreFailureHandler
-from fleettrio.core.tasks.auto_reply import AutoReplier, announced_limit
+from fleettrio.core.tasks.auto_reply import AutoReplier
 from fleettrio.core.tasks.open_tasks import OpenTasks, Task
 from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker

@@ -24,6 +24,7 @@ from typing import Generic, TypeVar
 
 import msgspec
 
+from fleettrio._util.answers import MIN_BODY_BYTES
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity, SentRow
 from fleettrio.core.model.topology import inbox_of
@@ -42,7 +43,10 @@ __all__ = (
     "Roster",
     "Target",
     "UnknownRecipient",
+    "announced_limit",
 )
+
+_BODY_LIMIT = "BODY-"
 
 E = TypeVar("E", bound=Entity | PeerEntity)
 
@@ -157,6 +161,11 @@ def _remote_target(remote_entity: PeerEntity) -> Target:
     return Target(remote_entity.gid, remote_entity.host, remote_entity.name, remote_entity.takes)
 
 
+def announced_limit(body_limit: int) -> str:
+    """Return the word by which a host announces its body limit, among the kinds that it supports."""
+    return f"{_BODY_LIMIT}{body_limit}"
+
+
 class Roster:
     """The local entities, the known peers and their entities."""
 
@@ -256,6 +265,13 @@ class Roster:
         if peer is None or not peer.version.startswith(("0.1.", "0.2.")):
             return ""
         return f"{host} runs fleettrio {peer.version}, which does not support budgets"
+
+    def body_limit_of(self, host: HostId) -> int | None:
+        """Return the size of the largest body that another host accepts, if it has announced that."""
+        for word in self.peers[host].kinds if host in self.peers else ():
+            if word.startswith(_BODY_LIMIT) and (number := word.removeprefix(_BODY_LIMIT)).isdecimal():
+                return max(int(number), MIN_BODY_BYTES)
+        return None
 
     def has_conflict(self, peer: Peer) -> bool:
         """Return whether a peer announces this host's revision of the fleet file, but with other contents."""

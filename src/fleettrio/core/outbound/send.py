@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.answers import MIN_BODY_BYTES
 from fleettrio.core.control.claims import no_such_arbiter, split_key
 from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links, send_failure
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
@@ -288,6 +289,14 @@ class Sender:
             return [_recipient_gone(event.call, text)]
         if failed := self.recipients.check_body(event.call, event.body, may_attach=True):
             return [failed]
+        limit = self._roster.body_limit_of(target.host) if len(event.body) > MIN_BODY_BYTES else None
+        if limit and len(event.body) > limit:
+            text = f"the reply is {len(event.body)} bytes long, but the limit of {target.host} is {limit}"
+            return [
+                Fail(
+                    event.call, USAGE, "oversize", text, "attach it instead: --attach FILE", "save it and use `attach`"
+                )
+            ]
         if event.files and (failed := self.recipients.check_files(event.call, target.host)):
             return [failed]
         envelope = message(

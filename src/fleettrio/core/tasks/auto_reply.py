@@ -40,18 +40,12 @@ from fleettrio.wire.files import (
 from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("PROGRESS_HEADER", "AutoReplier", "announced_limit")
+__all__ = ("PROGRESS_HEADER", "AutoReplier")
 
 PROGRESS_HEADER = b"\n\n[earlier progress: the agent wrote the text below while it was waiting for its work]\n"
-_LIMIT = "BODY-"
 _TOO_MUCH = ("malformed", FILE_CORRUPT, FILE_MISSING, FILES_QUOTA, FILES_UNROUTABLE)
 """The reasons for which a host rejects a reply because of its size or its file."""
 _MAX_BEGINNINGS = 256
-
-
-def announced_limit(body_limit: int) -> str:
-    """Return the word by which a host announces its body limit, among the kinds that it supports."""
-    return f"{_LIMIT}{body_limit}"
 
 
 def _with_progress(task: InboxRow, answer: bytes) -> bytes:
@@ -135,10 +129,8 @@ class AutoReplier:
         """Return the size of the largest body for `host`. If that is unknown, an attachment is the safer way."""
         if host == self._me.host:
             return self._body_limit
-        peer = self._roster.peers.get(host)
-        for word in peer.kinds if peer else ():
-            if word.startswith(_LIMIT) and (number := word.removeprefix(_LIMIT)).isdecimal():
-                return min(self._body_limit, max(int(number), MIN_BODY_BYTES))
+        if announced := self._roster.body_limit_of(host):
+            return min(self._body_limit, announced)
         return min(self._body_limit, DEFAULT_BODY_BYTES) if self._can_attach(host) else self._body_limit
 
     def _envelope(

@@ -80,6 +80,17 @@ def test_the_recipients_lower_limit_counts(tmp_path, monkeypatch, excess):
     assert (body == text, len(body) <= 2_000, files) == (not excess, True, {ANSWER_FILE: text} if excess else {})
 
 
+def test_an_explicit_reply_above_the_recipients_limit_is_refused_while_the_agent_can_act(tmp_path, monkeypatch):
+    scene = Scene(tmp_path)
+    monkeypatch.setattr(builders, "Settings", functools.partial(Settings, body_limit=2_000))
+    scene.restart(scene.sender)
+    scene.beta.reply(scene.task, "worker", b"x" * 2_001)
+    assert builders.summarise(scene.beta.last) == ["fail 2 oversize"]
+    scene.beta.reply(scene.task, "worker", b"x" * 2_000)
+    scene.world.pass_time(1)
+    assert scene.reply() == (b"x" * 2_000, {})
+
+
 def test_the_file_has_the_progress_too(tmp_path):
     scene = Scene(tmp_path)
     scene.worker.start("research")
