@@ -385,8 +385,8 @@ class History:
 
 
 def is_warning(text: str) -> bool:
-    """Return whether a gateway sent this: a warning or an automatic reply, which start with the agent's address."""
-    return "@" in text.partition(" ")[0] or text.startswith(("[shared reply", "scheduled message ", "the pool "))
+    """Return whether a message has no number, like a gateway's notices and the replies of turns."""
+    return not text.startswith(("#", "?"))
 
 
 def message_number(text: str) -> int:

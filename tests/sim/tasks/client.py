@@ -193,8 +193,7 @@ class Client:
         history = self._world.history
         arrivals = [history.arrivals[msg_id, self._gid] for msg_id in ids]
         for arrival in arrivals:
-            if arrival.text.startswith("#"):
-                history.record_injection(arrival.text, self._model.party, self._host.store_number)
+            history.record_injection(arrival.text, self._model.party, self._host.store_number)
         return arrivals
 
     async def _listen(self, process):

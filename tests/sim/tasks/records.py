@@ -74,8 +74,7 @@ class Work:
     def possible_tasks(self):
         earlier = (work for turn in self.listed_in for work in turn.finished)
         return [
-            *self.tasks,
-            *(task for turn in self.listed_in for task in (*turn.tasks, *turn.concerns)),
+            *(task for turn in (self.turn, *self.listed_in) for task in (*turn.tasks, *turn.concerns)),
             *(task for work in earlier for task in work.possible_tasks),
         ]
 
