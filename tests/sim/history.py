@@ -79,7 +79,10 @@ class Message:
     """The time of each retry, and how many statuses had been recorded before it."""
     was_superseded: bool = False
     route: str = ""
-    """`queue`, `any` or `after` if the send had that option, or `wait` for a reply that a waiting call received."""
+    """`queue`, `any` or `after` if the send had that option, or `wait` for a reply that a waiting call received.
+
+    Order is checked within each route. A `late` send follows the faults, and may overtake a call that they have frozen.
+    """
     is_scheduled: bool = False
     is_call: bool = False
     files: dict[Content, bytes] = dataclasses.field(default_factory=dict)

@@ -543,17 +543,22 @@ MUTANTS = (
     Mutant("tasks: settled by the first turn", ((Pending, "has_work", _constant(False)),), _tasks_with()),
     Mutant("tasks: requests do not count", ((Requests, "_counts", lambda _: lambda *_, **__: False),), _tasks_with()),
     Mutant("tasks: no wake-up", ((WaitingTasks, "_on_due", _only_remind),), _tasks_with()),
-    Mutant("tasks: answered by another task's turn", ((TaskTracker, "_tasks_of", _every_open_task),), _tasks_with()),
+    Mutant(
+        "tasks: answered by another task's turn", ((TaskTracker, "_tasks_of", _every_open_task),), _tasks_with(), seed=1
+    ),
     Mutant("tasks: unconfirmed task not followed", ((TaskTracker, "on_unconfirmed", _returning(None)),), _tasks_with()),
     Mutant(
         "tasks: answer dropped after a failed commit",
         ((OpenTasks, "undo", _returning(None)),),
         _tasks_with("full-disk-in-a-turn"),
+        seed=2,
     ),
-    Mutant("tasks: not followed after delivery", ((Follower, "_ask", _returning([])),), _tasks_with("drop")),
-    Mutant("tasks: an outcome wakes nobody", ((OutcomeNotices, "_tell", _returning([])),), _tasks_with()),
+    Mutant("tasks: not followed after delivery", ((Follower, "_ask", _returning([])),), _tasks_with("drop"), seed=4),
+    Mutant("tasks: an outcome wakes nobody", ((OutcomeNotices, "_tell", _returning([])),), _tasks_with(), seed=3),
     Mutant("tasks: reply held by a full inbox", ((Intake, "requester_of", _returning(None)),), _tasks_with()),
-    Mutant("tasks: waiting agent announced as idle", ((Entity, "listed_status", _list_own_status),), _tasks_with()),
+    Mutant(
+        "tasks: waiting agent announced as idle", ((Entity, "listed_status", _list_own_status),), _tasks_with(), seed=2
+    ),
     Mutant("tasks: scripts are woken", ((Entity, "is_model", _count_scripts_as_models),), _tasks_with()),
 )
 

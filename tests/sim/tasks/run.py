@@ -154,7 +154,7 @@ class Tasks(Feature):
                 self._checker.check_announcement(model)
 
         for model in self._models:
-            await self.stage.sender.send(model.host.parties[0], model.party, 1_800)
+            await self.stage.sender.send_with(model.host.parties[0], model.party, 1_800, "late", to=(model.party.gid,))
             self.world.after(3.5, functools.partial(check, model))
 
     # --- models
