@@ -146,6 +146,15 @@ def test_the_model_is_told_how_its_tasks_are_answered(client):
     assert briefing("", replies_automatically=True).rpartition("] ")[2] in client.model.conversation
 
 
+@on("codex", "opencode")
+def test_the_model_is_told_again_after_compaction(client):
+    assert give(client, "SAY first").result() == (0, [("first", True)])
+    client.prompt("/compact")
+    client.wait_screen("Context compacted|Compaction ·.* · ")
+    assert give(client, f"SAY {(text := word())}").result() == (0, [(text, True)])
+    assert f"you are {client.name}@lab" in client.model.saw(text)[0]
+
+
 # --- subagents
 
 

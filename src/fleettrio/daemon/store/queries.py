@@ -61,7 +61,7 @@ _BLOCKED_AGENTS = "SELECT DISTINCT detail FROM journal WHERE id > ? AND what = '
 _LOOPS = "SELECT count(*) FROM journal WHERE id > ? AND what = 'loop'"
 _UNANSWERED = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE {OF_AGENT} AND state IN ('injected','unconfirmed','drained')"
-    " AND wants_reply = 1 AND answer IN ('','ended') "
+    " AND wants_reply = 1 AND answer = ''"
     f" AND (expires_at > ?2 OR {UNANSWERED}) AND msg_id NOT IN"
     f" (SELECT re FROM outbox WHERE {OF_SENDER} AND re IS NOT NULL) ORDER BY seq DESC LIMIT 32"
 )

@@ -58,7 +58,6 @@ class Digests:
             unanswered=[
                 (short_id(row.msg_id), address(row.sender, row.from_host), f"{ago(row.ts, now)} old")
                 for row in open_rows
-                if not row.answer
             ],
             nonce=secrets.token_hex(4),
         )

@@ -108,6 +108,7 @@ export const Fleettrio = async ({ client, serverUrl }) => {
       parents.set(info.id, info.parentID ?? "")
       await tell("session.created", info.id)
     },
+    "session.compacted": ({ sessionID }) => tell("session.compacted", sessionID),
     "session.deleted": ({ info }) => tell("session.deleted", info.id),
     "permission.asked": untilReported(awaitDecision),
     "permission.replied": ({ sessionID, requestID, reply }) =>
