@@ -9,8 +9,8 @@ from __future__ import annotations
 from fleettrio._util.answers import MAX_BODY_BYTES, fit_answer
 from fleettrio.acp.connection import Json
 from fleettrio.acp.lines import emit
-from fleettrio.integrations.harnesses.claude.stream_work import ends_nothing
 from fleettrio.integrations.harnesses.final_message import FinalMessage
+from fleettrio.integrations.harnesses.stream_work import ends_nothing
 
 __all__ = ("SdkRecords",)
 

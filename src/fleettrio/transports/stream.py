@@ -27,8 +27,8 @@ import trio
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.errors import ConfigError
 from fleettrio.ids import MsgId
-from fleettrio.integrations.harnesses.claude.stream_work import StreamWork, ends_nothing, is_unprompted
 from fleettrio.integrations.harnesses.final_message import FinalMessage
+from fleettrio.integrations.harnesses.stream_work import StreamWork, ends_nothing, is_unprompted
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.child_process import ChildProcess, OutputOverflow

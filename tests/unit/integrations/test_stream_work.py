@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.acp.sdk_records import SdkRecords
 from fleettrio.core.model.events import COMMAND, SUBAGENT
-from fleettrio.integrations.harnesses.claude.stream_work import StreamWork, ends_nothing, is_unprompted
+from fleettrio.integrations.harnesses.stream_work import StreamWork, ends_nothing, is_unprompted
 from fleettrio.integrations.harnesses.work import WorkReport
 
 INIT = {"type": "system", "subtype": "init"}

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fleettrio._util.answers import OUTPUT_LIMIT
-from fleettrio.integrations.harnesses.claude.stream_work import SUBTYPES
 from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.stream_work import SUBTYPES
 
 __all__ = (
     "EXTENSIONS",
