@@ -50,6 +50,8 @@ class Pending(msgspec.Struct, omit_defaults=True):
     """Since any of the work ended."""
     is_explained: bool = False
     """The model has been told that a background command keeps the task open."""
+    missed: list[str] = msgspec.field(default_factory=list)
+    """The requests whose results may not have reached the model, until a notice says so."""
     withheld: str = ""
     """Why its running turn cannot answer it, as a key of `END_DETAILS`. A restarted daemon does not know that turn."""
 

@@ -34,6 +34,7 @@ from fleettrio.wire.envelope import Kind, decode_envelope
 __all__ = ("Requests", "name_of", "request_for")
 
 _UNREAD = (InboxState.WAITING, InboxState.INJECTING)
+_MISSED = (InboxState.UNCONFIRMED, InboxState.FAILED, InboxState.EXPIRED)
 
 
 def _held(reason: str) -> str:
@@ -159,6 +160,7 @@ class Requests:
                 request.result = None if request.result == row.msg_id else request.result
             elif pending.requests.pop(name).counts:
                 pending.reminders = 0
+                pending.missed += [name.partition(" ")[0]] if row.state in _MISSED else []
         return changed
 
     def _is_outdated(self, row: InboxRow, request: Request) -> bool:

@@ -151,6 +151,9 @@ class WaitingTasks:
             text += " answer, as with a server that keeps running, reply to the task now; otherwise end your turn"
             pending.reminders += pending.is_explained or not pending.has_only_commands
             pending.is_explained |= pending.has_only_commands
+        if missed := ", ".join(map(short_id, pending.missed)):
+            text += f"; the result of {missed} may not have reached you, so do not assume that it succeeded"
+            pending.missed = []
         queued = self._notify(gid, f"{WAKE_TIMER} {msg_id}", text, HopContext(max(1, row.depth), row.trace_id), now)
         pending.notice = next((action.row.msg_id for action in queued if type(action) is StoreMessage), None)
         return [*queued, *self._tasks.save(task, now)]

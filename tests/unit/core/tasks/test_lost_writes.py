@@ -6,6 +6,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.tasks.waiting import RESUME_S
+from fleettrio.ids import short_id
 from tests.support.core.builders import pair
 from tests.support.core.models import Model
 
@@ -54,6 +55,19 @@ def test_cancelling_an_earlier_request_too_late_does_not_make_it_the_running_tas
     scene.beta.cancel(request)
     scene.worker.end(b"42")
     assert outcome_of(scene.alpha.sent(other)) is Outcome.ANSWERED
+
+
+def test_the_wake_up_names_a_request_whose_reply_may_not_have_reached_the_model():
+    scene = Scene()
+    worker, request = scene.worker, scene.worker.send("helper@beta")
+    worker.end(b"Waiting.")
+    scene.helper.take()
+    scene.helper.end(b"6 x 7")
+    scene.beta.run(ev.AgentReserved(worker.gid, worker.queued()[0].msg_id))
+    scene.beta.start()
+    worker.wait(RESUME_S)
+    (notice,) = worker.queued()
+    assert short_id(request).encode() in scene.beta.bodies[notice.key]
 
 
 @pytest.mark.parametrize("fault", ["crash", "full disk"])
