@@ -10,13 +10,15 @@ T6. A gateway sends a script no message, except about an interrupted or schedule
 T7. Other hosts do not list a model as idle while its background work keeps a task open.
 
 The daemon cannot know what a lost report would have said (`Client.has_gap`), or which turn started the work that is
-running when it starts (`Work.listed_in`). A result is written to a model at most once.
+running when it starts (`Work.listed_in`). A result is written to a model at most once, and not at all
+if its host is revoked first.
 """
 
 import math
 
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.events import COMMAND
+from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.state.outcomes import REPLY_FAILED
 from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING
 from fleettrio.ids import short_id
@@ -98,7 +100,11 @@ class Checker:
         results = (
             one for one in self._history.arrivals.values() if (one.row.re, one.row.gid) == (msg_id, model.party.gid)
         )
-        return min([model.heard.get(msg_id, math.inf), *(one.lost_at for one in results if one.loss == "unconfirmed")])
+        return min([model.heard.get(msg_id, math.inf), *(one.lost_at for one in results if self._is_lost(one))])
+
+    def _is_lost(self, result):
+        is_revoked = result.loss == "failed" and result.row.from_host in self._history.cut_off
+        return result.loss == "unconfirmed" or is_revoked
 
     def _check_task(self, model, task, sent):
         if task.reads > 1:
@@ -183,7 +189,7 @@ class Checker:
         at = next(
             (one.at for one in statuses if one.is_answered or one.is_ended or one.state in NOT_DELIVERED), math.inf
         )
-        if at > history.settled_at - TASK_S or self._has_lost_store(model, message.sent_at):
+        if may_get_reply(row) or at > history.settled_at - TASK_S or self._has_lost_store(model, message.sent_at):
             return
         self._counts["outcome-told"] += row.msg_id in model.heard and not row.answered_by
         is_own_doing = message.was_superseded or self.interrupted_at(row.msg_id, row.sender) < math.inf
