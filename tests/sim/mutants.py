@@ -536,7 +536,12 @@ MUTANTS = (
     Mutant(
         "steering: interrupted task left open", ((TaskTracker, "interrupted", _returning([])),), run_steering, seed=1
     ),
-    Mutant("steering: final message shared with all", ((TaskTracker, "_may_read", _returning(True)),), run_steering),
+    Mutant(
+        "steering: final message shared with all",
+        ((TaskTracker, "_may_read", _returning(True)),),
+        run_steering,
+        seed=11,
+    ),
     Mutant("steering: joined turn interrupted", ((Steering, "_why_not_own", _ignore_other_tasks),), run_steering),
     Mutant("steering: request never times out", ((Steering, "_on_timeout", _returning([])),), run_steering),
     Mutant("steering: output published as plaintext", ((Encryption, "readers", _plaintext("STEERED")),), run_steering),
