@@ -743,7 +743,7 @@ class Components:
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
         if row.pool:
             return self.pools.on_changed(row, now)
-        if row.state is SentState.FAILED and row.kind == Kind.REPLY:
+        if row.re and row.state is SentState.FAILED and row.kind == Kind.REPLY:
             return [*self.backlog.on_state_changed(row, now), *self.auto_replier.on_failed(row, now)]
         if row.owes:
             return self.backlog.on_state_changed(row, now)

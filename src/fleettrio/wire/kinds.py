@@ -90,9 +90,9 @@ _LIFETIMES: Mapping[str, tuple[int, int]] = {
 
 def default_lifetime_ms(kind: str, when: str = "idle", takes: str = "push") -> int:
     """Return the lifetime used when the sender sets none. `takes` is the recipient's delivery mode."""
-    if kind == Kind.SEND and when == "now":
+    if when == "now" and kind == Kind.SEND:
         return 10 * _MINUTE
-    if kind == Kind.SEND and takes == "push":
+    if takes == "push" and kind == Kind.SEND:
         return 8 * _HOUR
     return _LIFETIMES.get(kind, (_LONG, _LONG))[0]
 

@@ -103,7 +103,7 @@ class Intake:
             actions += self._supersedes.supersede(row.supersedes, row, now)
         self._ledger.enqueue(row, now)
         self._batch.setdefault(gid, []).append(row.key)
-        if row.kind == Kind.REPLY and not isinstance(self._gate.check(row, now), End | Hold):
+        if row.re and row.kind == Kind.REPLY and not isinstance(self._gate.check(row, now), End | Hold):
             # Offer the reply before marking the original answered, which would end the waiting call.
             wait = self._calls.answer_wait(gid, row.re, row.sender)
             actions += self._pull_delivery.offer_replies(wait, [row], now) if wait else []

@@ -7,6 +7,8 @@ stored rows are SQL column names.
 from __future__ import annotations
 
 import enum
+from operator import attrgetter
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -45,6 +47,8 @@ __all__ = (
 
 Key = tuple[MsgId, Gid]
 """Identifies one message to one recipient."""
+_KEY = property(attrgetter("msg_id", "gid"))
+"""A row's key is read about twenty times for each message, and a getter written in Python takes twice as long."""
 
 STARTING = "starting"
 """The reason on a `deferred` message."""
@@ -182,9 +186,12 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     progress: str = ""
     """For a task, the final messages of the turns that did not answer it."""
 
-    @property
-    def key(self) -> Key:
-        return self.msg_id, self.gid
+    if TYPE_CHECKING:
+
+        @property
+        def key(self) -> Key: ...
+    else:
+        key = _KEY
 
     @property
     def may_be_seen(self) -> bool:
@@ -322,9 +329,12 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     progress: str = ""
     """The last two are those of the recipient's `InboxRow`, as last reported. Long progress is cut, with a mark."""
 
-    @property
-    def key(self) -> Key:
-        return self.msg_id, self.gid
+    if TYPE_CHECKING:
+
+        @property
+        def key(self) -> Key: ...
+    else:
+        key = _KEY
 
     @property
     def is_encrypted(self) -> bool | None:

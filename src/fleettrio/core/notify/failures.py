@@ -18,7 +18,7 @@ from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Record
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.notices import request_of
-from fleettrio.core.model.outcome import has_failed
+from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
 from fleettrio.core.model.rows import InboxState, Key, SentRow
 from fleettrio.core.notify.operator import is_new_failure, reported_keys
 from fleettrio.core.state.outbox import Outbox
@@ -58,7 +58,11 @@ class Failures:
 
     def observe(self, records: Sequence[StoreAction], effects: Sequence[Action]) -> list[Action]:
         """Track the failures in a batch of actions, and mark those that the batch returns to a call as reported."""
-        failed = [action.row for action in records if type(action) is RecordSent and is_new_failure(action)]
+        failed = [
+            action.row
+            for action in records
+            if type(action) is RecordSent and action.row.state in UNDELIVERED_STATES and is_new_failure(action)
+        ]
         if not failed and not self._rows:
             return []
         reported = reported_keys(effects).union(filter(None, map(self._told_by_notice, records)))

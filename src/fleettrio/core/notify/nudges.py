@@ -102,10 +102,11 @@ class Nudges:
     def observe(self, records: Sequence[StoreAction], now: Now) -> list[Action]:
         """Start, reset or end the schedule of each client affected by a batch of store actions."""
         touched: dict[Gid, bool] = {}
+        offered = InboxState.OFFERED
         for action in records:
             if type(action) is StoreMessage or type(action) is RecordInbox:
                 row = action.row
-                touched[row.gid] = touched.get(row.gid, False) or row.state is InboxState.OFFERED
+                touched[row.gid] = touched.get(row.gid, False) or row.state is offered
             elif type(action) is RecordEntity:
                 touched.setdefault(action.entity.gid, False)
             elif type(action) is DropEntity:

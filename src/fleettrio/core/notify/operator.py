@@ -28,7 +28,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.notices import request_of
-from fleettrio.core.model.outcome import has_failed
+from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
@@ -123,20 +123,25 @@ class OperatorAlerts:
 
     def observe(self, records: Sequence[StoreAction], effects: Sequence[Action], now: Now) -> list[Action]:
         """Return the notifications and journal entries caused by a batch of actions."""
-        relevant = [action for action in records if self._is_relevant(action)]
+        relevant = [*self._relevant(records)]
         if not relevant:
             return []
         reported, delivered = reported_keys(effects), _delivered_keys(effects)
         return [found for action in relevant for found in self._alerts_for(action, reported, delivered, now)]
 
-    def _is_relevant(self, action: StoreAction) -> bool:
-        if type(action) is RecordSent:
-            return is_new_failure(action)
-        if type(action) is StoreMessage:
-            return action.row.gid == self._me.human and not request_of(action.row, self._me.gid)
-        if type(action) is RecordInbox:
-            return bool(self._incomplete) and action.row.key in self._incomplete
-        return type(action) in _WATCHED_ACTIONS
+    def _relevant(self, records: Sequence[StoreAction]) -> Iterator[StoreAction]:
+        for action in records:  # the first test of each type is only quicker
+            if type(action) is RecordSent:
+                if action.row.state in UNDELIVERED_STATES and is_new_failure(action):
+                    yield action
+            elif type(action) is RecordInbox:
+                if self._incomplete and action.row.key in self._incomplete:
+                    yield action
+            elif type(action) is StoreMessage:
+                if action.row.gid == self._me.human and not request_of(action.row, self._me.gid):
+                    yield action
+            elif type(action) in _WATCHED_ACTIONS:
+                yield action
 
     def _alerts_for(self, action: Action, reported: set[Key], delivered: set[Key], now: Now) -> Iterator[Action]:
         match action:

@@ -136,9 +136,9 @@ class OutcomeNotices:
 
     def _is_followed(self, row: SentRow) -> bool:
         """Return whether a change to a request can matter while no notice is queued."""
-        sender = self._roster.entities.get(row.sender)
-        may_have_ended = row.answer is Answer.ENDED or row.state in UNDELIVERED_STATES
-        return may_have_ended or (sender is not None and bool(sender.harness)) or bool(claim_of(row))
+        if row.state in UNDELIVERED_STATES or (row.answer and row.answer is Answer.ENDED) or claim_of(row):
+            return True
+        return row.sender in self._roster.entities and self._roster.entities[row.sender].harness != ""
 
     def _settle(self, actions: Sequence[Action], now: Now) -> list[Action]:
         outcomes: dict[Key, SentRow] = {}

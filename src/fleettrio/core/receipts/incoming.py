@@ -245,7 +245,7 @@ class LocalReceipts:
             if known is None:
                 return []
             receipt = Receipt(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
-            if row.answer is Answer.ENDED or row.waits_for or row.progress:
+            if row.answer or row.waits_for or row.progress:
                 task = {"waits_for": row.waits_for, "progress": progress_of(row)}
                 receipt = msgspec.structs.replace(receipt, no_reply=row.answer is Answer.ENDED, **task)
             return self._outbox.apply_receipt(known, receipt, Source.PEER, now)

@@ -89,6 +89,7 @@ TERMINAL_STATES = frozenset(
 OPEN_STATES = WAITING_STATES | AWAITING_CONFIRM | UNSENT_STATES | {SentState.HELD}
 RECEIPT_STATES = TERMINAL_STATES | {SentState.HELD, SentState.UNCONFIRMED}
 """The states that a receipt can set on an outbox row."""
+_STATE_BY_WORD = {str(state): state for state in RECEIPT_STATES}
 PROGRESS_STATES = frozenset({"absent", "waiting", "injecting", "offered"})
 """Intermediate states that a host can report. They are displayed but not stored."""
 PEER_TRANSITIONS: dict[SentState, frozenset[SentState]] = {
@@ -209,9 +210,8 @@ def _task_changes(row: SentRow, receipt: Receipt) -> dict[str, Any]:
 def _state_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any] | AppendJournal:
     if receipt.state == ENDED:
         return _turn_ended_changes(row, receipt, said_by)
-    if receipt.state not in RECEIPT_STATES:
+    if (new := _STATE_BY_WORD.get(receipt.state)) is None:
         return journal_alarm("unknown-word", row, receipt.state)
-    new = SentState(receipt.state)
     if concerns_one_copy(receipt, said_by):
         return _copy_failed_changes(row, new, receipt, said_by)
     if _is_ledger_lost(row):
@@ -222,7 +222,7 @@ def _state_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str,
 
 
 def _is_ledger_lost(row: SentRow) -> bool:
-    return row.state is SentState.UNCONFIRMED and row.reason == LEDGER_LOST
+    return row.reason == LEDGER_LOST and row.state is SentState.UNCONFIRMED
 
 
 def _copy_failed_changes(row: SentRow, new: SentState, receipt: Receipt, said_by: Source) -> dict[str, Any]:

@@ -69,7 +69,7 @@ def is_ended(row: InboxRow) -> bool:
 
 def reason_of(row: InboxRow) -> str:
     """Return the reason for a row's outcome or, if it is still queued, the reason why it is held."""
-    return row.reason or (row.held if row.state is InboxState.WAITING else "")
+    return row.reason or (row.held if row.held and row.state is InboxState.WAITING else "")
 
 
 def progress_of(row: InboxRow, room: int = MAX_PROGRESS) -> str:
