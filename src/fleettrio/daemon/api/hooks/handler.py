@@ -446,6 +446,8 @@ class HookMethods:
             self._wakes_left[gid] = MAX_WAKES
         if interrupted := self._executor.agent_states.take_interrupt(gid):
             agent.turns.interrupted(*interrupted)
+        if call.entity.status == "idle" and call.connection is not _SAVED:
+            agent.turns.seen_idle()
         if event.kind is EventType.TURN_ENDED:
             await self._apply_unreported_prompts(call, agent)
         ids = self._messages_in(event.prompt, gid)

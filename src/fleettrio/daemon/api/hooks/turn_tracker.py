@@ -32,8 +32,8 @@ ENDS = {EventType.TURN_ENDED: "done", EventType.INTERRUPTED: "interrupt", EventT
 """Events that end a turn, with their `TurnEnded.how`."""
 _TURN_EVENTS = {EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT, *ENDS}
 _HISTORY = 32
-_TOGETHER_S = 10.0
-"""The hooks of notifications that start a turn together run one after the other, each within this timeout."""
+_TOGETHER_S = 5.0
+"""The hooks of notifications that start a turn together run one after the other. Each waits this long at most."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -108,6 +108,11 @@ class TurnTracker:
         """Record that fleettrio had ended the turn `name` by the monotonic time `at`."""
         if turn := self._turns.get(name):
             turn.interrupted_at = at
+
+    def seen_idle(self) -> None:
+        """Record that the agent has been idle since its last hook, as after an interrupt, for which none runs."""
+        if turn := self._turns.get(self._turn):
+            turn.notified_at = None
 
     def observe(
         self, event: HookEvent, at: float, ids: tuple[MsgId, ...] = (), *, queues: bool = False, mid_turn: bool = False

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
 from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.daemon.api.hooks.background import BackgroundWork
@@ -87,6 +88,14 @@ async def test_a_notification_in_another_tasks_turn_does_not_take_it(agent):
     await agent.notify("t2", "b1")
     await agent.stop("t2", "other")
     assert await agent.answers() == {other: b"other"}
+
+
+async def test_a_wake_up_after_an_interrupt_does_not_continue_the_interrupted_turn(agent):
+    await agent.task("t1")
+    await agent.executor.handle(AgentSeen(agent.session.gid, "idle", observed=True))
+    later = await agent.task("t2")
+    await agent.stop("t2", "later")
+    assert await agent.answers() == {later: b"later"}
 
 
 async def test_a_message_cannot_pose_as_a_notification(agent):
