@@ -20,7 +20,7 @@ from tests.support.core.builders import agent
 from tests.support.runtime_host import Pane, running, until, until_stored
 
 
-@pytest.mark.parametrize("step", ["open_transport_or_null", "state", "reserve", "framed", "deliver"])
+@pytest.mark.parametrize("step", ["open_transport_or_null", "state", "reserve", "framed_write", "deliver"])
 async def test_delivery_resumes_after_an_unexpected_error(tmp_path, monkeypatch, step):
     worker, pane, failed = agent("worker", "alpha"), Pane(), trio.Event()
 
@@ -34,7 +34,7 @@ async def test_delivery_resumes_after_an_unexpected_error(tmp_path, monkeypatch,
     async with host as shell, trio.open_nursery() as nursery:
         task = supervisor.AgentTask(worker, shell.executor, Inheritance(Paths(*[tmp_path] * 3), {}), "")
         with monkeypatch.context() as patch:
-            patch.setattr({"open_transport_or_null": supervisor, "framed": deliver}.get(step, pane), step, fail)
+            patch.setattr({"open_transport_or_null": supervisor, "framed_write": deliver}.get(step, pane), step, fail)
             await nursery.start(task.run, None)
             first, _ = await shell.send("worker")
             await until(failed.is_set)

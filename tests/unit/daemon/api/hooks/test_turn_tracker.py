@@ -62,7 +62,7 @@ class Client:
 
     async def replies(self):
         rows = self.shell.executor.gateway.ledger.queue(self.shell.gid("human"))
-        return [(await self.shell.store.message(*row.key)).body for row in rows]
+        return [(await self.shell.store.message(*row.key)).body for row in rows if row.kind == "REPLY"]
 
 
 @pytest.fixture
