@@ -80,7 +80,9 @@ class Intake:
         """Messages received in the current batch, by recipient."""
         self._recent_replies = deque[InboxRow](maxlen=MAX_RECENT_REPLIES)
 
-    def receive(self, message: VerifiedEnvelope, gid: Gid, now: Now, sender: Gid | None = None) -> list[Action]:
+    def receive(
+        self, message: VerifiedEnvelope, gid: Gid, now: Now, sender: Gid | None = None, *, subject: str = ""
+    ) -> list[Action]:
         """Store and queue a verified message for `gid`.
 
         Delivery starts in `end_batch`, except that a reply goes immediately to a call that is waiting for it. Pass
@@ -89,7 +91,10 @@ class Intake:
         entity = self._roster.entities[gid]
         is_push = entity.takes == "push"
         row, guard_actions = self._loop_guard.on_received(
-            self._row_for(message, gid, now, skip_receipt=is_push, sender=sender), message.envelope, message.body, now
+            self._row_for(message, gid, now, skip_receipt=is_push, sender=sender, subject=subject),
+            message.envelope,
+            message.body,
+            now,
         )
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if is_push and row.repeat:
@@ -276,7 +281,14 @@ class Intake:
         return msgspec.structs.replace(self._row_for(message, gid, now, skip_receipt=True), about=about)
 
     def _row_for(
-        self, message: VerifiedEnvelope, gid: Gid, now: Now, *, skip_receipt: bool, sender: Gid | None = None
+        self,
+        message: VerifiedEnvelope,
+        gid: Gid,
+        now: Now,
+        *,
+        skip_receipt: bool,
+        sender: Gid | None = None,
+        subject: str = "",
     ) -> InboxRow:
         """Build the ledger row for `message`. Set `skip_receipt` if its initial state needs no receipt."""
         envelope = message.envelope
@@ -312,4 +324,5 @@ class Intake:
             supersedes=envelope.supersedes,
             claim=envelope.claim or "",
             files=envelope.files or b"",
+            subject=subject,
         )

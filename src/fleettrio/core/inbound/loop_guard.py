@@ -163,7 +163,7 @@ class LoopGuard:
             return row, actions
         if row.gid == self._me.human:
             return row, actions
-        if row.turn_id and row.sender == self._me.gid:
+        if row.subject:
             return self._on_notice(row)
         is_reply = row.kind == Kind.REPLY
         is_first_reply = is_reply and self._is_first_reply(row, envelope)
@@ -216,7 +216,7 @@ class LoopGuard:
         counted, depths = list[InboxRow](), list[int]()
         for row in rows:
             arrival = self._arrivals.pop(row.key, _UNKNOWN_ARRIVAL)
-            if row.turn_id and row.sender == self._me.gid:
+            if row.subject:
                 self._notice_delivered(row, arrival)
                 counted.append(row)
                 depths.append(row.depth)
@@ -382,7 +382,7 @@ class LoopGuard:
     def _waiting(self, flow: Flow) -> list[InboxRow]:
         queues = [self._ledger.queue(gid) for gid in flow[:2] if gid in self._roster.entities]
         rows = (row for queue in queues for row in queue if _flow(row) == flow and row.held != LOOP)
-        rows = (row for row in rows if row.turn_id != WAKE_UP or row.sender != self._me.gid)
+        rows = (row for row in rows if row.subject != WAKE_UP)
         restored = _Arrival(is_first_reply=True)
         return [
             row for row in rows if row.kind != Kind.REPLY or not self._arrivals.get(row.key, restored).is_first_reply

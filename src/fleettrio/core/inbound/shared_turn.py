@@ -40,7 +40,7 @@ class SharedTurn:
                 continue
             if self._fits(row, chosen):
                 yield row
-            elif not row.turn_id:
+            elif not row.subject:
                 blocked.add((row.sender, row.when))
 
     def _fits(self, row: InboxRow, chosen: Sequence[InboxRow]) -> bool:

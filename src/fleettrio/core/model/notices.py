@@ -1,4 +1,4 @@
-"""Recognise the gateway's notices about tasks. They are warnings whose `InboxRow.turn_id` names their subject.
+"""Recognise the gateway's notices about tasks. They are warnings with an `InboxRow.subject`.
 
 An *outcome notice* tells a sender that a request gets no answer (`core.notify.outcomes`). A *wake-up* starts the next
 turn of a waiting task (`core.tasks.waiting`).
@@ -22,7 +22,7 @@ def subject_of(request: Key) -> str:
 
 def request_of(row: InboxRow, gateway: Gid) -> Key | None:
     """Return the request that `row` is about, if it is an outcome notice from `gateway`."""
-    if row.sender != gateway or row.turn_id in ("", WAKE_UP):
+    if row.sender != gateway or row.subject in ("", WAKE_UP):
         return None
-    msg_id, _, recipient = row.turn_id.partition(" ")
+    msg_id, _, recipient = row.subject.partition(" ")
     return MsgId(msg_id), Gid(recipient)

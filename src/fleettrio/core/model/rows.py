@@ -161,10 +161,7 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     to: str = ""
     """The address, if it is not the gid: a broadcast key, a host, or the target of a SPAWN or STOP."""
     turn_id: str = ""
-    """For an ASK or ANSWER, the id of the pending ask. For an open task, the harness turn whose output answers it.
-
-    For one of the gateway's notices, its subject (`core.model.notices`).
-    """
+    """For an ASK or ANSWER, the id of the pending ask. For an open task, the harness turn whose output answers it."""
     held: str = ""
     """Why delivery is on hold although the agent could receive it: `loop`, `paused`, `claim` or `screen`."""
     has_causal: bool = False
@@ -185,6 +182,8 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """For a task between two turns, a description of that work."""
     progress: str = ""
     """For a task, the final messages of the turns that did not answer it."""
+    subject: str = ""
+    """For a notice from this gateway about a task, what it concerns (`core.model.notices`)."""
 
     if TYPE_CHECKING:
 

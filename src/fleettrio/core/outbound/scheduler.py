@@ -43,7 +43,7 @@ from fleettrio.core.state.clock_guard import LEDGER_LOST, ClockGuard
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED, MalformedEnvelope
-from fleettrio.ids import Gid, MsgId, Now, Seconds, TraceId, TurnId, WallMs, short_id
+from fleettrio.ids import Gid, MsgId, Now, Seconds, TraceId, WallMs, short_id
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope
 from fleettrio.wire.gids import GATEWAY_SALT, new_msg_id
 from fleettrio.wire.plain import dump_plain
@@ -342,8 +342,9 @@ class Scheduler:
         )
         body = text.encode()
         header = encode_envelope(envelope)
-        envelope = msgspec.structs.replace(envelope, turn_id=TurnId(subject))  # for its row, not for the header
-        return self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), to, now)
+        return self._inbox.intake.receive(
+            VerifiedEnvelope.of_neighbour(envelope, header, body), to, now, subject=subject
+        )
 
 
 def _message_ids(job: ScheduledJob) -> list[MsgId]:

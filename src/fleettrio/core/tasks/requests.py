@@ -48,7 +48,7 @@ def name_of(row: SentRow) -> str:
 
 def request_for(task: Task, row: InboxRow) -> str:
     """Return the key of the task's request that `row` is the result of, or ""."""
-    names = (row.re, f"{row.re} {row.sender}", row.turn_id) if row.re and task.pending.requests else ()
+    names = (row.re, f"{row.re} {row.sender}", row.subject) if row.re and task.pending.requests else ()
     return next((name for name in names if name in task.pending.requests), "")
 
 

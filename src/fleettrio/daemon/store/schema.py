@@ -241,6 +241,7 @@ _V9: Migration = (
     "ALTER TABLE ledger ADD COLUMN pending TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE ledger ADD COLUMN waits_for TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE ledger ADD COLUMN progress TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE ledger ADD COLUMN subject TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE outbox ADD COLUMN waits_for TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE outbox ADD COLUMN progress TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE entity ADD COLUMN waits TEXT NOT NULL DEFAULT ''",

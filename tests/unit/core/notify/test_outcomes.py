@@ -333,7 +333,7 @@ def test_wake_ups_are_neither_repeats_nor_rate_limited():
         scene.boss.end(b"Started.")
         scene.boss.run(ev.WorkEnded(scene.boss.gid, str(number)))
         scene.boss.wait(RESUME_S)
-        assert [(row.turn_id, row.held) for row in scene.inbox()] == [(WAKE_UP, "")]
+        assert [(row.subject, row.held) for row in scene.inbox()] == [(WAKE_UP, "")]
         scene.boss.take()
     scene.boss.end(b"42")
     assert (outcome_of(scene.beta.sent(task)), scene.alerts("loop")) == (Outcome.ANSWERED, [])
