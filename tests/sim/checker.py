@@ -199,6 +199,7 @@ def _check_no_false_failure(
     refused = [reason for reason in failures if reason.startswith(("refused", RECIPIENT_GONE))]
     if message.to.gid in history.removed:
         refused = [reason for reason in refused if RECIPIENT_GONE not in reason]
+    refused = [reason for reason in refused if not reason.startswith(history.resent_after.get(message.key, ()))]
     if refused and not exempt.apply(
         "not refused",
         missing_key=history.has_missing_key and all(reason.startswith(UNDECRYPTABLE) for reason in refused),

@@ -224,6 +224,8 @@ class History:
         """Whether a forged or misrouted message was injected."""
         self.has_missing_key = False
         """Whether a host retired or lacked a key for which messages may have been sealed."""
+        self.resent_after: dict[tuple[int, Gid], tuple[str, ...]] = {}
+        """For each reply that was resent under its sender's new key, the refusals that the former key can explain."""
         self.has_large_skew = False
         """Whether clock skew may have made hosts reject each other's messages, including receipts."""
         self.spoiled: set[tuple[str, Content, str]] = set()
@@ -313,10 +315,20 @@ class History:
             if each.number == message.number:
                 each.retries.append((self._world.now, len(self.statuses)))
 
+    def _record_resend(self, reply: SentRow) -> None:
+        """Count it as a retry if a host resends a failed reply, as it does when the requester's host asks for it."""
+        earlier = (one for one in reversed(self.statuses) if (one.msg_id, one.gid) == reply.key)
+        if (last := next(earlier, None)) and last.state == "failed":
+            for message in self.messages.values():
+                if message.msg_id == reply.msg_id:
+                    self.record_retry(message)
+
     def record_status(self, row: SentRow) -> None:
         is_answered, changed_at = row.answered_by is not None, self._world.seconds(row.at)
         fields = str(row.state), row.reason, row.said_by, is_answered, changed_at, len(self.statuses)
         status = Status(self._world.now, row.msg_id, row.gid, *fields, row.answer == "ended", row.detail, row.re)
+        if row.kind == "REPLY" and row.state in ("accepted", "queued"):
+            self._record_resend(row)
         self.statuses.append(status)
         if (task := self.tasks.get(row.msg_id)) and task.to.gid != row.gid:
             self.move_task(task, row.gid)

@@ -244,6 +244,8 @@ class KeyChanges(Feature):
                 history.exempt[key] = "sender replaced"
             elif is_refused and self.hosts[message.sender.host].has_rotated and key not in delivered:
                 history.exempt[key] = "key refused"
+            elif is_refused and self.hosts[message.sender.host].has_rotated and message.kind == "REPLY":
+                history.resent_after[key] = KEY_REFUSALS
         history.exempt_revoked()
 
 
