@@ -221,7 +221,9 @@ class RelayProcess:
                 to_event = functools.partial(model.MessagesArrived, action)
                 self.home[lane].consume(topology.outbound_queue(region, lane).name, to_event)
             case model.Release(region, lane):
-                self.home[lane].consumers.pop(topology.outbound_queue(region, lane).name).close()
+                channel = self.home[lane].consumers.pop(topology.outbound_queue(region, lane).name)
+                if not channel.is_closed:  # otherwise the broker's `ChannelClosed` is on its way
+                    channel.close()
             case model.FetchFleetFile():
                 self.region.fetch_fleet_file(functools.partial(self._read_fleet_file, is_fetched=True))
             case do.AppendJournal():
