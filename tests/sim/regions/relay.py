@@ -69,6 +69,10 @@ class Session(ModelConnection):
         self._events[channel.number] = channel, to_event
         channel.consume(queue, prefetch=PREFETCH, exclusive=True)
 
+    def release(self, queue):
+        if not (channel := self.consumers.pop(queue)).is_closed:  # otherwise `ChannelClosed` is on its way
+            channel.close()
+
     def stall(self, direction, seconds):
         self._busy_until[direction] = max(self._busy_until[direction], self.process.world.now) + seconds
 
@@ -221,9 +225,7 @@ class RelayProcess:
                 to_event = functools.partial(model.MessagesArrived, action)
                 self.home[lane].consume(topology.outbound_queue(region, lane).name, to_event)
             case model.Release(region, lane):
-                channel = self.home[lane].consumers.pop(topology.outbound_queue(region, lane).name)
-                if not channel.is_closed:  # otherwise the broker's `ChannelClosed` is on its way
-                    channel.close()
+                self.home[lane].release(topology.outbound_queue(region, lane).name)
             case model.FetchFleetFile():
                 self.region.fetch_fleet_file(functools.partial(self._read_fleet_file, is_fetched=True))
             case do.AppendJournal():

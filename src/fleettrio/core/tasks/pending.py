@@ -42,6 +42,8 @@ class Pending(msgspec.Struct, omit_defaults=True):
     """The work that has ended since the task's last turn."""
     requests: dict[str, Request] = msgspec.field(default_factory=dict)
     is_between_turns: bool = False
+    went_idle: bool = False
+    """In this turn, an agent without hooks was seen working and then idle. Its stored status no longer shows that."""
     notice: MsgId | None = None
     """This gateway's message that is to start the task's next turn."""
     carrier: MsgId | None = None

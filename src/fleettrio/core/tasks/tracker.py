@@ -241,7 +241,7 @@ class TaskTracker:
 
     def _open(self, row: InboxRow, state: TaskState = TaskState.INJECTING) -> Task:
         task = self._tasks.open(row, state)
-        task.worked |= self._agents[row.gid].is_working and not task.is_between_turns
+        task.worked |= task.pending.went_idle or (self._agents[row.gid].is_working and not task.is_between_turns)
         return task
 
     def _deliver(self, task: Task, row: InboxRow, turn: str, now: Now) -> list[Action]:
@@ -380,15 +380,19 @@ class TaskTracker:
             return self._end(tasks, Trigger.ABORT, "session", now)
         if event.status != "blocked":
             agent.is_working = event.observed and event.status == "working"
+        actions: list[Action] = []
         for task in tasks if event.observed else ():
             if task.is_between_turns or task.state is TaskState.INJECTING:
                 continue
             if event.status == "idle":
                 self._on_idle(task, now)
+                if task.worked and not (agent.has_hooks or task.pending.went_idle):
+                    task.pending.went_idle = True
+                    actions += self._tasks.save(task, now)
             elif event.status in ("working", "blocked") and task.turn in ("", agent.turn) and not task.is_overtaken:
                 task.worked = True
                 self._set_deadline(task, None, now)
-        return []
+        return actions
 
     def _on_idle(self, task: Task, now: Now) -> None:
         agent, entity = self._agents[task.row.gid], self._roster.entities[task.row.gid]

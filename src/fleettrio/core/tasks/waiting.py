@@ -91,6 +91,7 @@ class WaitingTasks:
             joined = f"{task.progress}\n\n{text}" if task.progress else text
             task.progress = fit_answer(joined.encode(), MAX_BODY_BYTES).decode()
         self._tasks.advance(task, Trigger.SUSPEND)
+        task.pending.went_idle = False
         task.turn, task.joined, task.pending.carrier, task.pending.withheld = "", None, None, ""
         if task.pending.has_only_commands and task.pending.reminders >= MAX_REMINDERS:
             return self._tasks.end(task, Trigger.GIVE_UP, STILL_RUNNING, now)

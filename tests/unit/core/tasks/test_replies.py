@@ -48,6 +48,17 @@ def test_unconfirmed_ended_receipt_is_resent_after_restart() -> None:
     assert alpha.sent(task).answer == "ended"
 
 
+def test_task_lapses_if_the_daemon_restarts_just_after_its_agent_went_idle() -> None:
+    world, alpha, beta = pair()
+    task = start_task(world, alpha, beta)
+    observe(beta, "idle")
+    beta.start()
+    beta.open()
+    go_idle(beta)
+    world.settle()
+    assert alpha.sent(task).answer == "ended"
+
+
 def test_reply_after_turn_end_still_answers_the_task() -> None:
     world, alpha, beta = pair()
     task = start_task(world, alpha, beta)
