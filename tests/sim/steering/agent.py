@@ -33,7 +33,7 @@ class Turn:
     writers: list = dataclasses.field(default_factory=list)
     """The process that wrote each of `messages`."""
     follows_unreported: bool = False
-    """Whether it began with a `now` message while no hook had reported an earlier task, which may thus be in it."""
+    """Whether its first message was `now` while no hook had reported an earlier task, which may thus be in it."""
     request: str = ""
     """The open permission request."""
     idle_seen_by: object = None
@@ -194,9 +194,9 @@ class SteerableTransport(AgentTransport):
         self._process.host.checker.on_written(self._process, agent)
         if agent.running is None and (row.when != "now" or agent.style != HOOKS):
             agent.record_end_known(self._process, agent.turns)
-        is_new = agent.running is None
+        is_first = agent.running is None or not agent.running.messages
         agent.receive(body, row.msg_id)
-        if is_new and row.when == "now":
+        if is_first and row.when == "now":
             agent.running.follows_unreported = bool(self._process.executor.gateway.tasks_without_turn(row.gid))
 
     async def output(self, lines):
