@@ -26,7 +26,7 @@ from fleettrio._util.answers import shorten
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.hook_delivery import HOOK, POLL
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, AutoReply, RecordInbox, Resolve
+from fleettrio.core.model.actions import Action, AutoReply, RecordEntity, RecordInbox, Resolve
 from fleettrio.core.model.calls import Unanswered
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import (
@@ -119,6 +119,7 @@ class TaskTracker:
         entities = self._roster.entities
         for entity in entities.values():
             self._agents[entity.gid].is_working = entity.shown and entity.status in ("working", "blocked")
+            self._agents[entity.gid].work = dict.fromkeys(entity.background)
         for row in sorted((self._ledger.get(row.key) or row for row in rows), key=lambda row: row.at):
             if not row.wants_reply or row.gid not in entities or (row.answer and not row.pending):
                 continue
@@ -416,6 +417,7 @@ class TaskTracker:
             agent.turn, agent.is_working = "", False
         if agent.work:
             agent.work = {work: None if began == event.turn else began for work, began in agent.work.items()}
+        actions += self._record_background(event.gid)
         first, ids = (tasks[0].joined or tasks[0].row.from_host) if tasks else HostId(""), iter(event.ids)
         for task in tasks:
             may_read = self._may_read(task, first)
@@ -430,6 +432,16 @@ class TaskTracker:
             else:
                 actions += self._tasks.end(task, Trigger.FAIL, how, now)
         return actions
+
+    def _record_background(self, gid: Gid) -> list[Action]:
+        """Store the work of past turns, which a harness may list again when a later turn ends."""
+        entity, work = self._roster.entities.get(gid), self._agents[gid].work
+        if entity is None or not (work or entity.background):
+            return []
+        earlier = tuple(each for each, began in work.items() if began is None)
+        if earlier == entity.background:
+            return []
+        return [RecordEntity(self._roster.put_unannounced(msgspec.structs.replace(entity, background=earlier)))]
 
     def _suspend(self, task: Task, output: bytes | None, now: Now) -> list[Action]:
         task.hop = task.hop or self._depths.current(task.row.gid)

@@ -138,7 +138,8 @@ def test_another_task_has_its_own_turn_even_if_the_work_ends_in_it(scene):
     assert scene.answer == b"42"
 
 
-def test_a_server_of_an_earlier_task_holds_no_later_one(scene):
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_server_of_an_earlier_task_holds_no_later_one(scene, restarts):
     scene.worker.start("server", ev.COMMAND)
     scene.worker.end(b"Serving.")
     scene.worker.wait(1)
@@ -146,6 +147,8 @@ def test_a_server_of_an_earlier_task_holds_no_later_one(scene):
     scene.beta.reply(scene.task, "worker", b"It is up.")
     scene.worker.end(b"Replied.")
     assert (scene.answer, scene.waits) == (b"It is up.", Waits.NOTHING)
+    if restarts:
+        scene.restart()
     scene.task = scene.give()
     scene.worker.start("server", ev.COMMAND)
     scene.worker.end(b"42")
