@@ -170,10 +170,12 @@ class Checker:
         history = self._history
         message = next(one for one in history.messages.values() if one.msg_id == status.msg_id)
         replies = {one.msg_id for one in history.statuses if one.re == status.msg_id}
+        task = model.tasks.get(status.msg_id)
         return {
             LEDGER_LOST: self._has_lost_store(model, message.sent_at if self._has_true_clocks else 0.0),
             HOST_REVOKED: not history.cut_off.isdisjoint((message.sender.host, model.party.host)),
-            REPLY_FAILED: any(one.msg_id in replies and one.state in NOT_DELIVERED for one in history.statuses),
+            REPLY_FAILED: any(one.msg_id in replies and one.state in NOT_DELIVERED for one in history.statuses)
+            or bool(task and task.tried_to_reply and not replies),
         }
 
     @property

@@ -261,7 +261,7 @@ class Model(Agent):
 
         results, body = [], f"{self.party.address} reply".encode()
         if process := self.host.process:
-            task.is_over = True
+            task.is_over = task.tried_to_reply = True
             self._counts["task-replied"] += 1
             self._is_calling = lambda: not (results or process.is_dead)
             await process.enter(step)

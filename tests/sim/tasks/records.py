@@ -23,6 +23,7 @@ class Task:
     is_over: bool = False
     """Whether the model will start nothing more for it."""
     is_replied: bool = False
+    tried_to_reply: bool = False
     """Whether the daemon has accepted an explicit reply."""
 
 
