@@ -4,9 +4,10 @@ import json
 
 import pytest
 
+from fleettrio.ids import short_id
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.calls import attach, inbox, send, take, wait_injected, wait_state
+from tests.support.e2e.calls import attach, inbox, send, take, view, wait_injected, wait_state
 from tests.support.e2e.hooked_agent import HookedAgent
 
 pytestmark = pytest.mark.slow
@@ -47,6 +48,7 @@ def answers_of(agent):
 def test_question_outlasts_the_daemon_and_is_answered_by_its_first_id(room, host, stop):
     agent, task = asking(room, host, f"{stop}-restart")
     first = question_of(agent)
+    assert short_id(first) in view(host, task).sentence
     getattr(host, stop)()
     host.up()
     question_of(agent, other_than=first)

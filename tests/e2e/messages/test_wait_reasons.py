@@ -185,6 +185,18 @@ def test_a_model_is_told_whether_its_own_task_stays_open(fleet, worker):
     take(fleet["alpha"], None)
 
 
+def test_a_model_that_does_not_wait_for_a_script_is_warned(fleet, worker):
+    send(fleet["alpha"], worker.address)
+    worker.wait_turn(1)
+    with raw_mcp_client(fleet["beta"], worker.token) as client:
+        client.initialize()
+        results = [client.call("fleet_send", to=worker.helper, text="note", wants_reply=False)]
+        results += [client.call("fleet_send", to=worker.helper, text="first")]
+        worker.delegate()
+        results += [client.call("fleet_send", to=worker.helper, text="while another is awaited")]
+    assert [bool(each["structuredContent"].get("warnings")) for each in results] == [False, True, False]
+
+
 def test_a_batch_does_not_count_a_cancelled_message_as_failed(fleet, lead):
     alpha = fleet["alpha"]
     task = send(alpha, new_agent(alpha)[0], token=lead).msg_id

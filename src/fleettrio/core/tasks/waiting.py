@@ -21,11 +21,13 @@ from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, StoreMessage
 from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import InboxRow, Waits
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.tasks.open_tasks import WAKE_TIMER, OpenTasks, Task
+from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.requests import Requests, request_for
 from fleettrio.core.tasks.states import STILL_RUNNING, TaskState, Trigger
 from fleettrio.ids import Gid, MsgId, Now, Seconds, short_id
@@ -140,6 +142,14 @@ class WaitingTasks:
             self._roster.put(msgspec.structs.replace(entity, waits=waits))
             self._presence.changed(gid, now)
 
+    def _advice(self, pending: Pending) -> str:
+        local, remote = self._roster.entities, self._roster.remote_entities
+        agents = ((one.to, local.get(one.gid) or remote.get(one.gid)) for one in pending.awaited if one.gid)
+        if blocked := ", ".join(dict.fromkeys(to for to, agent in agents if agent and agent.status == "blocked")):
+            return f"{blocked} is blocked: answer its question if it asked you one, or else say so and end your turn"
+        example = ", as with a server that keeps running" if COMMAND in pending.work.values() else ""
+        return f"if that is not needed for the answer{example}, reply to the task now; otherwise end your turn"
+
     def _on_due(self, gid: Gid, msg_id: MsgId, now: Now) -> list[Action]:
         task = self._tasks.get(gid, msg_id)
         assert task is not None
@@ -148,8 +158,7 @@ class WaitingTasks:
         if not pending.has_work:
             text = f"nothing is pending for {subject} any more; finish it now: your last message is the answer"
         else:
-            text = f"{subject} stays open while it waits for {pending.summary()}; if that is not needed for the"
-            text += " answer, as with a server that keeps running, reply to the task now; otherwise end your turn"
+            text = f"{subject} stays open while it waits for {pending.summary()}; {self._advice(pending)}"
             pending.reminders += pending.is_explained or not pending.has_only_commands
             pending.is_explained |= pending.has_only_commands
         if missed := ", ".join(map(short_id, pending.missed)):

@@ -23,7 +23,7 @@ from fleettrio.daemon.api.mcp.formatting import (
     wakes,
     with_warnings,
 )
-from fleettrio.daemon.api.mcp.waiting import wait_for
+from fleettrio.daemon.api.mcp.waiting import own_task_warnings, wait_for
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.errors import FAILED
@@ -52,6 +52,8 @@ async def send(call: Call, params: args.SendArgs) -> ToolResult:
     else:
         result = await call.request("send", **_send_params(call, params, params.text), **files)
     warnings = [*notes, *result.warnings]
+    if params.wants_reply and (params.wait != "answer" or not params.wait_s):
+        warnings += own_task_warnings(call, result.messages)
     if params.wait == "no" or not params.wait_s or all_failed(result.messages):
         return with_warnings(report(call, result.messages), warnings)
     ids = sorted({view.msg_id for view in result.messages})
@@ -72,6 +74,7 @@ async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
     if params.wait == "no":
         waited = await call.request("wait", ids=ids, until="delivered", limit_s=0.0, questions=False)
         result = report(call, waited.messages)
+        result = with_warnings(result, own_task_warnings(call, waited.messages if params.wants_reply else ()))
     else:
         result = await wait_for(call, ids, params.wait, params.wait_s, gathers=True)
     batch = [

@@ -25,7 +25,7 @@ from fleettrio.ids import Gid
 from fleettrio.schema import InboxMessage, MessageView, Waited
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("wait_for",)
+__all__ = ("own_task_warnings", "wait_for")
 
 _HELD = "Held until an operator acts: {ids}. Do not resend or poll for it; tell the user why, as given in its status."
 _REPLY_OVERHEAD = 600
@@ -51,6 +51,20 @@ async def wait_for(call: Call, ids: list[str], until: str, wait_s: float, *, gat
     await call.checkpoint({"re": ids, "wait_s": wait_s, **({"all": True} if gathers else {})}, until)
     await call.poll_with_progress(wait_s, attempt)
     return await progress.result()
+
+
+def own_task_warnings(call: Call, sent: Sequence[MessageView]) -> list[str]:
+    """Warn a model that has not waited if its own task does not stay open for the replies to `sent`."""
+    ids = sorted({view.short for view in sent if not view.exit_code and not view.answered_by})
+    if not ids or not _turn_answers_a_task(call):
+        return []
+    poll = call.interface.qualify(f"fleet_poll(re={json.dumps(ids)})")
+    return [f"if you end your turn now, your last message answers your own task; to wait for the reply first: {poll}"]
+
+
+def _turn_answers_a_task(call: Call) -> bool:
+    tasks = call.context.executor.gateway.tasks.of(Gid(call.caller.gid))
+    return any(task.is_in_turn and not task.pending.has_work for task in tasks)
 
 
 class _Progress:
@@ -121,11 +135,10 @@ class _Progress:
         poll = f"fleet_poll(re={json.dumps(ids)}{', all=true' if self._gathers else ''})"
         if not wakes(self._call) or any(view.kind == Kind.ASK for view in pending):
             return f"To keep waiting: {poll}"
-        gateway = self._call.context.executor.gateway
-        tasks = [task for task in gateway.tasks.of(Gid(self._call.caller.gid)) if task.is_in_turn]
-        if not all(task.pending.has_work for task in tasks):
+        if _turn_answers_a_task(self._call):
             return f"If you end your turn, your last message answers your own task. To keep waiting: {poll}"
-        stays = "your own task stays open, and " if tasks else ""
+        tasks = self._call.context.executor.gateway.tasks.of(Gid(self._call.caller.gid))
+        stays = "your own task stays open, and " if any(task.is_in_turn for task in tasks) else ""
         return (
             f"You can end your turn: {stays}any outcome, a reply or a failure, will wake you. Or keep waiting: {poll}"
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from fleettrio.core.asks.task_questions import task_of
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.files.receiving import WAITING_FOR_FILES
@@ -179,11 +180,22 @@ def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools
     local = gateway.roster.entities.get(row.gid)
     agent = local or gateway.roster.remote_entities.get(row.gid)
     is_known = row.wants_reply and not why_unreachable(row.to_host, gateway, now)
+    if is_known and agent and agent.status == "blocked" and (question := _open_question(row, gateway)):
+        short = short_id(question.msg_id)
+        commands = f"`fleettrio show {short}`, then `fleettrio answer {short} TEXT`"
+        how = f'fleet_read(id="{short}"), then fleet_answer' if tools else commands
+        return f"{recipient} waits for your answer to its question: {how}"
     if is_known and agent and (agent.status == "blocked" or (agent.status == "working" and not row.waits_for)):
         doing = "working on it" if agent.status == "working" else "blocked at a dialog"
         since = max(agent.since, row.at)
         return f"{recipient} is {doing} ({ago(since, now)}){_peek_hint(recipient, agent, since, now, tools)}"
     return _unfinished(row, recipient) if row.waits_for else _delivered(row, recipient)
+
+
+def _open_question(task: SentRow, gateway: Gateway) -> InboxRow | None:
+    """Return the question about a task that its recipient has asked this host."""
+    questions = (row for row in gateway.ledger.rows.values() if row.kind == Kind.ASK and row.sender == task.gid)
+    return next((row for row in questions if task_of(row) == task.msg_id), None)
 
 
 def _control_request(row: SentRow, _recipient: str) -> str:
