@@ -14,6 +14,12 @@ def run_pool_seed(seed):
     return run_features(World(seed), (Pools, QueuedSends), starts_under_faults=True)
 
 
+FINISHED_JOBS = (
+    "SELECT id FROM due WHERE what = 'task'"
+    " AND id NOT IN (SELECT msg_id FROM outbox WHERE recalling AND state = 'unknown')"
+)
+
+
 class _Waiting(Feature):
     is_route = True
     excluded_faults = frozenset({"cloned-state"})  # both copies of a store would send what waits in it
@@ -49,7 +55,7 @@ class Pools(_Waiting):
     name = "pools"
     leftovers = (
         ("several rows for one task", "SELECT msg_id FROM outbox WHERE pool <> '' GROUP BY msg_id HAVING count(*) > 1"),
-        ("the job of a finished task", "SELECT id FROM due WHERE what = 'task'"),
+        ("the job of a finished task", FINISHED_JOBS),
     )
 
     def schedule(self):
