@@ -219,6 +219,8 @@ class PeerTracker:
         """
         body = RosterPart.from_bytes(message.body)
         host = message.envelope.host
+        if (known := self._roster.peers.get(host)) and body.roster_rev < known.epoch <= known.roster_rev:
+            return []  # a late copy from an earlier daemon, since revisions start at the epoch
         is_first, is_last = body.part == 0, body.part + 1 >= body.parts
         if not is_first and self._next_part.get(host) != (body.roster_rev, body.part):
             return []
