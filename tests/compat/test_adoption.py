@@ -13,6 +13,7 @@ from tests.support.e2e.joining import addresses, join
 
 pytestmark = pytest.mark.slow
 
+TASK_COLUMNS = {"waits_for": "", "progress": ""}
 LATER_COLUMNS = {"pool": "", "wire_leaf": b"", "files": b"", "files_sent": 0, "has_other_copy": 0, "is_unassigned": 0}
 REMOTE_ROWS = (
     "SELECT * FROM ledger WHERE from_host = 'desk'",
@@ -76,9 +77,9 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     host.stop()
     received, bodies, sent = remote
     assert [host.rows(query) for query in REMOTE_ROWS] == [
-        [{**row, "files": b""} for row in received],
+        [{**row, "files": b"", "pending": "", "subject": "", **TASK_COLUMNS} for row in received],
         bodies,
-        [{**row, **LATER_COLUMNS} for row in sent],
+        [{**row, **LATER_COLUMNS, **TASK_COLUMNS} for row in sent],
     ]
     host.up()
 
