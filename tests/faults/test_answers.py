@@ -148,6 +148,16 @@ def test_crash_at_the_end_of_a_turn_answers_its_task_and_not_the_next(fleet, sta
     agent.assert_works()
 
 
+@pytest.mark.parametrize("more", ["", LONG], ids=["short", "long"])
+def test_task_that_was_pasted_before_a_crash_is_submitted_and_answered(fleet, start, more):
+    agent = start("hook", harness="codex")
+    task = crash_on(fleet, agent, "R5-pasted", more)
+    agent.host.up()
+    agent.finish(task[0])
+    agent.assert_answered(*task)
+    agent.assert_works()
+
+
 def test_answer_above_the_body_limit_is_whole_after_a_crash_at_its_commit(fleet, start):
     agent = start("acp")
     task = crash_on(fleet, agent, "T3-answer-recorded", "pad 300000")

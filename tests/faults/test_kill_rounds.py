@@ -41,7 +41,7 @@ RECIPIENT_POINTS: dict[str, tuple[dict[str, Any] | None, int, str]] = {
     "R2-committed": ({"state": "waiting"}, 0, "injected"),
     "R3-before-injecting": ({"state": "waiting"}, 0, "injected"),
     "R4-injecting": ({"state": "injecting"}, 0, "unconfirmed"),
-    "R5-pasted": ({"state": "injecting"}, 0, "unconfirmed"),
+    "R5-pasted": ({"state": "injecting"}, 0, "injected"),
     "R6-written": ({"state": "injecting"}, 1, "unconfirmed"),
     "R7-recorded": ({"state": "injected", "notified": 0}, 1, "injected"),
     "R8-published": ({"state": "injected", "notified": 0}, 1, "injected"),
@@ -75,8 +75,6 @@ def test_recipient_crash_neither_duplicates_nor_loses_a_message(pair: Pair, poin
         pair.beta.up()
         ended = pair.wait_outcome(sent.msg_id, outcome)
         assert ended.reason == ("crashed" if outcome == "unconfirmed" else "")
-        if point == "R5-pasted":
-            pair.submit_draft(pair.worker)
     marker = pair.send("the last one")
     pair.wait_outcome(marker.msg_id, "injected")
     assert [pair.turns_of(short) for short in shorts] == [0 if point == "R4-injecting" else 1] * ROUNDS

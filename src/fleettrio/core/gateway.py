@@ -235,6 +235,10 @@ class Gateway:
         """Return the message most recently injected into the agent."""
         return self.components.inbox.push_delivery.last_injected(gid)
 
+    def take_crashed_write(self, gid: Gid) -> InboxRow | None:
+        """Return, once, the message that was being written to the agent when a daemon died, if it is still in doubt."""
+        return self.components.inbox.take_crashed_write(gid)
+
     def why_queued(self, gid: Gid) -> tuple[str, WallMs]:
         """Return why the agent's messages are still queued, and since when."""
         return self.components.inbox.push_delivery.wait_reason(gid)

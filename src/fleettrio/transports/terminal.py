@@ -18,6 +18,7 @@ Invariants:
 5. A working agent (`when` is `now`) can at best queue the text, so the outcome is `unconfirmed` (mid-turn) unless its
    prompt hook reports the text.
 6. A program without bracketed paste gets a one-line notice, and only if that fits the terminal's line buffer.
+7. A paste that a crash has left in the composer is submitted by the next daemon. As a draft, it would block all others.
 """
 
 from __future__ import annotations
@@ -239,6 +240,18 @@ class TerminalTransport:
                 return Delivery.nothing("another program has taken over the terminal since the readiness check")
             assert snapshot is not None  # a missing terminal is reported as not ready
             return await self._paste_and_submit(text, snapshot)
+
+    async def finish_paste(self, short_id: str) -> Delivery:
+        """Submit a message that an earlier daemon has pasted, if it is still in the composer of the idle agent."""
+        async with self._lock:
+            try:
+                snapshot = await self._snapshot()
+                is_idle = self._check_ready(snapshot, "now").state is AgentState.IDLE
+                if is_idle and snapshot and snapshot.reading.draft and snapshot.holds(short_id, self._harness):
+                    return await self._submit(short_id, trio.Event(), mid_turn=False)
+            except TerminalError as error:
+                return Delivery.unconfirmed(str(error))
+        return Delivery.nothing("the message is not in the input box")
 
     async def close(self) -> None:
         """Do nothing: this transport holds no resources."""

@@ -39,6 +39,7 @@ from fleettrio.wire.envelope import CONTROL_KINDS, Kind
 __all__ = ("ALL_WHENS", "Inbox")
 
 ALL_WHENS = frozenset({"idle", "turn", "now"})
+CRASHED = "crashed"
 POLL_MAX_CHARS = 2**31
 """Effectively unlimited: a poll is bounded by its message count, not by size."""
 
@@ -111,6 +112,7 @@ class Inbox:
         )
         self._unrecorded: dict[Key, InboxRow] = {}
         """Injection outcomes that the store failed to record. They are written when it recovers."""
+        self._crashed: dict[Gid, Key] = {}
         self._roster = roster
         self._receipts = receipts
         self._calls = calls
@@ -134,10 +136,12 @@ class Inbox:
         """
         actions: list[Action] = []
         for row in sorted(rows, key=lambda r: r.seq):
+            if row.state is InboxState.INJECTING or (row.reason == CRASHED and not row.answer):
+                self._crashed[row.gid] = row.key
             if row.state is InboxState.INJECTING and row.wants_reply and (row.turn_id or row.answer):  # it was seen
                 actions += self.ledger.finish(row, now, InboxState.INJECTED)
             elif row.state is InboxState.INJECTING:
-                reason = LEDGER_LOST if row.reason == LEDGER_LOST else "crashed"
+                reason = LEDGER_LOST if row.reason == LEDGER_LOST else CRASHED
                 actions += self.ledger.finish(row, now, InboxState.UNCONFIRMED, reason=reason)
             elif row.state is InboxState.OFFERED:
                 actions += self.ledger.requeue(row, now, repeat=True)
@@ -152,6 +156,11 @@ class Inbox:
         for gid in list(self._roster.entities):
             actions += [*self.ledger.check_full(gid, now), *self.push_delivery.pump(gid, now)]
         return actions
+
+    def take_crashed_write(self, gid: Gid) -> InboxRow | None:
+        """Return, once, the message that was being written to an agent when a daemon died, if it is still in doubt."""
+        row = self.ledger.get(self._crashed.pop(gid)) if gid in self._crashed else None
+        return row if row and row.state is InboxState.UNCONFIRMED and row.reason == CRASHED else None
 
     # --- calls
 

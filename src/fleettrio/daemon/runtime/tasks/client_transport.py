@@ -107,6 +107,10 @@ class ClientTransport:
         done = await self._chosen.deliver(reserved, text)
         return msgspec.structs.replace(done, via=done.via or self._chosen.name)
 
+    @property
+    def terminal(self) -> Transport:
+        return self._terminal
+
     async def output(self, lines: int) -> str:
         return await self._terminal.output(lines) if isinstance(self._terminal, Observable) else ""
 

@@ -18,7 +18,7 @@ import trio
 from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.core.model.actions import Nudge, Reserve
 from fleettrio.core.model.drift import Drift
-from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected
+from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, HookDeliveryObserved, Injected
 from fleettrio.core.model.rows import AUTO, Entity, InboxRow, Waits
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.daemon.runtime.executor import DeliveryAction, Executor, not_delivered
@@ -28,7 +28,7 @@ from fleettrio.daemon.runtime.tasks.framing import framed_write, interface_of
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.turn_reports import TurnReports
 from fleettrio.errors import StoreError, first_of
-from fleettrio.ids import Gid
+from fleettrio.ids import Gid, short_id
 from fleettrio.transports.acp import AcpTransport
 from fleettrio.transports.base import (
     AgentState,
@@ -42,6 +42,7 @@ from fleettrio.transports.base import (
 )
 from fleettrio.transports.factory import HeldTransport
 from fleettrio.transports.stream import StreamTransport
+from fleettrio.transports.terminal import TerminalTransport
 from fleettrio.transports.text.digest import briefing, summarise_queued
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
@@ -147,6 +148,7 @@ async def _deliver(
     transport: Transport,
     executor: Executor,
 ) -> None:
+    await _finish_paste(entity.gid, transport, executor)
     await _report_state(entity.gid, worker, executor)
     await announce_worktree(entity.gid, executor)
     busy_s = BUSY_POLL_S
@@ -170,6 +172,16 @@ async def _deliver(
                 busy_s = FIRST_POLL_S
             if await write(request.row, worker.reserved, transport, executor) is DeliveryOutcome.UNCONFIRMED:
                 await _report_state(entity.gid, worker, executor)  # it may be working all the same
+
+
+async def _finish_paste(gid: Gid, transport: Transport, executor: Executor) -> None:
+    """Complete a delivery whose daemon died between the paste and Enter."""
+    terminal = transport.terminal if isinstance(transport, ClientTransport) else transport
+    if isinstance(terminal, TerminalTransport) and (row := executor.gateway.take_crashed_write(gid)):
+        delivery = await terminal.finish_paste(short_id(row.msg_id))
+        if delivery.outcome is DeliveryOutcome.SUBMITTED:
+            working = _seen(gid, "working", delivery.saw_work, executor)
+            await executor.handle(*working, HookDeliveryObserved(gid, (row.msg_id,)))
 
 
 async def _report_state(gid: Gid, worker: _Worker, executor: Executor) -> None:
