@@ -211,6 +211,9 @@ class HookDelivery:
 
     def _on_observed(self, event: HookDeliveryObserved, now: Now) -> list[Action]:
         keys = [(msg_id, event.gid) for msg_id in event.ids]
+        if len(keys) > 1:  # the turn belongs to the message that the agent got first
+            order = {key: index for batch in self._batches.values() for index, key in enumerate(batch.pending)}
+            keys.sort(key=lambda key: order.get(key, -1))
         actions = self._confirm_all(keys, now, event.turn)
         for row in filter(None, map(self._ledger.get, keys)):  # these may have been injected by a transport
             actions += [
