@@ -6,9 +6,8 @@ import pytest
 
 from tests.sim.tasks.run import CASES, run_tasks
 
-pytestmark = pytest.mark.slow
 
-
+@pytest.mark.slow
 def test_guarantees_hold_for_tasks_under_every_kind_of_fault():
     runs = [run_tasks(seed) for seed in range(30)]
     assert [run for run in runs if run.violations] == []
