@@ -47,6 +47,9 @@ __all__ = (
 VERSION = 1
 """Schema major version."""
 
+_SEND = Kind.SEND
+"""Looking up a member of an enum is slow on Python 3.11."""
+
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):
     """A decoded message header. Times are in milliseconds since the Unix epoch.
@@ -103,7 +106,7 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
         """The value of `wantsReply`, which defaults to True for a SEND that is not a warning."""
         if self.wants_reply is not None:
             return self.wants_reply
-        return self.kind == Kind.SEND and self.intent != "warning"
+        return self.kind == _SEND and self.intent != "warning"
 
 
 # --- validation rules ---------------------------------------------------------------------------

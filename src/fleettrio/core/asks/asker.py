@@ -213,7 +213,7 @@ class PendingAsks:
 
     def check(self, row: InboxRow, now: Now) -> Decision | None:
         """Fail an answer whose ask is no longer pending. This is a delivery policy for `core.inbound.gate`."""
-        if row.kind != Kind.ANSWER or (row.re or MsgId(""), row.sender) in self._asks:
+        if row.re is None or row.kind != Kind.ANSWER or (row.re, row.sender) in self._asks:
             return None
         return End(InboxState.FAILED, TOO_LATE)
 

@@ -268,7 +268,8 @@ class PullDelivery:
         self._lease(session, call, tuple(row.key for row in rows), now)
         self._on_delivered(*rows, awaited=awaited)
         self._fetched_at |= {row.gid: now.mono for row in rows}
-        taken = [self._ledger.dequeue(row, now, InboxState.OFFERED, self._drift_checks.note(row)) for row in rows]
+        offered = InboxState.OFFERED
+        taken = [self._ledger.dequeue(row, now, offered, self._drift_checks.note(row)) for row in rows]
         return self._cursor, [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
 
     def next_cursor(self) -> int:
@@ -296,7 +297,8 @@ class PullDelivery:
         for key in keys:
             del self._cursor_by_key[key]
         rows = [self._ledger.rows.get(key) for key in keys]
-        return [row for row in rows if row is not None and row.state is InboxState.OFFERED]
+        offered = InboxState.OFFERED
+        return [row for row in rows if row is not None and row.state is offered]
 
 
 def _was_offered(row: InboxRow) -> bool:
