@@ -16,7 +16,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.push import UNAVAILABLE_STATUSES
 from fleettrio.core.model.actions import Action, StoreMessage
 from fleettrio.core.model.depth import HopContext
-from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
+from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.ids import Gid, MsgId, Now, TurnId, short_id
@@ -101,7 +101,4 @@ class TaskQuestions:
     def ended(self, question: Key, now: Now) -> list[Action]:
         """Withdraw the notice of a question that is no longer open, unless it has been written."""
         key = self._notices.pop(question, None)
-        notice = self._ledger.rows.get(key) if key else None
-        if notice is None or notice.state is not InboxState.WAITING:
-            return []
-        return self._ledger.finish(notice, now, InboxState.RECALLED, send_receipt=False)
+        return self._ledger.withdraw_notice(key, now) if key else []

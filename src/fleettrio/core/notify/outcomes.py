@@ -213,7 +213,7 @@ class OutcomeNotices:
     def _withdraw(self, requests: Iterable[Key], now: Now) -> list[Action]:
         actions: list[Action] = []
         for row in filter(None, map(self._queued, requests)):
-            actions += self._ledger.finish(row, now, InboxState.RECALLED, send_receipt=False)
+            actions += self._ledger.withdraw_notice(row.key, now)
             actions += self._ledger.check_full(row.gid, now)
         return actions
 

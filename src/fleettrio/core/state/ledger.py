@@ -302,6 +302,13 @@ class Ledger:
             self.queue(row.gid).add(marked)
         return RecordInbox(marked, current, may_wait=True)
 
+    def withdraw_notice(self, key: Key, now: Now) -> list[Action]:
+        """Take back one of this gateway's notices, unless it has left the queue."""
+        row = self.rows.get(key)
+        if row is None or row.state is not InboxState.WAITING:
+            return []
+        return self.finish(row, now, InboxState.RECALLED, send_receipt=False)
+
     def finish_undelivered(
         self, row: InboxRow, now: Now, state: InboxState, reason: str = "", detail: str = ""
     ) -> list[Action]:

@@ -192,10 +192,7 @@ class OpenTasks:
     def withdraw_notice(self, task: Task, now: Now) -> list[Action]:
         """Take back the message that was to start a task's next turn, unless it has been written."""
         notice, task.pending.notice = task.pending.notice, None
-        row = self._ledger.rows.get((notice, task.row.gid)) if notice else None
-        if row is None or row.state is not InboxState.WAITING:
-            return []
-        return self._ledger.finish(row, now, InboxState.RECALLED, send_receipt=False)
+        return self._ledger.withdraw_notice((notice, task.row.gid), now) if notice else []
 
     def _record_answer(self, row: InboxRow, reply: AutoReply | None, now: Now) -> list[Action]:
         if row.state not in _HAS_RESULT:
