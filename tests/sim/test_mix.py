@@ -31,7 +31,7 @@ SENDER, FIRST, SECOND = (Party(name, name, "alpha", is_push=True) for name in ("
 @pytest.mark.slow
 def test_pools_steering_key_changes_files_and_relays_all_meet_in_one_seed():
     """A change to the product alters every schedule, so the test searches on from the last seed that met."""
-    for seed in range(36, 136):
+    for seed in range(34, 134):
         run = simulate(seed, FIVE)
         assert run.violations == [], seed
         if all(count for pair, count in count_meetings([run]).items() if FIVE.issuperset(pair)):

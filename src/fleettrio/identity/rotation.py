@@ -17,12 +17,22 @@ from fleettrio.config.paths import Paths
 from fleettrio.identity.keys import HostKeyFile, OldKey, Rotation, public_key, write_host_key, write_rotation
 from fleettrio.identity.owner import revising
 from fleettrio.ids import HostId, WallMs
-from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.fleet import Fleet, HostKey
 from fleettrio.wire.kinds import Kind, longest_lifetime_ms
 from fleettrio.wire.rotation import RotationRequest, apply_request, sign_request
 from fleettrio.wire.signing import SKEW_MS
 
-__all__ = ("OVERLAP_MS", "accept_request", "is_replaced", "next_key", "pending_request", "reissue_key", "switch_key")
+__all__ = (
+    "OVERLAP_MS",
+    "accept_request",
+    "is_replaced",
+    "next_key",
+    "pending_request",
+    "reissue_key",
+    "relist_key",
+    "switch_key",
+    "unlisted_key",
+)
 
 OVERLAP_MS = max(map(longest_lifetime_ms, Kind)) + SKEW_MS
 """The old key's validity after the switch. By then every message that it signed has expired."""
@@ -51,10 +61,29 @@ def reissue_key(paths: Paths, key: HostKeyFile, rotation: Rotation, now: WallMs)
         fresh = next_key(msgspec.structs.replace(key, gen=max(listed.gen for listed in entry.keys)))
         old = rotation.old if public_key(key) in entry.keys else ()
         write_rotation(paths, Rotation(next=fresh, old=old, force=True, retire=rotation.retire))
-        held = {public_key(each) for each in (key, *(one.key for one in old))}
-        lost = {(listed.host, listed.gen) for listed in entry.keys if listed not in held}
-        hosts = {**fleet.hosts, entry.host: msgspec.structs.replace(entry, keys=(*entry.keys, public_key(fresh)))}
-        sign(msgspec.structs.replace(fleet, hosts=hosts, revoked=fleet.revoked | lost))
+        sign(_with_key(fleet, public_key(fresh), held={public_key(each) for each in (key, *(one.key for one in old))}))
+
+
+def unlisted_key(key: HostKeyFile, rotation: Rotation, fleet: Fleet) -> HostKey | None:
+    """Return this host's oldest key, if `fleet` lists only those that it has retired, as a restored file can."""
+    oldest = public_key(rotation.old[0].key if rotation.old else key)
+    is_unlisted = fleet.trusts(key.host) and all(listed.gen < oldest.gen for listed in fleet.hosts[oldest.host].keys)
+    return oldest if is_unlisted else None
+
+
+def relist_key(paths: Paths, key: HostKeyFile, rotation: Rotation, now: WallMs) -> None:
+    """List the `unlisted_key` of the owner's host again, and revoke its earlier ones. May raise `ConfigError`."""
+    with revising(paths, now) as (fleet, sign):
+        if unlisted := unlisted_key(key, rotation, fleet):
+            sign(_with_key(fleet, unlisted, held=set()))
+
+
+def _with_key(fleet: Fleet, new: HostKey, *, held: set[HostKey]) -> Fleet:
+    """Add a key without an endorsement, and revoke those of its host that are not `held`."""
+    entry = fleet.hosts[new.host]
+    lost = {(listed.host, listed.gen) for listed in entry.keys if listed not in held}
+    hosts = {**fleet.hosts, entry.host: msgspec.structs.replace(entry, keys=(*entry.keys, new))}
+    return msgspec.structs.replace(fleet, hosts=hosts, revoked=fleet.revoked | lost)
 
 
 def pending_request(key: HostKeyFile, rotation: Rotation, fleet: Fleet, now: WallMs) -> bytes:

@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 from fleettrio._util.wallclock import OFFSET_VARIABLE
-from fleettrio.core.model.topology import inbox_name
+from fleettrio.core.model.topology import fleet_file_queues, inbox_name
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.rotation import OVERLAP_MS
@@ -196,3 +196,22 @@ def test_a_relay_in_another_region_rotates(broker):
         wait_progress(relay, state="idle")
         with SteadyTraffic(alpha, owner, "later") as traffic:
             traffic.wait_flowing()
+
+
+def test_an_owner_whose_restored_fleet_file_lacks_its_key_lists_it_again(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        token, backup = attach(beta, "reader", seen_from=alpha), alpha.paths.fleet_file.read_bytes()
+        beta.stop()
+        alpha.cli("host", "rotate", "--retire", "--force")
+        wait_progress(alpha, state="idle", generation=2)
+        alpha.stop()
+        alpha.paths.fleet_file.write_bytes(backup)
+        for host in ("alpha", "beta"):  # the lost revisions reached nobody
+            delete_queue(fleet, fleet_file_queues(host, "")[0][0].name)
+        alpha.up()
+        beta.up()
+        wait_until("beta has the key", lambda: load_fleet(beta.paths).revoked == {("alpha", 1)})
+        fleet.wait_heard()
+        sent = send(alpha, "reader@beta").msg_id
+        assert take_ids(beta, token, 1) == [sent]

@@ -20,7 +20,16 @@ from fleettrio.daemon.runtime.tasks.owner_requests import serve_requests
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import Identity
 from fleettrio.identity.keys import HostKeyFile, Rotation, public_key, read_host_key, read_rotation, write_rotation
-from fleettrio.identity.rotation import accept_request, is_replaced, next_key, pending_request, reissue_key, switch_key
+from fleettrio.identity.rotation import (
+    accept_request,
+    is_replaced,
+    next_key,
+    pending_request,
+    reissue_key,
+    relist_key,
+    switch_key,
+    unlisted_key,
+)
 from fleettrio.ids import FleetId
 from fleettrio.schema.rotation import Rotate, RotationStatus
 from fleettrio.wire.fleet import Fleet
@@ -153,6 +162,9 @@ class KeyRotator:
             key, rotation = self._read()
             self._open_with(key, rotation)
             self._use(key)
+            if unlisted_key(key, rotation, self._executor.gateway.fleet) and self._is_owner():
+                await trio.to_thread.run_sync(relist_key, self._paths, key, rotation, self._executor.clock.now().wall)
+                await self._reload()
             status = self._status(key, rotation)
             if status.request and self._is_owner():
                 await self._accept(from_line(status.request))
