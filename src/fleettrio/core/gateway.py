@@ -260,6 +260,10 @@ class Gateway:
         """Return the id of the agent's current turn."""
         return self.components.task_tracker.turn_of(gid)
 
+    def has_queued_prompt(self, gid: Gid) -> bool:
+        """Return whether the operator has typed a prompt that the model has yet to receive."""
+        return self.components.task_tracker.has_queued_prompt(gid)
+
     def unreported_messages(self, gid: Gid) -> list[MsgId]:
         """Return the messages that start or continue a task, and that no turn has reported receiving."""
         return self.components.task_tracker.unreported(gid)

@@ -72,7 +72,7 @@ class Checker:
         self._counts["task-answered-later"] += bool(task) and turn is not task.turns[0]
         if task is None or not self._is_turn_of(model, task, turn):
             problem = "which was not for it"
-        elif turn.how != DONE or (turn.is_typed and not _is_typing_forgotten(model, turn)):
+        elif turn.how != DONE or (turn.is_typed and not _has_gap(model, turn)):
             problem = "which failed, or was the operator's"
         elif pending := self._pending(model, task, turn.ended_at):
             problem = f"although {pending[0]} was pending"
@@ -225,11 +225,6 @@ class Checker:
                 self._counts["announcement-checked"] += 1
                 if listed and listed.status == "idle":
                     self.violations.append(f"T7 {viewer.name} lists {model.party.address} as idle during {task.name}")
-
-
-def _is_typing_forgotten(model, turn):
-    """Return whether the daemon that knew of the operator's prompt has died. It stores that only with a task."""
-    return _has_gap(model, turn) or bool(turn.typing_known_to and turn.typing_known_to.is_dead)
 
 
 def _has_gap(model, turn):

@@ -147,8 +147,6 @@ class Client:
         event, background = HookEvent(kind=report.kind, name="", session=SESSION, **fields), process.background[gid]
         step = process.tracker(gid).observe(event, report.at, self._messages_in(report.prompt, executor))
         self._note_work(process, report)
-        if report.prompt == TYPED and not turn.tasks:
-            turn.typing_known_to = process
         step.events += background.observe(event, step, is_saved=report.process is not process)
         if not (step.is_late or report.kind in ENDS):
             await executor.handle(AgentSeen(gid, "working", observed=True))

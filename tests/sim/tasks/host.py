@@ -28,7 +28,9 @@ class ModelProcess(Process):
 
     def tracker(self, gid):
         if gid not in self._model_trackers:
-            self._model_trackers[gid] = TurnTracker(gid, SESSION, self.executor.gateway.current_turn(gid))
+            gateway = self.executor.gateway
+            stored = gateway.current_turn(gid), gateway.has_queued_prompt(gid)
+            self._model_trackers[gid] = TurnTracker(gid, SESSION, *stored)
         return self._model_trackers[gid]
 
     def _steer(self, action):

@@ -43,8 +43,6 @@ class Turn:
     ended_at: float = math.inf
     how: str = ""
     is_typed: bool = False
-    typing_known_to: object = None
-    """The daemon that was told of that, if the turn had no task yet."""
 
     @property
     def related(self):

@@ -488,6 +488,8 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """Derived from its tasks (`core.tasks.waiting`), so the stored value may be out of date."""
     background: tuple[str, ...] = ()
     """The subagents and background commands that were running when its last turn ended. No later task owns them."""
+    turn_owner: str = ""
+    """Whose turn it is running (`core.tasks.turn_owners`)."""
 
     @property
     def listed_status(self) -> str:

@@ -45,6 +45,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL
 from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
 from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING, TaskState, Trigger
+from fleettrio.core.tasks.turn_owners import TurnOwner, TurnOwners
 from fleettrio.core.tasks.turns import Turn, Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
@@ -71,6 +72,8 @@ class _Agent(msgspec.Struct):
     """The latest turns in which the operator typed."""
     work: dict[str, str | None] = msgspec.field(default_factory=dict)
     """The turn in which each subagent and background command began, or None once that turn is over."""
+    inherited: TurnOwner | None = None
+    """The owner of the running turn, if that began under an earlier daemon."""
     has_hooks: bool = False
     is_working: bool = False
 
@@ -100,6 +103,7 @@ class TaskTracker:
         self._tasks = tasks
         self._waiting = waiting
         self._agents = defaultdict[Gid, _Agent](_Agent)
+        self._owners = TurnOwners(roster)
         self._reply_mode = reply_mode
         self._may_peek = may_peek
         self.handlers: Handlers = {
@@ -118,8 +122,12 @@ class TaskTracker:
         """Restore the open tasks, whose turns may still be running. Call this after the inbox has started."""
         entities = self._roster.entities
         for entity in entities.values():
-            self._agents[entity.gid].is_working = entity.shown and entity.status in ("working", "blocked")
-            self._agents[entity.gid].work = dict.fromkeys(entity.background)
+            agent, owner = self._agents[entity.gid], self._owners.get(entity.gid)
+            is_busy = entity.status in ("working", "blocked")
+            agent.is_working, agent.work = entity.shown and is_busy, dict.fromkeys(entity.background)
+            agent.inherited = owner if is_busy or owner.turn else None
+            if owner.is_typed or owner.has_queued_prompt:
+                agent.turn, agent.typed = owner.turn, [owner.turn] if owner.is_typed else []
         for row in sorted((self._ledger.get(row.key) or row for row in rows), key=lambda row: row.at):
             if not row.wants_reply or row.gid not in entities or (row.answer and not row.pending):
                 continue
@@ -151,6 +159,10 @@ class TaskTracker:
     def turn_of(self, gid: Gid) -> str:
         """Return the running turn, or "" if none is known."""
         return self._agents[gid].turn
+
+    def has_queued_prompt(self, gid: Gid) -> bool:
+        """Return whether the operator has typed a prompt that the model has yet to receive."""
+        return self._owners.get(gid).has_queued_prompt
 
     def background_of(self, gid: Gid) -> list[str]:
         """Return the ids of the subagents and background commands whose end has not been reported."""
@@ -212,8 +224,18 @@ class TaskTracker:
                 self._tasks.forget(task)
             return actions
         if task or (row.wants_reply and not row.answer):
-            return [*actions, *self._deliver(self._open(row), row, turn, now)]
-        return [*actions, *self._continue(self._waiting.continued_by(row), row, turn, now)] if tasks else actions
+            actions += self._deliver(self._open(row), row, turn, now)
+        elif tasks:
+            actions += self._continue(self._waiting.continued_by(row), row, turn, now)
+        first = self._turns.first_message(row.gid, turn)
+        if first and (turn or not agent.has_hooks) and not self._inherited_host(first, turn):
+            actions += self._owners.on_first_message(row.gid, turn, first.from_host)
+        return actions
+
+    def _inherited_host(self, row: InboxRow, turn: str) -> HostId | None:
+        """Return the host whose turn a message has joined, if that turn began under an earlier daemon."""
+        owner = self._agents[row.gid].inherited
+        return owner.host if owner and owner.turn == turn and row.when == "now" else None
 
     def _overtakes(self, row: InboxRow, task: Task) -> bool:
         """Return whether a message has started a later turn than that of a task, which no hook has named."""
@@ -295,6 +317,8 @@ class TaskTracker:
 
         A hook may have failed to report that host's task, so any earlier open task of another host could be it.
         """
+        if host := self._inherited_host(row, turn):
+            return host
         if joined := self._turns.joined_by(row):
             return joined.from_host
         tasks = self._tasks.of(row.gid) if row.when == "now" else ()
@@ -348,7 +372,7 @@ class TaskTracker:
         agent = self._agents[event.gid]
         agent.turn, agent.has_hooks = event.turn, True
         self._turns.on_seen(event.gid, event.turn, now, was=event.was)
-        actions: list[Action] = []
+        actions = self._owners.on_seen(event.gid, event.turn)
         for task in self._tasks.of(event.gid):
             if task.state is TaskState.RUNNING:
                 if task.turn == event.was:
@@ -370,7 +394,10 @@ class TaskTracker:
         tasks = self._tasks_of(event.gid, event.turn)
         for task in tasks:  # a queued prompt may yet join this turn, which a restarted daemon could not tell
             task.pending.withheld = "typed"
-        return [action for task in tasks for action in self._tasks.save(task, now, "")]
+        actions = [action for task in tasks for action in self._tasks.save(task, now, "")]
+        if event.turn == agent.turn:
+            actions += self._owners.on_typed(event.gid, event.turn, is_queued=event.is_queued)
+        return actions
 
     def on_agent_seen(self, event: AgentSeen, now: Now) -> list[Action]:
         """Apply an observation of the agent's state."""
@@ -379,6 +406,8 @@ class TaskTracker:
         if event.status in ("away", "stopping", "gone"):
             del self._agents[event.gid]
             return self._end(tasks, Trigger.ABORT, "session", now)
+        if event.status == "idle" and agent.inherited and not agent.inherited.turn:
+            agent.inherited = None
         if event.status != "blocked":
             agent.is_working = event.observed and event.status == "working"
         actions: list[Action] = []
@@ -415,9 +444,11 @@ class TaskTracker:
             agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
         if turn == agent.turn:
             agent.turn, agent.is_working = "", False
+        if agent.inherited and agent.inherited.turn == turn:
+            agent.inherited = None
         if agent.work:
             agent.work = {work: None if began == event.turn else began for work, began in agent.work.items()}
-        actions += self._record_background(event.gid)
+        actions += [*self._record_background(event.gid), *self._owners.on_ended(event.gid, turn)]
         first, ids = (tasks[0].joined or tasks[0].row.from_host) if tasks else HostId(""), iter(event.ids)
         for task in tasks:
             may_read = self._may_read(task, first)

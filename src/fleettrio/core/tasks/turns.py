@@ -89,6 +89,11 @@ class Turns:
         earlier = itertools.takewhile(lambda each: each.msg_id != row.msg_id, rows)
         return next((each for each in earlier if each.wants_reply or row.when == "now"), None)
 
+    def first_message(self, gid: Gid, name: str) -> InboxRow | None:
+        """Return the first message that is known to be in the turn `name`, if that turn is running."""
+        turn = self._running.get(gid)
+        return next(iter(turn.rows()), None) if turn and turn.name == name else None
+
     def on_write(self, gid: Gid, now: Now) -> None:
         """Apply the write that is in progress, if there is one. Call this before its result is recorded."""
         row, turn = self._being_injected(gid), self._running.get(gid)

@@ -246,6 +246,7 @@ _V9: Migration = (
     "ALTER TABLE outbox ADD COLUMN progress TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE entity ADD COLUMN waits TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE entity ADD COLUMN background TEXT NOT NULL DEFAULT '[]'",
+    "ALTER TABLE entity ADD COLUMN turn_owner TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE peer_entity ADD COLUMN waits TEXT NOT NULL DEFAULT ''",
     "DROP INDEX IF EXISTS ledger_unanswered",
     f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",

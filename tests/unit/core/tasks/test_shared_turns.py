@@ -6,6 +6,8 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.core.tasks.tracker import SHARED_REPLY_HEADER
+from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
+from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.wire.bodies import SteerBody, SteeredBody
 from tests.support.core.builders import TRACE, World, agent, fleet_of, gid_of
 
@@ -177,3 +179,58 @@ def test_local_setting_overrides_every_steering_grant():
     assert replies(turn.guest, joined) == []
     turn.name = "t2"
     assert turn.steer(turn.guest, "interrupt", task=turn.receive(turn.guest, "idle")) == ""
+
+
+def restart(turn):
+    turn.beta.start()
+    turn.beta.open()
+    turn.world.settle()
+
+
+def test_operators_turn_stays_private_after_a_restart():
+    turn = Turn("t1", guest=["peek"])
+    turn.beta.run(ev.AgentSeen(WORKER, "working", True), ev.TurnSeen(WORKER, "t1"), ev.PromptTyped(WORKER, turn="t1"))
+    restart(turn)
+    joined = turn.receive(turn.guest)
+    assert turn.steer(turn.guest, "interrupt", task=joined) == "not-granted"
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["typed"])
+    restart(turn)
+    continued = turn.receive(turn.guest)  # a hook can continue the turn under the same name
+    turn.end()
+    assert replies(turn.guest, continued) == [b"private"]
+
+
+@pytest.mark.parametrize("is_ended", [False, True])
+def test_queued_prompt_is_remembered_until_the_next_turn(is_ended):
+    turn = Turn("t1")
+    turn.beta.run(ev.TurnSeen(WORKER, "t1"), ev.PromptTyped(WORKER, "t1", is_queued=True))
+    if is_ended:
+        turn.end()
+    restart(turn)
+    gateway = turn.beta.gateway
+    hooks = TurnTracker(WORKER, "", gateway.current_turn(WORKER), gateway.has_queued_prompt(WORKER))
+    if not is_ended:
+        turn.beta.run(*hooks.observe(HookEvent(kind=EventType.TURN_ENDED, name="", turn="t1"), 1.0).events)
+        turn.end()
+    turn.beta.run(*hooks.observe(HookEvent(kind=EventType.TOOL_USE, name="", turn="t2"), 2.0).events)
+    turn.name = "t2"
+    joined = turn.receive(turn.guest)
+    turn.end()
+    assert (turn.guest.sent(joined).detail, gateway.has_queued_prompt(WORKER)) == (END_DETAILS["typed"], False)
+
+
+@with_and_without_hooks
+@pytest.mark.parametrize("wants_reply", [False, True])
+def test_another_hosts_turn_stays_private_after_a_restart(name, wants_reply):
+    turn = Turn(name)
+    turn.beta.run(ask.AttachRequested(turn.beta.call(), agent("worker", "beta", harness="claude")))
+    turn.receive(turn.desk, "idle", wants_reply=wants_reply)
+    restart(turn)
+    joined = turn.receive(turn.guest)
+    turn.end()
+    assert (replies(turn.guest, joined), turn.guest.sent(joined).detail) == ([], END_DETAILS["joined"])
+    turn.name = name and "t2"
+    own = turn.receive(turn.guest)
+    turn.end()
+    assert replies(turn.guest, own) == [b"private"]

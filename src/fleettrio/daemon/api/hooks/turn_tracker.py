@@ -64,9 +64,9 @@ class _Turn:
 
 
 class TurnTracker:
-    """The hook history of one agent. `session` and `turn` are what the store knows at start-up."""
+    """The hook history of one agent. The other arguments are what the store knows at start-up."""
 
-    def __init__(self, gid: Gid, session: str = "", turn: str = "") -> None:
+    def __init__(self, gid: Gid, session: str = "", turn: str = "", has_queued_prompt: bool = False) -> None:
         self._gid = gid
         self.session = session
         self._turn = turn
@@ -74,7 +74,7 @@ class TurnTracker:
         self._old_sessions = deque[str](maxlen=_HISTORY)
         self._newest = 0.0
         self._queued: list[MsgId] = []
-        self._queued_typed = False
+        self._queued_typed = has_queued_prompt
 
     @property
     def has_queued(self) -> bool:
