@@ -91,6 +91,7 @@ class _Adapter:
     async def serve(self, saved: str) -> None:
         """Open the session, and then act on the daemon's lines."""
         self.session = session = await open_session(self._agent, self._command, saved)
+        await self._approvals.close_earlier()  # before a reply can be delivered as a prompt
         emit("ready", about=session.about)
         record(f"[{'continuing' if session.id == saved else 'new'} conversation with {session.about}]")
         if session.not_restored:

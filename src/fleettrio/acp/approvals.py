@@ -117,6 +117,22 @@ class Approvals:
         record(f"[asking {self._approver} for permission]")
         self._nursery.start_soon(self._correspond, request, self._message(request, task))
 
+    async def close_earlier(self) -> None:
+        """Withdraw the messages of requests that ended with an earlier process, and catch the replies to them."""
+        with contextlib.suppress(ClientError):
+            async with connect_async() as client:
+                for sent in await client.history(self._approver, search=ANNOUNCEMENT, limit=MAX_LATE):
+                    if not sent.text.startswith(ANNOUNCEMENT) or sent.re:
+                        continue
+                    request = Request({}, ())
+                    request.closed.set()
+                    if sent.state != "answered":
+                        self._nursery.start_soon(self._catch_reply, request, sent.msg_id)
+                        continue
+                    conversation = await client.history(trace=sent.msg_id)
+                    if any(one.re == sent.msg_id and one.state == "waiting" for one in conversation):
+                        await _apply(await client.wait(sent.msg_id, timeout_s=0), request)
+
     async def wait(self, request: Request) -> None:
         """Wait until `request` is closed, and refuse it at the timeout."""
         with trio.move_on_after(self._limit_s):
@@ -135,14 +151,24 @@ class Approvals:
             async with connect_async(reconnect_s=self._limit_s) as client:
                 expires_s = max(self._limit_s, 60)
                 sent = await client.send(self._approver, text, wants_reply=True, expires_s=expires_s, queue=True)
-                with trio.CancelScope() as waiting:
-                    async with trio.open_nursery() as nursery:
-                        nursery.start_soon(self._withdraw, request, client, sent.id, waiting)
-                        await _apply(await client.wait(sent.id, timeout_s=None), request)
-                        waiting.cancel()
+                await self._await_reply(request, client, sent.id)
         except* ClientError as errors:
             if not request.closed.is_set():
                 await self.tell(f"[cannot ask {self._approver}; use peek, approve or deny] {errors.exceptions[0]}")
+
+    async def _catch_reply(self, request: Request, msg_id: str) -> None:
+        try:
+            async with connect_async(reconnect_s=self._limit_s) as client:
+                await self._await_reply(request, client, msg_id)
+        except* ClientError:
+            pass  # it was recalled, or is not this agent's
+
+    async def _await_reply(self, request: Request, client: AsyncClient, msg_id: str) -> None:
+        with trio.CancelScope() as waiting:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._withdraw, request, client, msg_id, waiting)
+                await _apply(await client.wait(msg_id, timeout_s=None), request)
+                waiting.cancel()
 
     async def _withdraw(self, request: Request, client: AsyncClient, msg_id: str, waiting: trio.CancelScope) -> None:
         await request.closed.wait()
@@ -171,7 +197,7 @@ async def _apply(reply: AsyncMessage, request: Request) -> None:
     numbered = {str(number): option for number, option in enumerate(request.options, 1)}
     request.is_answered = True
     if request.closed.is_set():
-        outcome = "granted" if request.is_allowed else "refused"
+        outcome = "granted" if request.is_allowed else "refused" if request.call else "closed"
         await reply.reply(f"Your reply had no effect: that request was already {outcome}.")
         return
     chosen = numbered.get(word) or request.option(allow=word in _YES)

@@ -92,6 +92,25 @@ def test_an_interrupt_cancels_the_request_and_late_decisions_touch_no_other(make
     assert agent.ask("history") == (0, "run one,run two,history")
 
 
+@pytest.mark.parametrize("is_running", [False, True])
+def test_an_approval_after_a_reboot_does_not_reach_the_model(make, host, is_running):
+    agent = make("resume").started()
+    result = agent.task("run one")
+    announcement(host, agent)
+    (message,) = [one for one in take(host, None) if agent.name in one.sender]
+    host.stop()
+    agent.kill()
+    host.up()
+    assert result()[0] == FAILED
+    if is_running:
+        assert agent.ask("say hello") == (0, "hello")
+    late = call(host, "reply", re=message.msg_id, body=b"yes").messages[0].msg_id
+    wait_until("the operator is notified", lambda: any(one.re == late for one in inbox(host)))
+    agent.kill()
+    assert agent.ask("history") == (0, "run one," + "say hello," * is_running + "history")
+    assert sum(one.re == late for one in inbox(host)) == 1
+
+
 def test_parallel_requests_are_decided_one_by_one(make, host):
     agent = make().started()
     result, first = agent.task("both one two"), agent.request()
