@@ -276,7 +276,7 @@ def test_kills_during_a_batch_lose_no_answer(fleet, start, report, kind):
 @contextlib.contextmanager
 def small_disk(host, folder):
     """Put the state of a host on a small file system, and yield a function that fills it."""
-    state = host.paths.state_dir
+    state, spool = host.paths.state_dir, host.paths.socket.with_name("hooks")
     host.stop()
     shutil.copytree(state, folder / "kept")
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=24m,mode=0700", "tmpfs", state], check=True)
@@ -288,19 +288,21 @@ def small_disk(host, folder):
 
     try:
         shutil.copytree(folder / "kept", state, dirs_exist_ok=True)
+        (state / "hooks").mkdir(0o700)  # by default, the run folder is within the state folder
+        spool.mkdir(0o700, exist_ok=True)
+        subprocess.run(["mount", "--bind", state / "hooks", spool], check=True)
         host.up()
         yield fill
     finally:
         host.kill()
-        subprocess.run(["umount", "-l", state], check=True)
+        subprocess.run(["umount", "-l", spool, state], check=True)
 
 
 @pytest.mark.needs_root
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_answers_on_a_full_disk_arrive_once_there_is_room(room, tmp_path, is_killed):
     with Fleet(None, "solo", env=room.env) as fleet, small_disk(solo := fleet["solo"], tmp_path) as fill:
-        kinds = [kind for kind in KINDS if not (is_killed and kind == "hook")]  # its answer is only in memory
-        agents = [Answering(kind, solo, solo, tmp_path, room) for kind in kinds]
+        agents = [Answering(kind, solo, solo, tmp_path, room) for kind in KINDS]
         tasks = []
         for agent in agents:
             agent.hold()
@@ -313,6 +315,8 @@ def test_answers_on_a_full_disk_arrive_once_there_is_room(room, tmp_path, is_kil
         for agent in agents[:2]:
             agent.wait_idle()
         if is_killed:
+            unstored = solo.paths.socket.with_name("hooks") / "unstored"
+            wait_until("the hook's answer is saved", lambda: unstored.stat().st_size > 100_000)
             solo.kill()
         (solo.paths.state_dir / "filler").unlink()
         if is_killed:

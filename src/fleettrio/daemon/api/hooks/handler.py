@@ -364,6 +364,8 @@ class HookMethods:
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", harness)
             self._save_handed(call, agent)
+            if self._spool and connection is not _SAVED:
+                self._spool.keep_if_unstored(params, call.at)
         failpoint("H2-event-applied")
         return _answer(call, call.dialect.context(call.event, text) if text else b"", wait_s)
 

@@ -1,11 +1,14 @@
 """What the hook spool keeps for the next daemon."""
 
+import os
+
 import pytest
 
 from fleettrio.core.model.events import HookDeliveryObserved
 from fleettrio.daemon.api.hooks.spool import Spool
 from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
+from fleettrio.schema import Hook
 
 FRAME = "[fleettrio 0123abcd] a task"
 
@@ -36,3 +39,20 @@ def test_message_that_a_hook_returned_is_confirmed_after_a_restart(tmp_path, pro
     assert evidence == [HookDeliveryObserved("g", ("open",), "t")] * is_confirmed
     spool.save_handed("g", after.handed(2.0))
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("lost_bytes", [0, 1])
+def test_events_that_the_store_lacks_reach_the_next_daemon_in_order_and_once(tmp_path, lost_bytes):
+    store_errors = []
+    before = Spool(tmp_path, lambda: not store_errors)
+    before.keep_if_unstored(Hook("claude", b"stored"), 1.0)
+    store_errors.append("full")
+    for at, data in ((2.0, b"first\n1 2\n"), (4.0, b"last")):
+        before.keep_if_unstored(Hook("claude", data), at)
+    assert [*before.drain()] == []
+    (tmp_path / f"{3 * 10**9:020}.codex").write_bytes(b"between")
+    os.truncate(tmp_path / "unstored", (tmp_path / "unstored").stat().st_size - lost_bytes)
+    expected = [b"first\n1 2\n", b"between", b"last"][: 3 - lost_bytes]
+    for is_stored in (False, True):
+        assert [hook.input for hook in Spool(tmp_path, lambda: is_stored).drain()] == expected  # noqa: B023
+    assert [*Spool(tmp_path).drain()] == []
