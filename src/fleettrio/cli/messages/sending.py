@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 
+from fleettrio._util.locations import home_folders
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
@@ -97,7 +98,7 @@ def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str, **fi
     """Send a reply. If the daemon is down or its store fails, an agent that the daemon started saves it for later.
 
     An unattended command first repeats a request that was cut off. If it cannot save the reply, as in a sandbox or on a
-    full disk, it keeps trying.
+    full disk, it keeps trying, unless the host's folders have been deleted.
     """
     request = {"re": re, "body": body, "key": key or (os.urandom(16).hex() if is_unattended() else ""), **fields}
     token, deadline = os.environ.get(TOKEN_VARIABLE, ""), time.monotonic() + REPLY_WAIT_S
@@ -115,9 +116,14 @@ def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str, **fi
                 continue
             if token and not fields.get("files") and (saved := _spool(token, request, was_cut_off=bool(unknown))):
                 return saved
-            if not (token and is_unattended()) or time.monotonic() > deadline:
+            if not (token and is_unattended() and _has_home()) or time.monotonic() > deadline:
                 raise unknown or problem from None
         time.sleep(REPLY_RETRY_S)
+
+
+def _has_home() -> bool:
+    """Return whether a daemon may return. A sandbox can hide the state folder, but must show the socket's."""
+    return any(map(os.path.exists, home_folders(os.environ)[1:]))
 
 
 def _spool(token: str, request: dict[str, Any], *, was_cut_off: bool) -> SendResult | None:
