@@ -225,9 +225,13 @@ class Roster:
         found = [e for e in self.entities.values() if session and e.session == session]
         return min(found, key=lambda e: e.status == "away", default=None)
 
+    def find(self, gid: Gid) -> Entity | PeerEntity | None:
+        """Return a local or remote entity."""
+        return self.entities.get(gid) or self.remote_entities.get(gid)
+
     def repo_and_head(self, gid: Gid) -> tuple[str, str]:
         """Return the last announced repository id and HEAD of an entity's worktree, or empty strings if it has none."""
-        entity = self.entities.get(gid) or self.remote_entities.get(gid)
+        entity = self.find(gid)
         return (entity.repo, entity.head) if entity else ("", "")
 
     # --- peer queries
@@ -468,7 +472,7 @@ class Roster:
         ]
 
     def _role(self, gid: Gid) -> str:
-        entity: Entity | PeerEntity | None = self.entities.get(gid) or self.remote_entities.get(gid)
+        entity = self.find(gid)
         return entity.role if entity else ""
 
     def _all(self) -> Iterator[Target]:

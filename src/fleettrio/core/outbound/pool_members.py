@@ -96,7 +96,7 @@ class Members:
 
     def may_be_working(self, row: SentRow, now: Now) -> bool:
         """Return whether the member that may have received a task may still be working on it."""
-        entity = self._roster.entities.get(row.gid) or self._roster.remote_entities.get(row.gid)
+        entity = self._roster.find(row.gid)
         if entity is not None and entity.waits:  # its tasks may overlap, so the end of another proves nothing
             return True
         if entity is None or self._records.get(row.gid, _NO_RECORD).finished_at > now.mono - HOLD_S:

@@ -128,7 +128,7 @@ class Requests:
         if row.pool:
             members = (target for address in row.pool.split(",") for target in self._roster.matching(address))
             return is_awaited or any(member.takes == "push" and member.gid != row.sender for member in members)
-        recipient = self._roster.entities.get(row.gid) or self._roster.remote_entities.get(row.gid)
+        recipient = self._roster.find(row.gid)
         can_be_woken = recipient is not None and recipient.takes == "push"
         if recipient and can_be_woken and row.gid == task.row.sender:
             return recipient.status == "idle" and recipient.since >= task.row.ts and not self._tasks.of(row.gid)

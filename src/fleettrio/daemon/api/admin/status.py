@@ -282,7 +282,7 @@ class StatusMethods:
         agent: Entity | PeerEntity | None = None
         if isinstance(target, Target):
             host = target.host
-            agent = gateway.roster.entities.get(target.gid) or gateway.roster.remote_entities.get(target.gid)
+            agent = gateway.roster.find(target.gid)
         elif params.target in gateway.fleet.hosts or params.target == me.host:
             host = HostId(params.target)
         else:

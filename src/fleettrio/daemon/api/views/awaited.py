@@ -55,7 +55,7 @@ class Awaited:
             return self._why_not_sent(row)
         if reason := why_unreachable(row.to_host, self._gateway, self._now.wall):
             return reason
-        agent = roster.entities.get(row.gid) or roster.remote_entities.get(row.gid)
+        agent = roster.find(row.gid)
         if outcome in (Outcome.UNKNOWN, Outcome.UNCONFIRMED):
             return str(outcome)
         if agent and agent.takes == "push" and agent.status == "blocked":

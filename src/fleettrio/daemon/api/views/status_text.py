@@ -33,6 +33,7 @@ from fleettrio.core.model.rows import (
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import NO_REPLY_DETAILS, OTHER_COPY, REFUSED, REPLY_FAILED, WAITING_STATES
 from fleettrio.core.tasks.pending import MAX_SUMMARY
+from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
 from fleettrio.daemon.api.views.files import progress_text
 from fleettrio.daemon.api.views.queued import queued_text
@@ -176,9 +177,10 @@ def _sent_ask(row: SentRow, recipient: str) -> str:
 def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     """Describe a delivered message, including whether the agent is still working on it."""
     if row.answer is Answer.ENDED:
-        return f"{recipient} ended its turn without answering ({row.detail}); a later reply will still be delivered"
-    local = gateway.roster.entities.get(row.gid)
-    agent = local or gateway.roster.remote_entities.get(row.gid)
+        is_over = row.detail in (END_DETAILS["interrupt"], END_DETAILS["session"])
+        later = "" if is_over else "; a later reply will still be delivered"
+        return f"{recipient} ended its turn without answering ({row.detail}){later}"
+    agent = gateway.roster.find(row.gid)
     is_known = row.wants_reply and not why_unreachable(row.to_host, gateway, now)
     if is_known and agent and agent.status == "blocked" and (question := _open_question(row, gateway)):
         short = short_id(question.msg_id)
