@@ -14,8 +14,9 @@ from collections.abc import Callable, Iterable, Sequence
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.push import UNAVAILABLE_STATUSES
-from fleettrio.core.model.actions import Action, StoreMessage
+from fleettrio.core.model.actions import Action
 from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.notices import queued_notice
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
@@ -94,7 +95,7 @@ class TaskQuestions:
         )
         step = HopContext(max(1, question.depth), question.trace_id)
         queued = self._notify(question.gid, f"question {question.msg_id}", text, step, now)
-        if notice := next((action.row for action in queued if type(action) is StoreMessage), None):
+        if notice := queued_notice(queued):
             self._notices[question.key] = notice.key
         return queued
 

@@ -6,13 +6,21 @@ turn of a waiting task (`core.tasks.waiting`).
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from fleettrio.core.model.actions import Action, StoreMessage
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.ids import Gid, MsgId
 
-__all__ = ("WAKE_UP", "request_of", "subject_of")
+__all__ = ("WAKE_UP", "queued_notice", "request_of", "subject_of")
 
 WAKE_UP = "wake-up"
 """The subject of every wake-up."""
+
+
+def queued_notice(actions: Iterable[Action]) -> InboxRow | None:
+    """Return the notice that these actions of `Scheduler.warn` have queued, if any."""
+    return next((action.row for action in actions if type(action) is StoreMessage), None)
 
 
 def subject_of(request: Key) -> str:

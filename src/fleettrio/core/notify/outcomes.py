@@ -25,11 +25,11 @@ from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve, StoreMessage
+from fleettrio.core.model.actions import Action, RecordInbox, RecordSent, Resolve
 from fleettrio.core.model.calls import NO_CALL, Accepted, CallRegistry, WaitResult
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.envelopes import GatewayIdentity, claim_of
-from fleettrio.core.model.notices import request_of, subject_of
+from fleettrio.core.model.notices import queued_notice, request_of, subject_of
 from fleettrio.core.model.outcome import UNDELIVERED_STATES, Outcome, has_failed, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Answer, Entity, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.notify.failures import Failures
@@ -206,16 +206,9 @@ class OutcomeNotices:
 
     # --- notices
 
-    def _queued(self, request: Key) -> InboxRow | None:
-        row = self._ledger.rows.get(self._notices[request]) if request in self._notices else None
-        return row if row and row.state is InboxState.WAITING else None
-
     def _withdraw(self, requests: Iterable[Key], now: Now) -> list[Action]:
-        actions: list[Action] = []
-        for row in filter(None, map(self._queued, requests)):
-            actions += self._ledger.withdraw_notice(row.key, now)
-            actions += self._ledger.check_full(row.gid, now)
-        return actions
+        keys = filter(None, map(self._notices.get, requests))
+        return [action for key in keys for action in self._ledger.withdraw_notice(key, now)]
 
     def _tell(self, row: SentRow, now: Now) -> list[Action]:
         sender, is_failure = self._roster.entities.get(row.sender), has_failed(row)
@@ -255,7 +248,8 @@ class OutcomeNotices:
             subject=subject_of(row.key),
             re=row.msg_id if sender.is_model else None,
         )
-        self._notices[row.key] = next(action.row.key for action in actions if type(action) is StoreMessage)
+        if notice := queued_notice(actions):
+            self._notices[row.key] = notice.key
         return actions
 
     def _count(self, gid: Gid, tasks: set[MsgId]) -> int:

@@ -307,7 +307,7 @@ class Ledger:
         row = self.rows.get(key)
         if row is None or row.state is not InboxState.WAITING:
             return []
-        return self.finish(row, now, InboxState.RECALLED, send_receipt=False)
+        return [*self.finish(row, now, InboxState.RECALLED, send_receipt=False), *self.check_full(row.gid, now)]
 
     def finish_undelivered(
         self, row: InboxRow, now: Now, state: InboxState, reason: str = "", detail: str = ""

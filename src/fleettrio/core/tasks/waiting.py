@@ -19,10 +19,11 @@ import msgspec
 from fleettrio._util.answers import MAX_BODY_BYTES, fit_answer
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.model.actions import Action, StoreMessage
+from fleettrio.core.model.actions import Action
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.events import COMMAND
 from fleettrio.core.model.handlers import TimerHandlers
+from fleettrio.core.model.notices import queued_notice
 from fleettrio.core.model.rows import InboxRow, Waits
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
@@ -165,5 +166,5 @@ class WaitingTasks:
             text += f"; the result of {missed} may not have reached you, so do not assume that it succeeded"
             pending.missed = []
         queued = self._notify(gid, f"{WAKE_TIMER} {msg_id}", text, HopContext(max(1, row.depth), row.trace_id), now)
-        pending.notice = next((action.row.msg_id for action in queued if type(action) is StoreMessage), None)
+        pending.notice = notice.msg_id if (notice := queued_notice(queued)) else None
         return [*queued, *self._tasks.save(task, now)]
