@@ -133,7 +133,7 @@ class Turn(msgspec.Struct, frozen=True):
     detail: str = ""
     """The cause of an error, as one sanitised line for the sender."""
     work: tuple[WorkReport, ...] = ()
-    """What happened to background work before the turn ended."""
+    """The changes to background work before the turn ended."""
     running: frozenset[str] | None = None
     """The background work that was running then, if that is known."""
 

@@ -1,4 +1,4 @@
-"""What a simulated model really did. The checker judges by these records, and never by the core's."""
+"""Records of a simulated model's turns and work. The checker judges by these records, and never by the core's."""
 
 import dataclasses
 import math

@@ -37,7 +37,7 @@ ACTIONS = {
     "reply": 1,
     "": 4,
 }
-"""What a model does with a tool, and how often."""
+"""A model's tool calls, and their frequencies."""
 MAX_REQUESTS = 10
 CASES = (
     *(*TASK_CHANCES, RESTORE, REBUILD, "crash", SUBAGENT, COMMAND, "server", "task-to-a-full-inbox"),

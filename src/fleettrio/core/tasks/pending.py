@@ -34,7 +34,7 @@ class Request(msgspec.Struct, omit_defaults=True):
 
 
 class Pending(msgspec.Struct, omit_defaults=True):
-    """What a task waits for, and how it is continued."""
+    """A task's pending work, and the messages that continue it."""
 
     work: dict[str, str] = msgspec.field(default_factory=dict)
     """The kind of each subagent and background command, by the harness's id for it."""

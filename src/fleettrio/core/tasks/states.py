@@ -37,7 +37,7 @@ class TaskState(enum.Enum):
 
 
 class Trigger(enum.Enum):
-    """What can happen to a task."""
+    """An event in a task's state table."""
 
     __hash__ = object.__hash__
 

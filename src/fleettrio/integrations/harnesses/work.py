@@ -1,4 +1,4 @@
-"""What a harness reports about its subagents and background commands."""
+"""A harness's reports of its subagents and background commands."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class WorkReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NestedWork:
-    """What subagents have started. It counts as the subagent, since only that is told of its end."""
+    """The work that subagents have started. It counts as the subagent, since only that is told of its end."""
 
     def __init__(self) -> None:
         self._owners: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""What a model reads when the results of its requests wake it."""
+"""The frames of the results that wake a model."""
 
 import re
 

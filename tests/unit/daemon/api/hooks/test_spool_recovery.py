@@ -1,4 +1,4 @@
-"""What the hook spool keeps for the next daemon."""
+"""Recovery of hook events and unconfirmed messages from the spool."""
 
 import os
 

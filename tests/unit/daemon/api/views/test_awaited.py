@@ -1,4 +1,4 @@
-"""What the sender of a task is told that it waits for, from the rows of a real core."""
+"""The wait reasons of a sent task, from the rows of a real core."""
 
 import pytest
 
