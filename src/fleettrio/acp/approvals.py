@@ -34,6 +34,8 @@ _YES = frozenset({"y", "yes", "allow", "approve"})
 _NO = frozenset({"n", "no", "refuse", "deny"})
 _INCOMPLETE = " incomplete"
 _FENCE = re.compile(r"^ {0,3}(`+)", re.MULTILINE)
+_MESSAGE = re.compile(rf"{ANNOUNCEMENT}( for task \w+)?:\n```")
+"""The start of a request's message, unlike one that a model might write."""
 MAX_LATE = 8
 """Maximum number of closed requests that catch a late reply, which would otherwise reach the agent as a prompt."""
 
@@ -122,9 +124,9 @@ class Approvals:
         with contextlib.suppress(ClientError):
             async with connect_async() as client:
                 for sent in await client.history(self._approver, search=ANNOUNCEMENT, limit=MAX_LATE):
-                    if not sent.text.startswith(ANNOUNCEMENT) or sent.re:
+                    if not _MESSAGE.match(sent.text):
                         continue
-                    request = Request({}, ())
+                    request = Request({}, (), is_withdrawn=True)
                     request.closed.set()
                     if sent.state != "answered":
                         self._nursery.start_soon(self._catch_reply, request, sent.msg_id)
@@ -197,7 +199,7 @@ async def _apply(reply: AsyncMessage, request: Request) -> None:
     numbered = {str(number): option for number, option in enumerate(request.options, 1)}
     request.is_answered = True
     if request.closed.is_set():
-        outcome = "granted" if request.is_allowed else "refused" if request.call else "closed"
+        outcome = "granted" if request.is_allowed else "withdrawn" if request.is_withdrawn else "refused"
         await reply.reply(f"Your reply had no effect: that request was already {outcome}.")
         return
     chosen = numbered.get(word) or request.option(allow=word in _YES)
