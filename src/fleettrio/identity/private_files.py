@@ -91,10 +91,14 @@ def read_private(path: Path, limit: int = READ_LIMIT) -> bytes | None:
     """Return the file's contents, or None if it is missing. Raise `ConfigError` for loose modes and symlinks."""
     if not os.path.lexists(path):
         return None
-    problem = private_problem(path)
-    if problem is not None:
-        raise ConfigError([problem[0]], hint=problem[1])
-    return _read(path, limit)
+    try:
+        if problem := private_problem(path):
+            raise ConfigError([problem[0]], hint=problem[1])
+        return _read(path, limit)
+    except ConfigError as error:
+        if isinstance(error.__cause__, FileNotFoundError) or not os.path.lexists(path):  # deleted since the check
+            return None
+        raise
 
 
 def read_secret(path: Path) -> bytes:
