@@ -22,6 +22,7 @@ from fleettrio._util.durations import format_duration
 from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_if_incomplete, warn_unless_utf8
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
+from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.output import ProgressLine, note, print_error, write_json
 from fleettrio.cli.common.wait import print_changes, print_question
@@ -198,9 +199,10 @@ class _Runner:
             self._line.clear()
         print_changes([*batch.changes], is_person=self._is_person)
         batch.changes.clear()
-        while batch.finished:
-            self._print_result(batch.finished[0])
-            batch.finished.popleft()
+        if batch.finished:
+            with deferred_interrupt():
+                while batch.finished:
+                    self._print_result(batch.finished.popleft())
         while batch.questions:
             print_question(question := batch.questions.popleft())
             self._printed.append(question.msg_id)

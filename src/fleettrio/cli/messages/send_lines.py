@@ -13,6 +13,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 from fleettrio.cli.common.body import warn_unless_utf8
+from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.output import note, write_json
 from fleettrio.client.batch import MAX_BYTES, MAX_MESSAGES, not_sent
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed, Client, ConnectionLost
@@ -107,8 +108,9 @@ def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) ->
         )
         lost.exit_code = UNKNOWN
         raise lost from None
-    for (number, _), result in zip(batch, sent.results, strict=True):
-        outcomes.report(number, result)
+    with deferred_interrupt():
+        for (number, _), result in zip(batch, sent.results, strict=True):
+            outcomes.report(number, result)
 
 
 def bad_line(message: str) -> Sent:
