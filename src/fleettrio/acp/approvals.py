@@ -152,7 +152,9 @@ class Approvals:
         try:
             async with connect_async(reconnect_s=self._limit_s) as client:
                 expires_s = max(self._limit_s, 60)
-                sent = await client.send(self._approver, text, wants_reply=True, expires_s=expires_s, queue=True)
+                sent = await client.send(  # a warning does not keep the task open (`core.tasks.requests`)
+                    self._approver, text, wants_reply=True, intent="warning", expires_s=expires_s, queue=True
+                )
                 await self._await_reply(request, client, sent.id)
         except* ClientError as errors:
             if not request.closed.is_set():

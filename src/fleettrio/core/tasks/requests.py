@@ -3,7 +3,8 @@
 Rules:
 1. A request belongs to the tasks of the turn in which it was sent. A scheduled message belongs to none.
 2. It keeps them open if its recipient can be woken, or if the agent has waited for it. An operator or a pull client may
-   never answer a mere note.
+   never answer a mere note. A warning to them never counts: an ACP adapter's permission request is one, and `approve`
+   settles that without a reply.
 3. A request to the task's own sender counts only if that sender has gone idle since it sent the task. Otherwise it may
    be blocked in a wait for the task, and neither would ever continue.
 4. A request is finished when its reply, or the notice that none will come, has left the agent's inbox. If there is no
@@ -114,7 +115,10 @@ class Requests:
             if row.state is SentState.SCHEDULED or row.is_head or row.recalling or not (reply or may_get_reply(row)):
                 continue
             for task in self._working_on(row.sender):
-                counts = self._counts(task, row, is_awaited=is_awaited or bool(decode_envelope(row.header).call))
+                envelope = decode_envelope(row.header)
+                if envelope.intent == "warning" and not self._counts(task, row, is_awaited=False):
+                    continue
+                counts = self._counts(task, row, is_awaited=is_awaited or bool(envelope.call))
                 to = row.pool or self._roster.address(row.gid, row.to_host)
                 request = Request(to, counts, reply[0] if reply else None, row.gid, self._why_held(row))
                 task.pending.requests.setdefault(name_of(row), request)
