@@ -17,9 +17,11 @@ from fleettrio._util.entropy import random_bytes
 from fleettrio._util.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
 from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
+from fleettrio.core.model.calls import AWAITING_CONFIRM
 from fleettrio.core.model.envelopes import expiration_ms, header_hints
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
 from fleettrio.core.model.kinds import tier_of
+from fleettrio.core.model.rows import SentRow
 from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
 from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, RawPublish
 from fleettrio.daemon.runtime.realm import Realm
@@ -164,7 +166,9 @@ async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, no
     records: list[StoreAction] = []
     for publish, (header, body, leaf), (sig, proof) in zip(batch, encoded, signatures, strict=True):
         signed.append(Signed(publish, header, body, leaf, sig, proof))
-        records += [RecordSent(msgspec.structs.replace(row, wire_leaf=leaf), body=publish.body) for row in publish.sent]
+        for row in publish.sent:
+            current = _current(row, realm) if row.has_other_copy or row.owes else row
+            records.append(RecordSent(msgspec.structs.replace(current, wire_leaf=leaf), body=publish.body))
         if publish.key_record:
             records.append(publish.key_record)
     if records:
@@ -179,6 +183,12 @@ async def sign_and_record(batch: list[Publish], realm: Realm, signer: Signer, no
             return error
         failpoint("S1-recorded")
     return signed
+
+
+def _current(row: SentRow, realm: Realm) -> SentRow:
+    """Return the row of a resent message, for whose earlier copy a receipt may have arrived while it was queued."""
+    latest = realm.gateway.outbox.get(row.key)
+    return latest if latest and latest.state not in AWAITING_CONFIRM else row
 
 
 def _encode(
