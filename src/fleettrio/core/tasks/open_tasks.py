@@ -54,6 +54,8 @@ class Task(msgspec.Struct):
     """It lapses unless the agent is seen working."""
     is_overtaken: bool = False
     """No turn has reported it, and a later message has started a turn."""
+    late_carrier: MsgId | None = None
+    """Its `Pending.carrier`, if the end of background work has started a turn first. It will start another one."""
     is_reminded: bool = False
 
     @property

@@ -276,7 +276,9 @@ class TaskTracker:
 
     def _continue(self, tasks: list[Task], row: InboxRow, turn: str, now: Now) -> list[Action]:
         """Give a turn to the tasks whose result or notice `row` is, if that message has started it."""
-        carried = [task for task in tasks if task.pending.carrier == row.msg_id]
+        for task in tasks:
+            task.late_carrier = None if turn and task.late_carrier == row.msg_id else task.late_carrier
+        carried = [task for task in tasks if task.pending.carrier == row.msg_id != task.late_carrier]
         if not carried or not _starts_turn(row):
             return []
         if any(task.is_between_turns for task in carried) and self._is_taken(row.gid, turn):
@@ -350,7 +352,7 @@ class TaskTracker:
         is_free, actions = event.turn is not None and not self._is_taken(event.gid, event.turn), list[Action]()
         if event.is_interim:
             owners = [t for t in self._tasks.of(event.gid) if t.is_between_turns and event.id in t.pending.work]
-            return [action for task in owners if is_free for action in self._resume(task, event.turn or "", now)]
+            return [action for task in owners if is_free for action in self._wake(task, event.turn or "", now)]
         self._agents[event.gid].work.pop(event.id, None)
         for task in self._tasks.of(event.gid):
             if was_pending := task.pending.work.pop(event.id, None):
@@ -359,12 +361,17 @@ class TaskTracker:
             elif event.id not in task.pending.finished:
                 continue
             if is_free and task.is_between_turns:
-                actions += self._resume(task, event.turn or "", now)
+                actions += self._wake(task, event.turn or "", now)
             else:
                 if was_pending and not task.pending.has_work:  # a queued notice would tell the model to wait
                     actions += self._tasks.withdraw_notice(task, now)
                 actions += self._waiting.review(task, now)
         return actions
+
+    def _wake(self, task: Task, turn: str, now: Now) -> list[Action]:
+        """Give a task the turn that its background work has started."""
+        task.late_carrier = task.pending.carrier if turn else None
+        return self._resume(task, turn, now)
 
     # --- turns
 

@@ -95,7 +95,7 @@ class WaitingTasks:
             task.progress = fit_answer(joined.encode(), MAX_BODY_BYTES).decode()
         self._tasks.advance(task, Trigger.SUSPEND)
         task.pending.went_idle = False
-        task.turn, task.joined, task.pending.carrier, task.pending.withheld = "", None, None, ""
+        task.turn, task.joined, task.pending.carrier, task.pending.withheld = "", None, task.late_carrier, ""
         if task.pending.has_only_commands and task.pending.reminders >= MAX_REMINDERS:
             return self._tasks.end(task, Trigger.GIVE_UP, STILL_RUNNING, now)
         return self.review(task, now)
@@ -144,8 +144,7 @@ class WaitingTasks:
             self._presence.changed(gid, now)
 
     def _advice(self, pending: Pending) -> str:
-        local, remote = self._roster.entities, self._roster.remote_entities
-        agents = ((one.to, local.get(one.gid) or remote.get(one.gid)) for one in pending.awaited if one.gid)
+        agents = ((one.to, self._roster.find(one.gid)) for one in pending.awaited if one.gid)
         if blocked := ", ".join(dict.fromkeys(to for to, agent in agents if agent and agent.status == "blocked")):
             return f"{blocked} is blocked: answer its question if it asked you one, or else say so and end your turn"
         example = ", as with a server that keeps running" if COMMAND in pending.work.values() else ""

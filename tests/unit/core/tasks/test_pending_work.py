@@ -260,6 +260,38 @@ def test_a_request_to_an_operator_counts_once_the_agent_has_waited_for_it(scene)
     assert (scene.answer, scene.waits) == (None, Waits.REQUESTS)
 
 
+def test_a_warning_to_an_operator_never_counts(scene):
+    scene.beta.await_answer(scene.worker.send("human@beta", intent="warning", wants_reply=True), "worker")
+    scene.worker.end(b"text")
+    assert scene.answer == b"text"
+
+
+def test_a_reminder_that_background_work_overtakes_still_starts_a_turn_of_its_task():
+    scene = Scene()
+    worker = scene.worker
+    worker.start("first")
+    worker.end(b"Started.")
+    worker.wait(REMIND_S)
+    (reminder,) = worker.queued()
+    worker.run(ev.AgentReserved(worker.gid, reminder.msg_id))
+    worker.notified("first")
+    worker.start("second")
+    worker.end(b"Started another.")
+    worker.run(ev.Injected(worker.gid, reminder.msg_id, "submitted", "tmux"))
+    worker.turn = "reminded"
+    worker.run(
+        ev.TurnSeen(worker.gid, worker.turn), ev.HookDeliveryObserved(worker.gid, (reminder.msg_id,), worker.turn)
+    )
+    worker.start("third")
+    worker.end(b"And a third.")
+    worker.notified("second")
+    worker.end(b"One is left.")
+    assert scene.answer is None
+    worker.notified("third")
+    worker.end(b"result")
+    assert scene.answer == b"result"
+
+
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_a_message_to_the_sender_counts_only_if_that_is_not_waiting(is_idle):
     world, alpha, beta = pair()
