@@ -60,7 +60,7 @@ def test_a_note_to_the_operator_does_not_hold_the_task(fleet, start):
 def test_a_worker_that_writes_to_its_waiting_lead_still_answers(fleet, start, option):
     worker = start("beta", "job) fleettrio send role:lead note >&2; echo 'result: 42';; *) echo 'result: 42';;")
     model = f"""
-        job) fleettrio send {worker.name} job {option} 2> /dev/null | grep -o 'result.*' || echo Waiting.;;
+        job) fleettrio send {worker.name} job {option} 2> /dev/null | grep -o 'result:.*' || echo Waiting.;;
         *result*) echo "$body" | grep -m 1 result;;
         note) echo Noted.;;
     """
