@@ -21,6 +21,7 @@ from fleettrio.core.model.rows import Answer, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.core.state.recent import Recent
 from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING, TRANSITIONS, TaskState, Trigger
 from fleettrio.ids import Gid, HostId, MsgId, Now
@@ -87,6 +88,8 @@ class OpenTasks:
         self._send_reply = send_reply
         self._tasks: dict[Gid, dict[MsgId, Task]] = {}
         self._rolled_back: dict[Key, RecordInbox] = {}
+        self._replied = Recent[Task]()
+        """The tasks as they were before their explicit replies, whose commits may yet fail."""
         self.changed: dict[Gid, None] = {}
         """The agents whose pending work may have changed in this batch."""
 
@@ -187,6 +190,7 @@ class OpenTasks:
         """Record that the agent sent a reply itself."""
         row, actions = self._ledger.get(row.key) or row, list[Action]()
         if task := self.get(row.gid, row.msg_id):
+            self._replied.put(row.key, msgspec.structs.replace(task))
             self.advance(task, Trigger.REPLY)
             actions = self.withdraw_notice(task, now)
         return actions if row.answer is Answer.REPLIED else [*actions, *self._record_answer(row, None, now)]
@@ -234,8 +238,12 @@ class OpenTasks:
     # --- store failures
 
     def undo(self, action: RecordInbox) -> None:
-        """Keep a result that could not be stored. An explicit reply is not kept, since its call fails."""
+        """Keep a result that could not be stored. The call of an explicit reply fails, so its task is reopened."""
         row, before = action.row, action.before
+        is_reply = before is not None and row.answer is Answer.REPLIED and before.answer is not Answer.REPLIED
+        if is_reply and (replied := self._replied.get(row.key)):
+            replied.pending.is_between_turns, replied.is_ending = replied.is_between_turns, False
+            self._tasks.setdefault(row.gid, {})[row.msg_id] = replied
         if before is not None and before.pending and (task := self.get(row.gid, row.msg_id)):
             # What finished a request was rolled back too, and happens again.
             task.pending.requests = Pending.decode(before.pending).requests | task.pending.requests

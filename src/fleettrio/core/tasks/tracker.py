@@ -541,6 +541,12 @@ class TaskTracker:
 
     def on_store_recovered(self, now: Now) -> list[Action]:
         """Record what happened to tasks while the store was failing. Call this after the inbox has recovered."""
+        for task in self._tasks:  # one that was reopened may have missed the end of its turn
+            entity = self._roster.entities.get(task.row.gid)
+            if entity is None:
+                self._tasks.forget(task)
+            elif task.is_in_turn and task.worked and entity.status not in ("working", "blocked"):
+                self._on_idle(task, now)
         return [*self._tasks.on_store_recovered(now), *self._waiting.start(now)]
 
 

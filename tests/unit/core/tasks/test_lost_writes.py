@@ -5,6 +5,8 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.model.requests import ReplyRequested
+from fleettrio.core.tasks.tracker import GRACE_S
 from fleettrio.core.tasks.waiting import RESUME_S
 from fleettrio.ids import short_id
 from tests.support.core.builders import pair
@@ -87,3 +89,19 @@ def test_a_stored_reply_answers_its_request_although_the_next_commit_was_lost(fa
     alpha._record, alpha.store_broken = record, False
     alpha.start() if fault == "crash" else alpha.run(ev.StoreRecovered())
     assert outcome_of(alpha.sent(scene.task)) is Outcome.ANSWERED
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_a_task_stays_open_if_its_explicit_reply_could_not_be_stored(is_overtaken):
+    """The turn can end before the core learns of the failure."""
+    scene = Scene()
+    worker, beta = scene.worker, scene.beta
+    request = ReplyRequested(
+        call=beta.call(), sender=worker.gid, original=beta.row(scene.task, "worker"), body=b"42", msg_id=beta.new_id()
+    )
+    beta.store_broken = True
+    end = (ev.TurnEnded(worker.gid, b"Sent.", "done", (), worker.turn), ev.AgentSeen(worker.gid, "idle", True))
+    beta.run(request, *end * is_overtaken)
+    scene.repair()
+    worker.wait(GRACE_S) if is_overtaken else worker.end(b"42")
+    assert outcome_of(scene.alpha.sent(scene.task)) is (Outcome.ENDED if is_overtaken else Outcome.ANSWERED)
