@@ -136,6 +136,8 @@ class _Agent:
     """The number of times the turn was continued since the last prompt."""
     continued_turn: str = ""
     """The turn that was continued last. Some harnesses report a continuation as another prompt of it."""
+    status_revision: tuple[str, int] | None = None
+    """The agent's status and its time, after the latest hook of a running turn."""
     transcript: str = ""
     status_file: Path | None = None
 
@@ -448,8 +450,8 @@ class HookMethods:
             self._wakes_left[gid] = MAX_WAKES
         if interrupted := self._executor.agent_states.take_interrupt(gid):
             agent.turns.interrupted(*interrupted)
-        if call.entity.status == "idle" and call.connection is not _SAVED:
-            agent.turns.seen_idle()
+        if self._status_revision(gid) != agent.status_revision and call.connection is not _SAVED:
+            agent.turns.seen_status_change()
         if event.kind is EventType.TURN_ENDED:
             await self._apply_unreported_prompts(call, agent)
         ids = self._messages_in(event.prompt, gid)
@@ -464,12 +466,17 @@ class HookMethods:
             return ""
         if event.kind in (EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT) and not step.is_queued:
             await self._report(call, event.kind)  # first, so that the confirmation releases no further message
+            agent.status_revision = self._status_revision(gid)
         await self._executor.handle(*step.events)
         self._executor.echoes.confirm(event.prompt)
         await self._follow(call, agent)
         if event.kind in (EventType.TOOL_USE, EventType.TURN_ENDED):
             await self._sessions.confirm_tool_results(gid)
         return await self._respond(call, agent, step)
+
+    def _status_revision(self, gid: Gid) -> tuple[str, int] | None:
+        entity = self._executor.gateway.roster.entities.get(gid)
+        return (entity.status, entity.since) if entity else None
 
     async def _apply_unreported_prompts(self, call: _Call, agent: _Agent) -> None:
         """Add the prompts for which no hook ran to the turn that is ending. Its final output answers them too."""

@@ -109,8 +109,8 @@ class TurnTracker:
         if turn := self._turns.get(name):
             turn.interrupted_at = at
 
-    def seen_idle(self) -> None:
-        """Record that the agent has been idle since its last hook, as after an interrupt, for which none runs."""
+    def seen_status_change(self) -> None:
+        """Record that the agent has stopped working since its last hook, as at an interrupt, for which none runs."""
         if turn := self._turns.get(self._turn):
             turn.notified_at = None
 

@@ -4,6 +4,7 @@ import json
 from datetime import UTC, datetime
 
 import pytest
+import trio
 
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.tasks.auto_reply import PROGRESS_HEADER
@@ -90,9 +91,12 @@ async def test_a_notification_in_another_tasks_turn_does_not_take_it(agent):
     assert await agent.answers() == {other: b"other"}
 
 
-async def test_a_wake_up_after_an_interrupt_does_not_continue_the_interrupted_turn(agent):
+@pytest.mark.parametrize("polls", [("idle",), ("idle", "working")])
+async def test_a_wake_up_after_an_interrupt_does_not_continue_the_interrupted_turn(agent, polls):
     await agent.task("t1")
-    await agent.executor.handle(AgentSeen(agent.session.gid, "idle", observed=True))
+    for status in polls:  # a poll can see the next turn before its hook runs
+        await trio.sleep(0.002)
+        await agent.executor.handle(AgentSeen(agent.session.gid, status, observed=True))
     later = await agent.task("t2")
     await agent.stop("t2", "later")
     assert await agent.answers() == {later: b"later"}
