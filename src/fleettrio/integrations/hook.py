@@ -141,7 +141,7 @@ def _has_saved_event(payload: bytes) -> bool:
 def _spool(name: str, payload: bytes) -> None:
     is_result = b'"tool_use_id":' in payload or b'"tool_result":' in payload
     folder, limit = _spool_folder(), SPOOL_LIMIT // 4 if is_result else SPOOL_LIMIT
-    if _is_agent(payload) and len(posix.listdir(folder)) <= limit:
+    if _is_agent(payload) and sum(saved[0].isdigit() for saved in posix.listdir(folder)) < limit:
         with open(posix.open(f"{folder}.{name}", posix.O_WRONLY | posix.O_CREAT | posix.O_EXCL, 0o600), "wb") as file:
             file.write(payload)
         posix.rename(f"{folder}.{name}", folder + name)
