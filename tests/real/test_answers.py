@@ -36,7 +36,7 @@ def answer_to(client, text):
     client.model.replies[name := word()] = text
     task = client.send(f"SAY {name}")
     assert task.result()[0] == 0
-    return client.host.ok("show", task.output["answers"][0]["short"], "--body").out
+    return task.output["answers"][0]["text"].encode()
 
 
 def report(lines):
