@@ -46,7 +46,7 @@ def test_scheduled_send_can_be_cancelled_survives_restart_and_reminds_once(fleet
     assert re.search(f"{scheduled['short']}.*silent@beta", alpha.ok("inbox", "--take").text)
     alpha.kill()
     alpha.up({"FLEETTRIO_CLOCK_OFFSET_MS": "60000"})
-    assert alpha.ok("inbox", "--all").text.count(scheduled["short"]) == 1
+    assert alpha.ok("inbox", "--all").text.count(f"no answer to {scheduled['short']}") == 1
 
 
 def test_scheduled_message_keeps_its_paths_and_stale_policy(fleet, tmp_path):
