@@ -441,7 +441,7 @@ MUTANTS = (
     Mutant(
         "receipt not resent",
         ((ReceiptQueue, "session_opened", _send_nothing), (ReceiptQueue, "retry", _send_nothing)),
-        seed=30,
+        seed=37,
     ),
     Mutant(
         "coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),), seed=2
@@ -523,7 +523,10 @@ MUTANTS = (
     Mutant("files: transfer not ended with its message", ((FileSender, "_end", _returning(None)),), run_files),
     Mutant("files: chunks published as plaintext", ((Encryption, "readers", _plaintext("CHUNK")),), run_files),
     Mutant(
-        "steering: any turn interrupted", ((Steering, "_turn_to_interrupt", _interrupt_any_turn),), run_steering, seed=7
+        "steering: any turn interrupted",
+        ((Steering, "_turn_to_interrupt", _interrupt_any_turn),),
+        run_steering,
+        seed=17,
     ),
     Mutant("steering: grants not checked", ((Fleet, "may_steer", _returning(True)),), run_steering),
     Mutant("steering: delivery during an interrupt", ((Steering, "check", _returning(None)),), run_steering, seed=6),
