@@ -186,6 +186,7 @@ def test_long_message_reaches_the_model_in_full(client):
 
 
 def test_unrecognised_screen_is_reported_and_bypassed(client):
+    client.assert_answers()  # the bypass needs the session, which a prompt reveals
     host, folder = client.host, client.host.paths.harness_dir
     folder.mkdir()
     shipped = resources.files("fleettrio.transports") / "harness" / f"{client.harness}.toml"
