@@ -91,6 +91,7 @@ class Gateway:
         actions += [*self.components.inbox.start(messages, now), *self.components.trust.start(now)]
         self.components.task_tracker.start(messages, restored.delivered, now)
         actions += self.components.waiting_tasks.start(now)
+        self.components.availability.start(now)
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
         actions += [*self.pools.start(now, restored.sent), *self.files.start(now), *self.components.cascade.start(now)]
@@ -132,6 +133,8 @@ class Gateway:
         actions += self.components.outcome_notices.settle(actions, now)
         if self.tasks or self.tasks.changed:
             actions += self.components.waiting_tasks.settle(actions, now)
+        if self.components.withdrawals.agents:
+            actions += self.components.withdrawals.settle(actions)
         actions += [*self.components.receipts.flush(now), *self.coordination.receipts.flush(now)]
         records, effects = split_actions(actions)
         notifications = self.components.failures.observe(records, effects)

@@ -64,7 +64,7 @@ from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.kinds import SUPPORTED_KINDS
-from fleettrio.core.model.notices import WAKE_UP
+from fleettrio.core.model.notices import PROBE, WAKE_UP
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
@@ -95,11 +95,13 @@ from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import JobOwner, StoreFailureHandler
 from fleettrio.core.tasks.auto_reply import AutoReplier
+from fleettrio.core.tasks.availability import Availability
 from fleettrio.core.tasks.open_tasks import OpenTasks, Task
 from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.turns import Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
+from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
@@ -118,7 +120,7 @@ class Components:
     """
 
     def __init__(self, settings: Settings, restored: RestoredState) -> None:
-        self._gateway_gid = settings.me.gid
+        self._gateway_gid, self._trace_id = settings.me.gid, settings.trace_id
         self._build_state(settings, restored)
         self._build_inbound(settings, restored)
         self._build_fleet(settings)
@@ -139,6 +141,7 @@ class Components:
             self.trust.check,
             self.pauses.check,
             self.steering.check,
+            self.availability.check,
             self.cascade.check,
             self.loop_guard.check,
             self.outcome_notices.check,
@@ -262,13 +265,20 @@ class Components:
             self.control_server,
             self.control_client,
             settings.paused,
+            on_resume=self._agent_resumed,
         )
         self.traces = Traces(me, self.roster, self.links, self.timers)
 
     def _build_agents(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
         self.agents = AgentRegistry(
-            self.roster, self.inbox, self.presence, self.depths, on_gone=self.claims.release_all, callbacks=self
+            self.roster,
+            self.inbox,
+            self.presence,
+            self.depths,
+            on_gone=self.claims.release_all,
+            on_returned=self._agent_returned,
+            callbacks=self,
         )
         self.spawns = Spawns(
             me,
@@ -316,10 +326,14 @@ class Components:
             me, self.roster, self.links, self.outbox, self.inbox, self.backlog, self.depths, settings.body_limit
         )
         self.turns = Turns(settings.epoch, self.inbox.push_delivery.current_injection)
-        self.tasks = OpenTasks(self.ledger, self.receipts, self.timers, self.auto_replier.send)
+        self.withdrawals = Withdrawals(self.roster)
+        self.tasks = OpenTasks(self.ledger, self.receipts, self.timers, self.auto_replier.send, self.withdrawals.add)
         self.task_requests = Requests(self.roster, self.ledger, self.outbox, self.tasks, self._working_on)
         self.waiting_tasks = WaitingTasks(
             self.roster, self.presence, self.ledger, self.timers, self.tasks, self.task_requests, notify=self._notify
+        )
+        self.availability = Availability(
+            self.roster, self.presence, self.inbox, self.timers, self.tasks, self.waiting_tasks, probe=self._probe
         )
         self.task_tracker = TaskTracker(
             self.roster,
@@ -329,6 +343,7 @@ class Components:
             self.turns,
             self.tasks,
             self.waiting_tasks,
+            self.availability,
             reply_mode=self.spawns.reply_mode,
             may_peek=lambda host: self.trust.may_steer(host, "peek"),
         )
@@ -636,6 +651,15 @@ class Components:
 
     def _notify(self, to: Gid, cause: str, text: str, step: HopContext, now: Now) -> list[Action]:
         return self.scheduler.warn(to, cause, text, step, now, subject=WAKE_UP)
+
+    def _probe(self, to: Gid, text: str, now: Now) -> list[Action]:
+        return self.scheduler.warn(to, f"{PROBE} {to}", text, HopContext(1, self._trace_id), now, subject=PROBE)
+
+    def _agent_returned(self, entity: Entity, now: Now) -> None:
+        self.availability.on_returned(entity, now)
+
+    def _agent_resumed(self, gid: Gid, now: Now) -> list[Action]:
+        return self.availability.restore(gid, now)
 
     def _task_interrupted(self, task: Task, now: Now) -> list[Action]:
         return self.cascade.on_interrupted(task, now)

@@ -53,6 +53,7 @@ __all__ = (
     "Fate",
     "GatewayPresence",
     "Injected",
+    "OutageEntry",
     "Outcome",
     "OutcomeEntry",
     "PauseBody",
@@ -107,6 +108,14 @@ class GatewayPresence(Body, frozen=True, kw_only=True):
     """Releases before 0.3.0 do not send them."""
 
 
+class OutageEntry(Record, frozen=True, kw_only=True):
+    """Why an agent's model cannot be used, in the client's words, and the reset time if that is known."""
+
+    reason: Annotated[str, a_word]
+    text: Annotated[str, a_line] = ""
+    until: Annotated[int, a_number] = 0
+
+
 class EntityPresence(Body, frozen=True, kw_only=True):
     """The PRESENCE body of an entity (an agent, script or operator), and its entry in a ROSTER."""
 
@@ -126,6 +135,7 @@ class EntityPresence(Body, frozen=True, kw_only=True):
     rev: Annotated[int, a_number]
     waits: Annotated[str, a_word] = ""
     """`requests` if the agent is between turns and waits only for replies, `work` for any other pending work."""
+    unavailable: OutageEntry | None = None
 
     def lives_on(self, fleet_id: FleetId, host: HostId) -> bool:
         """Return whether the entity belongs to `host`, that is, whether its gid derives from that host and its salt."""

@@ -4,6 +4,7 @@ import itertools
 
 from fleettrio.core.fleet.presence import ECHO_TIMEOUT_S
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.outage import Outage
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import CALL, InboxState
 from tests.support.core.builders import agent
@@ -39,10 +40,10 @@ class Model:
         rows = [row for row in self.host.ledger.values() if row.gid == self.gid and row.state is InboxState.WAITING]
         return sorted((row for row in rows if row.when != CALL), key=lambda row: row.seq)
 
-    def take(self):
-        """Start a turn with the next message, and return its row."""
+    def take(self, row=None):
+        """Start a turn with a message, by default the next, and return its row."""
         self.world.settle()
-        row = self.queued()[0]
+        row = row or self.queued()[0]
         self.host.run(ev.AgentReserved(self.gid, row.msg_id))
         self.host.run(ev.AgentSeen(self.gid, "working", True), ev.Injected(self.gid, row.msg_id, "submitted", "tmux"))
         self._begin()
@@ -63,11 +64,26 @@ class Model:
         self._begin()
         self.run(ev.WorkEnded(self.gid, work, self.turn))
 
+    def resumed(self):
+        """Start a turn by itself, because a usage limit has been reset."""
+        self.host.run(ev.AgentSeen(self.gid, "working", True))
+        self._begin()
+        self.run(ev.TurnResumed(self.gid, self.turn))
+
+    def fail(self, reason, reset_in_s=0, **fields):
+        """End the turn in an outage."""
+        until = reset_in_s and self.host.clock.now.wall + 1000 * reset_in_s
+        self.end(None, "error", Outage(reason, f"the provider says {reason}", until, **fields))
+
+    @property
+    def entity(self):
+        return self.host.gateway.roster.entities[self.gid]
+
     def send(self, to, **fields):
         msg_id = self.host.send(to, sender=self.name, **fields)
         self.world.settle()
         return msg_id
 
-    def end(self, output, how="done"):
+    def end(self, output, how="done", outage=None):
         ids = tuple(self.host.new_id() for _ in range(self.host.gateway.open_task_count(self.gid)))
-        self.run(ev.TurnEnded(self.gid, output, how, ids, self.turn), ev.AgentSeen(self.gid, "idle", True))
+        self.run(ev.TurnEnded(self.gid, output, how, ids, self.turn, "", outage), ev.AgentSeen(self.gid, "idle", True))

@@ -51,8 +51,10 @@ class AgentRegistry:
         depths: Depths,
         *,
         on_gone: Callable[[Gid, Now], list[Action]],
+        on_returned: Callable[[Entity, Now], None],
         callbacks: CoreCallbacks,
     ) -> None:
+        self._on_returned = on_returned
         self._roster = roster
         self._inbox = inbox
         self._presence = presence
@@ -75,6 +77,8 @@ class AgentRegistry:
         if known is not None and known.status == "stopping":
             return [_stopping_error(event.call, known)]
         entity = self._roster.put(_returning(entity, known) if known else entity)
+        if known is not None and known.status == "away":
+            self._on_returned(entity, now)
         self._presence.changed(entity.gid, now)
         actions: list[Action] = [RecordEntity(entity), WatchEntity(entity, present=True)]
         if known is None or queue_owner(known) != queue_owner(entity):
@@ -138,6 +142,8 @@ class AgentRegistry:
             return []
         actions = self._callbacks.agent_seen(entity, event, now)
         if entity.status != status:
+            if entity.status == "away":
+                self._on_returned(entity, now)
             self._depths.status_changed(gid, status)
             entity = self._roster.put(
                 msgspec.structs.replace(entity, status=status, since=now.wall, shown=event.observed)
@@ -195,7 +201,8 @@ def _stopping_error(call: CallId, entity: Entity) -> Fail:
 
 
 def _returning(entity: Entity, known: Entity) -> Entity:
-    """Keep an agent's pending work, and the broadcast keys that the broker has yet to unbind from its inbox."""
+    """Keep the state of an agent's tasks and model, and the broadcast keys that the broker has yet to unbind."""
     previous_keys = {*known.left, *queue_owner(known).broadcast_keys}
     left = tuple(sorted(previous_keys - {*queue_owner(entity).broadcast_keys}))
-    return msgspec.structs.replace(entity, left=left, waits=known.waits)
+    kept = ("waits", "unavailable", "outage_tries", "withdrawn") if entity.is_model else ("waits",)
+    return msgspec.structs.replace(entity, left=left, **{name: getattr(known, name) for name in kept})

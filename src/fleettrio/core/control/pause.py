@@ -10,7 +10,7 @@ Rules:
 3. Pauses survive restarts. Only an operator can resume, or pause a host or `all`. The grant that PAUSE requires has
    already been checked during verification.
 4. Resuming a target also releases its messages from the loop guard. Resuming `all` removes every pause. Resuming
-   a trace can set its budget.
+   a trace can set its budget. Resuming an agent, this host or `all` makes unavailable agents available.
 5. Heartbeats list the pauses of this host's own agents, and one is sent when that list changes. Other hosts show an
    agent or host as paused only on that evidence.
 """
@@ -18,7 +18,7 @@ Rules:
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -72,7 +72,10 @@ class Pauses:
         control_server: ControlServer,
         control_client: ControlClient,
         stored: str,
+        *,
+        on_resume: Callable[[Gid, Now], list[Action]],
     ) -> None:
+        self._on_resume = on_resume
         self._me = me
         self._roster = roster
         self._presence = presence
@@ -158,6 +161,11 @@ class Pauses:
             actions, count = self._resume(body.target, now)
             released = "1 message released" if count == 1 else f"{count} messages released"
             detail = released if is_held else NOTHING_TO_RESUME
+            agents = self._roster.entities.values()
+            if gids := [one.gid for one in agents if one.unavailable and body.target in (ALL, self._me.host, one.gid)]:
+                actions += [action for gid in gids for action in self._on_resume(gid, now)]
+                available = "1 agent is" if len(gids) == 1 else f"{len(gids)} agents are"
+                detail = f"{available} available again" + f"; {released}" * is_held
             if body.budget and is_trace:
                 actions += self._loop_guard.budgets.set(TraceId(body.target), body.budget, row.ts)
                 detail += f"; the budget is {body.budget}"

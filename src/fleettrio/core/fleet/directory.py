@@ -98,7 +98,9 @@ class Directories:
             self._requested.add(host)
         self._timers.set(("directory", host), Seconds(now.mono + REPEAT_S))
         entries = (
-            msgspec.structs.replace(entry_of(entity), status=BRIDGED, since=0, rev=0, full=False, head="", waits="")
+            msgspec.structs.replace(
+                entry_of(entity), status=BRIDGED, since=0, rev=0, full=False, head="", waits="", unavailable=None
+            )
             for entity in self._roster.entities.values()
         )
         directory = Directory(

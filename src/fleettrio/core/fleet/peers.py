@@ -15,6 +15,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterable
 
+from fleettrio._util.answers import shorten
 from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.epochs import STALE_EPOCH, format_number
 from fleettrio.core.fleet.link import BrokerLink, ForControl
@@ -25,6 +26,7 @@ from fleettrio.core.fleet.roster import MAX_EPOCH_AHEAD_MS, Roster
 from fleettrio.core.model.actions import Ack, Action, Fail, ForgetPeer, RecordPeer, RecordPeerEntities, Resolve
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
+from fleettrio.core.model.outage import MAX_TEXT, Outage
 from fleettrio.core.model.requests import ForgetRequested
 from fleettrio.core.model.rows import Peer, PeerEntity, Waits
 from fleettrio.core.model.timers import Timers, at_wall
@@ -254,6 +256,7 @@ def _is_valid_entry(entry: EntityPresence, fleet_id: FleetId, host: HostId) -> b
 
 
 def _peer_entity(host: HostId, entry: EntityPresence) -> PeerEntity:
+    outage = entry.unavailable
     return PeerEntity(
         gid=Gid(entry.gid),
         host=host,
@@ -270,4 +273,5 @@ def _peer_entity(host: HostId, entry: EntityPresence) -> PeerEntity:
         head=entry.head,
         rev=entry.rev,
         waits=Waits(entry.waits) if entry.waits in ("", Waits.REQUESTS) else Waits.WORK,
+        unavailable=Outage(outage.reason, shorten(outage.text, MAX_TEXT), WallMs(outage.until)) if outage else None,
     )

@@ -23,7 +23,7 @@ from fleettrio.core.model.rows import Entity, Waits
 from fleettrio.core.model.timers import Timers
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Now, Seconds, TraceId, WallMs
-from fleettrio.wire.bodies import EntityPresence, GatewayPresence, PauseEntry, RosterPart
+from fleettrio.wire.bodies import EntityPresence, GatewayPresence, OutageEntry, PauseEntry, RosterPart
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -230,6 +230,7 @@ class HeartbeatSender:
 
 def entry_of(entity: Entity) -> EntityPresence:
     """Build an entity's public presence entry, which omits its token, pane and working directory."""
+    outage = entity.unavailable
     return EntityPresence(
         gid=entity.gid,
         salt=entity.salt,
@@ -246,6 +247,7 @@ def entry_of(entity: Entity) -> EntityPresence:
         head=entity.head,
         rev=entity.rev,
         waits=(Waits.WORK if entity.waits and entity.status != "idle" else entity.waits).value,
+        unavailable=OutageEntry(reason=outage.reason, text=outage.text, until=outage.until) if outage else None,
     )
 
 

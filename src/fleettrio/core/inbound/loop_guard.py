@@ -39,7 +39,7 @@ from fleettrio.core.inbound.rate_limit import Rate, RateLimiter
 from fleettrio.core.inbound.repeats import WINDOW_MS, Pair, Repeats, pair_of
 from fleettrio.core.model.actions import Action, AppendJournal
 from fleettrio.core.model.depth import MAX_DEPTH, Depths
-from fleettrio.core.model.notices import WAKE_UP, request_of
+from fleettrio.core.model.notices import PROBE, WAKE_UP, request_of
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.settings import Settings
 from fleettrio.core.state.ledger import Ledger
@@ -382,7 +382,7 @@ class LoopGuard:
     def _waiting(self, flow: Flow) -> list[InboxRow]:
         queues = [self._ledger.queue(gid) for gid in flow[:2] if gid in self._roster.entities]
         rows = (row for queue in queues for row in queue if _flow(row) == flow and row.held != LOOP)
-        rows = (row for row in rows if row.subject != WAKE_UP)
+        rows = (row for row in rows if row.subject not in (WAKE_UP, PROBE))
         restored = _Arrival(is_first_reply=True)
         return [
             row for row in rows if row.kind != Kind.REPLY or not self._arrivals.get(row.key, restored).is_first_reply

@@ -13,6 +13,7 @@ import msgspec
 
 from fleettrio.core.model.actions import ChunkId, StoreAction
 from fleettrio.core.model.drift import Drift
+from fleettrio.core.model.outage import Outage
 from fleettrio.core.model.rows import BridgeStage, InboxRow, JournalRow, Key, SentRow
 from fleettrio.core.model.topology import QueueOwner
 from fleettrio.ids import Gid, HostId, MsgId, Seconds, Tag
@@ -59,6 +60,8 @@ __all__ = (
     "LoadFailed",
     "Loaded",
     "MessagesUnreadable",
+    "ModelResponded",
+    "OutageSeen",
     "ParcelsSeen",
     "ProcessStalled",
     "PromptTyped",
@@ -79,7 +82,9 @@ __all__ = (
     "TreeMoved",
     "TrustChanged",
     "TurnEnded",
+    "TurnResumed",
     "TurnSeen",
+    "WithdrawalsRead",
     "WorkEnded",
     "WorkStarted",
 )
@@ -341,6 +346,35 @@ class TurnEnded(Event, frozen=True):
     """Empty from a transport that runs one turn at a time and reports its end in order: it concerns all its tasks."""
     problem: str = ""
     """Why the turn has no answer, whatever `how` says, in one line. `final_output` is then the unfinished text."""
+    outage: Outage | None = None
+    """The cause of that, if it would fail any task. Report it before the agent is seen idle."""
+
+
+class OutageSeen(Event, frozen=True):
+    """The client has met an outage, and keeps its turn open to retry. `until` is the time of its next try."""
+
+    gid: Gid
+    outage: Outage
+
+
+class ModelResponded(Event, frozen=True):
+    """The model has produced output in the running turn. Report this only if `Entity.has_outage`."""
+
+    gid: Gid
+
+
+class TurnResumed(Event, frozen=True):
+    """The client has begun `turn` by itself, to continue the work that an outage stopped."""
+
+    gid: Gid
+    turn: str = ""
+
+
+class WithdrawalsRead(Event, frozen=True):
+    """The model has learnt, other than from a frame, that these tasks are withdrawn, or no longer knows them."""
+
+    gid: Gid
+    ids: tuple[MsgId, ...]
 
 
 SUBAGENT, COMMAND = "subagent", "command"

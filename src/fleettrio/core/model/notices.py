@@ -1,7 +1,7 @@
 """Recognise the gateway's notices about tasks. They are warnings with an `InboxRow.subject`.
 
 An *outcome notice* tells a sender that a request gets no answer (`core.notify.outcomes`). A *wake-up* starts the next
-turn of a waiting task (`core.tasks.waiting`).
+turn of a waiting task (`core.tasks.waiting`). A *probe* tries an unavailable model (`core.tasks.availability`).
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from fleettrio.core.model.actions import Action, StoreMessage
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.ids import Gid, MsgId
 
-__all__ = ("WAKE_UP", "queued_notice", "request_of", "subject_of")
+__all__ = ("PROBE", "WAKE_UP", "queued_notice", "request_of", "subject_of")
 
-WAKE_UP = "wake-up"
-"""The subject of every wake-up."""
+WAKE_UP, PROBE = "wake-up", "probe"
+"""The subjects of every wake-up and every probe."""
 
 
 def queued_notice(actions: Iterable[Action]) -> InboxRow | None:
@@ -30,7 +30,7 @@ def subject_of(request: Key) -> str:
 
 def request_of(row: InboxRow, gateway: Gid) -> Key | None:
     """Return the request that `row` is about, if it is an outcome notice from `gateway`."""
-    if row.sender != gateway or row.subject in ("", WAKE_UP):
+    if row.sender != gateway or row.subject in ("", WAKE_UP, PROBE):
         return None
     msg_id, _, recipient = row.subject.partition(" ")
     return MsgId(msg_id), Gid(recipient)

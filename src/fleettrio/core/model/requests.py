@@ -79,6 +79,10 @@ class SendRequested(Request, frozen=True, kw_only=True):
     live: bool = False
     any: bool = False
     """Send one message, to the first free agent that matches `to`. `msg_ids` has a single id."""
+    attempts: int = 1
+    """With `any`, the number of members that may run it, one after another."""
+    fresh: bool = False
+    """The task must start a new conversation."""
     queue: bool = False
     """Store the message if the broker is unreachable, instead of failing."""
     supersedes: MsgId | None = None

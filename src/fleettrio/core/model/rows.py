@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from fleettrio.core.model.outage import Outage
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 
 __all__ = (
@@ -490,10 +491,23 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """The subagents and background commands that were running when its last turn ended. No later task owns them."""
     turn_owner: str = ""
     """Whose turn it is running (`core.tasks.turn_owners`)."""
+    unavailable: Outage | None = None
+    """Why its model cannot be used (`core.tasks.availability`)."""
+    outage_tries: int = 0
+    """How often its model has been tried since it last responded."""
+    withdrawn: tuple[MsgId, ...] = ()
+    """The failed tasks that its model has yet to be told not to do (`core.tasks.withdrawals`)."""
+
+    @property
+    def has_outage(self) -> bool:
+        """Whether its model has not responded since an outage, even if it is being tried again."""
+        return bool(self.unavailable or self.outage_tries)
 
     @property
     def listed_status(self) -> str:
         """The status that people and other hosts see. An agent with pending work is idle only for delivery."""
+        if self.unavailable and self.status in ("idle", "working"):
+            return "blocked"
         return "working" if self.waits and self.status == "idle" else self.status
 
     @property
@@ -555,6 +569,7 @@ class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
     rev: int = 0
     waits: Waits = Waits.NOTHING
     """`REQUESTS` only while the agent is idle, which its status does not show."""
+    unavailable: Outage | None = None
 
 
 class SpawnState(enum.StrEnum):

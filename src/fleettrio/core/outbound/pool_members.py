@@ -131,7 +131,7 @@ class Members:
     def _is_free(self, target: Target, now: Now) -> bool:
         entity, record = self._entity(target), self._record(target)
         is_held = now.mono < record.busy_until and not (record.is_between_turns and entity.waits)
-        if is_held or entity.full or not self.is_reachable(target, now):
+        if is_held or entity.full or entity.unavailable or not self.is_reachable(target, now):
             return False
         if entity.waits:
             return entity.waits is Waits.REQUESTS and (isinstance(entity, PeerEntity) or entity.status == "idle")

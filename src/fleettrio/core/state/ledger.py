@@ -258,7 +258,7 @@ class Ledger:
         self.queue(row.gid).remove(row)
         needs_receipt = send_receipt and self._receipts.is_remote(row.from_host)
         if row.answer and row.answer is Answer.ENDED and state is InboxState.INJECTED:  # its turn has ended already
-            detail = row.detail
+            reason, detail = row.reason if row.state is InboxState.INJECTING else reason, row.detail
         done = msgspec.structs.replace(
             row, state=state, reason=reason, detail=detail, via=via, at=now.wall, notified=not needs_receipt
         )

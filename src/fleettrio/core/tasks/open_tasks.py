@@ -15,15 +15,25 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._util.answers import shorten
 from fleettrio.core.model.actions import Action, AutoReply, RecordInbox
 from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.rows import Answer, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL, ReceiptQueue
 from fleettrio.core.state.recent import Recent
 from fleettrio.core.tasks.pending import Pending
-from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING, TRANSITIONS, TaskState, Trigger
+from fleettrio.core.tasks.states import (
+    END_DETAILS,
+    END_REASONS,
+    ERROR,
+    FAILURES,
+    INTERRUPTED,
+    TRANSITIONS,
+    TaskState,
+    Trigger,
+)
 from fleettrio.ids import Gid, HostId, MsgId, Now
 
 __all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task")
@@ -81,7 +91,9 @@ class OpenTasks:
         receipts: ReceiptQueue,
         timers: Timers,
         send_reply: Callable[[InboxRow, AutoReply, Now], list[Action]],
+        withdraw: Callable[[InboxRow], None],
     ) -> None:
+        self._withdraw = withdraw
         self._ledger = ledger
         self._receipts = receipts
         self._timers = timers
@@ -178,11 +190,21 @@ class OpenTasks:
 
     def end(self, task: Task, trigger: Trigger, how: str, now: Now) -> list[Action]:
         """Tell a task's sender to expect no answer. `how` is a key of `END_DETAILS`, or else the text."""
+        return self._end(task, trigger, END_REASONS.get(how, ""), END_DETAILS.get(how, how), now)
+
+    def fail(self, task: Task, trigger: Trigger, reason: str, problem: str, now: Now) -> list[Action]:
+        """End a task because of an error that the client has described."""
+        detail = shorten(f"{END_DETAILS[ERROR]}: {problem or reason}", MAX_SINGLE_DETAIL)
+        return self._end(task, trigger, reason, detail, now)
+
+    def _end(self, task: Task, trigger: Trigger, reason: str, detail: str, now: Now) -> list[Action]:
         if not self.advance(task, trigger):
             return []
+        if reason in FAILURES or reason == INTERRUPTED:
+            self._withdraw(task.row)
         pending = task.pending.encode() if task.state is TaskState.OVERDUE and task.pending.work else ""
         row = self.row(task)
-        ended = self._record_end(row, END_DETAILS.get(how, how), now, pending=pending, progress=task.progress)
+        ended = self._record_end(row, reason, detail, now, pending=pending, progress=task.progress)
         task.row = self.row(task)
         return [*self.withdraw_notice(task, now), *ended]
 
@@ -209,13 +231,13 @@ class OpenTasks:
         marked = self._write(row, now, reply=reply, answer=answer, pending="", waits_for="", **changes)
         return [*marked, *self._send_reply(row, reply, now)] if reply else marked
 
-    def _record_end(self, row: InboxRow, detail: str, now: Now, **changes: Any) -> list[Action]:
+    def _record_end(self, row: InboxRow, reason: str, detail: str, now: Now, **changes: Any) -> list[Action]:
         if row.state not in _HAS_RESULT:
             return []
         if row.answer:  # its sender knows already
             return self._write(row, now, waits_for="", **changes) if row.pending or row.waits_for else []
         if row.state is not InboxState.UNCONFIRMED:  # otherwise the doubt is the reason
-            changes |= {"detail": detail, "reason": STILL_RUNNING if detail == END_DETAILS[STILL_RUNNING] else ""}
+            changes |= {"detail": detail, "reason": reason}
         return self._write(row, now, is_news=True, answer=Answer.ENDED, waits_for="", at=now.wall, **changes)
 
     def _write(
@@ -258,7 +280,8 @@ class OpenTasks:
             row, lost = self._ledger.get(key) or action.before, action.row
             assert row is not None
             if not action.reply:
-                actions += self._record_end(row, lost.detail, now, pending=lost.pending, progress=lost.progress)
+                task = {"pending": lost.pending, "progress": lost.progress}
+                actions += self._record_end(row, lost.reason, lost.detail, now, **task)
             elif row.answer in (Answer.NONE, Answer.ENDED):
                 actions += self._record_answer(row, action.reply, now)
         return actions

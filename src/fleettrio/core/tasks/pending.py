@@ -41,6 +41,8 @@ class Pending(msgspec.Struct, omit_defaults=True):
     finished: list[str] = msgspec.field(default_factory=list)
     """The work that has ended since the task's last turn."""
     requests: dict[str, Request] = msgspec.field(default_factory=dict)
+    outage: str = ""
+    """The reason of the outage that stopped its last turn (`core.tasks.availability`)."""
     is_between_turns: bool = False
     went_idle: bool = False
     """In this turn, an agent without hooks was seen working and then idle. Its stored status no longer shows that."""
@@ -65,11 +67,11 @@ class Pending(msgspec.Struct, omit_defaults=True):
     @property
     def has_work(self) -> bool:
         """Whether anything keeps the task open."""
-        return bool(self.work or self.awaited)
+        return bool(self.work or self.outage or self.awaited)
 
     @property
     def has_only_commands(self) -> bool:
-        return set(self.work.values()) == {COMMAND} and not self.awaited
+        return set(self.work.values()) == {COMMAND} and not (self.outage or self.awaited)
 
     def waits_for(self, name: str) -> bool:
         """Return whether the request `name` keeps the task open."""
@@ -77,6 +79,8 @@ class Pending(msgspec.Struct, omit_defaults=True):
 
     def summary(self) -> str:
         """Describe the work, as in `2 subagents and the reply of w@box`. It quotes nothing that the agent wrote."""
+        if self.outage:
+            return f"its model to be available again ({self.outage})"
         kinds = Counter("background command" if kind == COMMAND else kind for kind in self.work.values())
         parts = [f"a {kind}" if count == 1 else f"{count} {kind}s" for kind, count in kinds.items()]
         if awaited := self.awaited:

@@ -12,7 +12,20 @@ from __future__ import annotations
 
 import enum
 
-__all__ = ("END_DETAILS", "STILL_RUNNING", "TRANSITIONS", "TaskState", "Trigger")
+from fleettrio.core.model import outage
+
+__all__ = (
+    "END_DETAILS",
+    "END_REASONS",
+    "ERROR",
+    "FAILURES",
+    "INTERRUPTED",
+    "SESSION_ENDED",
+    "STILL_RUNNING",
+    "TRANSITIONS",
+    "TaskState",
+    "Trigger",
+)
 
 
 class TaskState(enum.Enum):
@@ -29,7 +42,7 @@ class TaskState(enum.Enum):
     RUNNING = enum.auto()
     """A named turn belongs to it."""
     WAITING = enum.auto()
-    """Its last turn ended with pending work."""
+    """Its last turn ended with pending work, or was stopped by an outage."""
     OVERDUE = enum.auto()
     """Its sender was told to expect no answer, but a later turn can still give one."""
     ANSWERED = enum.auto()
@@ -48,7 +61,7 @@ class Trigger(enum.Enum):
     BIND = enum.auto()
     """The harness named that turn."""
     SUSPEND = enum.auto()
-    """Its turn ended with pending work."""
+    """Its turn ended with pending work, or in an outage that will pass."""
     FINISH = enum.auto()
     """Its turn ended with a final message and nothing pending."""
     FAIL = enum.auto()
@@ -77,6 +90,11 @@ TRANSITIONS: dict[TaskState, dict[Trigger, TaskState]] = {
 
 STILL_RUNNING = "still-running"
 """The reason on a task that only a background command has kept open, through three reminders."""
+ERROR, SESSION_ENDED, INTERRUPTED = "error", "session-ended", "interrupted"
+END_REASONS = {"error": ERROR, "session": SESSION_ENDED, "interrupt": INTERRUPTED, STILL_RUNNING: STILL_RUNNING}
+"""The reason codes of the endings that have one, by their keys in `END_DETAILS`."""
+FAILURES = frozenset({ERROR, SESSION_ENDED, *outage.REASONS})
+"""The reasons for which the agent failed a task. These tasks, and interrupted ones, are withdrawn from its model."""
 END_DETAILS = {
     "done": "the turn completed",
     "interrupt": "the turn was interrupted",

@@ -12,6 +12,7 @@ Rules:
 4. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
    An agent without hooks must have been seen working first, since many programs never show that they work; it then has
    to stay idle for `SETTLED_S`. An unconfirmed task ends likewise, but late evidence still lets a turn answer it.
+5. `core.tasks.availability` decides whether a task outlives a turn that an outage has ended.
 """
 
 from __future__ import annotations
@@ -22,7 +23,6 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from fleettrio._util.answers import shorten
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.hook_delivery import HOOK, POLL
 from fleettrio.core.inbound.inbox import Inbox
@@ -34,6 +34,7 @@ from fleettrio.core.model.events import (
     ConversationReplaced,
     PromptTyped,
     TurnEnded,
+    TurnResumed,
     TurnSeen,
     WorkEnded,
     WorkStarted,
@@ -42,9 +43,9 @@ from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ReplyReminderRequested
 from fleettrio.core.model.rows import AUTO, COMMAND_TRANSPORTS, Entity, InboxRow, InboxState
 from fleettrio.core.model.timers import Timers
-from fleettrio.core.state.receipt_queue import MAX_SINGLE_DETAIL
+from fleettrio.core.tasks.availability import Availability
 from fleettrio.core.tasks.open_tasks import LAPSE_TIMER, OpenTasks, Task
-from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING, TaskState, Trigger
+from fleettrio.core.tasks.states import ERROR, STILL_RUNNING, TaskState, Trigger
 from fleettrio.core.tasks.turn_owners import TurnOwner, TurnOwners
 from fleettrio.core.tasks.turns import Turn, Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
@@ -90,6 +91,7 @@ class TaskTracker:
         turns: Turns,
         tasks: OpenTasks,
         waiting: WaitingTasks,
+        availability: Availability,
         *,
         reply_mode: Callable[[Gid], str],
         may_peek: Callable[[HostId], bool],
@@ -102,6 +104,7 @@ class TaskTracker:
         self._turns = turns
         self._tasks = tasks
         self._waiting = waiting
+        self._availability = availability
         self._agents = defaultdict[Gid, _Agent](_Agent)
         self._owners = TurnOwners(roster)
         self._reply_mode = reply_mode
@@ -109,6 +112,7 @@ class TaskTracker:
         self.handlers: Handlers = {
             TurnSeen: self._turn_seen,
             TurnEnded: self._turn_ended,
+            TurnResumed: self._turn_resumed,
             ConversationReplaced: self._conversation_replaced,
             WorkStarted: self._work_started,
             WorkEnded: self._work_ended,
@@ -295,7 +299,7 @@ class TaskTracker:
         if task.is_between_turns:
             task.worked, task.is_overtaken = self._agents[row.gid].is_working, False
             actions = self._tasks.withdraw_notice(task, now)
-            task.pending.finished = []
+            task.pending.finished, task.pending.outage = [], ""
             self._tasks.advance(task, Trigger.DELIVER)
         self._depths.resume(row.gid, task.hop or HopContext(row.depth, row.trace_id))
         self._turns.on_resumed(row, turn)
@@ -388,6 +392,12 @@ class TaskTracker:
                 self._set_deadline(task, None if task.turn == event.turn else GRACE_S, now)
         return actions
 
+    def _turn_resumed(self, event: TurnResumed, now: Now) -> list[Action]:
+        is_free = not self._is_taken(event.gid, event.turn)
+        stalled = [task for task in self._tasks.of(event.gid) if task.pending.outage and is_free]
+        actions = [action for task in stalled for action in self._wake(task, event.turn, now)]
+        return [*actions, *self._availability.on_client_resumed(event.gid, now)]
+
     def _conversation_replaced(self, event: ConversationReplaced, now: Now) -> list[Action]:
         """End the tasks whose next turn would have to answer them without knowing them."""
         tasks = [task for task in self._tasks.of(event.gid) if task.is_between_turns or task.pending.carrier]
@@ -444,10 +454,12 @@ class TaskTracker:
         actions = self._inbox.hook_delivery.on_turn_ended(event.gid, event.turn, now) if event.how == _DONE else []
         self._turns.end(event.gid, event.turn)
         turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
-        how = "typed" if turn in agent.typed and event.how == _DONE else event.how
-        is_shared = turn not in agent.typed and self._reply_mode(event.gid) == AUTO
-        output = event.final_output if is_shared else None
-        if turn in agent.typed:
+        is_typed, outage = turn in agent.typed, event.outage
+        how = "typed" if is_typed and event.how == _DONE else event.how
+        output = event.final_output if not is_typed and self._reply_mode(event.gid) == AUTO else None
+        stalls, recorded = self._availability.on_turn_ended(event, now)
+        actions += recorded
+        if is_typed:
             agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
         if turn == agent.turn:
             agent.turn, agent.is_working = "", False
@@ -459,8 +471,12 @@ class TaskTracker:
         first, ids = (tasks[0].joined or tasks[0].row.from_host) if tasks else HostId(""), iter(event.ids)
         for task in tasks:
             may_read = self._may_read(task, first)
-            if event.problem:
-                actions += self._tasks.end(task, Trigger.FAIL, _failure(event, output if may_read else None), now)
+            if outage and stalls and not is_typed:
+                task.pending.outage = outage.reason
+                actions += self._suspend(task, None, now)
+            elif outage or event.problem:
+                reason, problem = outage.reason if outage else ERROR, _problem(event, output if may_read else None)
+                actions += self._tasks.fail(task, Trigger.FAIL, reason, problem, now)
             elif how == _DONE and output is not None and not may_read:
                 actions += self._tasks.end(task, Trigger.FAIL, "joined", now)
             elif how == _DONE and task.pending.has_work:
@@ -564,9 +580,7 @@ def _starts_turn(row: InboxRow) -> bool:
     return row.when == "idle" and row.via not in (HOOK, POLL) and row.state is not InboxState.WAITING
 
 
-def _failure(event: TurnEnded, output: bytes | None) -> str:
-    """Describe a failed turn, with as much of its unfinished output as a receipt holds."""
-    detail = f"{END_DETAILS['error']}: {event.problem}"
-    if output:
-        detail += f"; it had written: {' '.join(output.decode('utf-8', 'replace').split())}"
-    return shorten(detail, MAX_SINGLE_DETAIL)
+def _problem(event: TurnEnded, output: bytes | None) -> str:
+    """Describe a failed turn, with its unfinished output."""
+    problem = event.problem or (event.outage.text or event.outage.reason if event.outage else "")
+    return f"{problem}; it had written: {' '.join(output.decode('utf-8', 'replace').split())}" if output else problem

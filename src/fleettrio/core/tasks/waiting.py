@@ -8,6 +8,7 @@ Rules:
    commands pending, the task ends as `still-running`. Time alone never answers a task.
 4. A notice is an ordinary message, so a pause holds it. It is withdrawn if the task continues or ends without it.
 5. An agent with pending work announces it in `Entity.waits`, so that pools pass it over.
+6. A task that an outage has stalled gets one notice, as soon as its agent is available (`core.tasks.availability`).
 """
 
 from __future__ import annotations
@@ -105,7 +106,10 @@ class WaitingTasks:
         if not task.is_between_turns:
             return self._tasks.save(task, now)
         pending, timer = task.pending, (WAKE_TIMER, task.row.gid, task.row.msg_id)
-        if task.state is TaskState.OVERDUE and (pending.has_work or not pending.finished):
+        if pending.outage:
+            entity = self._roster.entities.get(task.row.gid)
+            delay_s = None if pending.notice or entity is None or entity.unavailable else 0.0
+        elif task.state is TaskState.OVERDUE and (pending.has_work or not pending.finished):
             delay_s = None
         elif pending.notice or any(request.result for request in pending.awaited):
             delay_s = None  # the change of that message's row leads here again
@@ -135,7 +139,8 @@ class WaitingTasks:
 
     def _announce(self, gid: Gid, now: Now) -> None:
         tasks = [task for task in self._tasks.of(gid) if task.state is not TaskState.OVERDUE]
-        if any(task.pending.work or (task.is_between_turns and not task.pending.awaited) for task in tasks):
+        is_due = any(task.pending.outage or (task.is_between_turns and not task.pending.awaited) for task in tasks)
+        if is_due or any(task.pending.work for task in tasks):
             waits = Waits.WORK
         else:
             waits = Waits.REQUESTS if any(task.pending.awaited for task in tasks) else Waits.NOTHING
@@ -155,7 +160,9 @@ class WaitingTasks:
         assert task is not None
         row, pending = task.row, task.pending
         subject = f"task {short_id(msg_id)} from {self._roster.address(row.sender, row.from_host)}"
-        if not pending.has_work:
+        if pending.outage:
+            text = f"an error ({pending.outage}) stopped your work on {subject}; continue it from where you were"
+        elif not pending.has_work:
             text = f"nothing is pending for {subject} any more; finish it now: your last message is the answer"
         else:
             text = f"{subject} stays open while it waits for {pending.summary()}; {self._advice(pending)}"

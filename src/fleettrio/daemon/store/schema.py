@@ -248,6 +248,10 @@ _V9: Migration = (
     "ALTER TABLE entity ADD COLUMN background TEXT NOT NULL DEFAULT '[]'",
     "ALTER TABLE entity ADD COLUMN turn_owner TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE peer_entity ADD COLUMN waits TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE entity ADD COLUMN unavailable TEXT NOT NULL DEFAULT 'null'",
+    "ALTER TABLE entity ADD COLUMN outage_tries INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE entity ADD COLUMN withdrawn TEXT NOT NULL DEFAULT '[]'",
+    "ALTER TABLE peer_entity ADD COLUMN unavailable TEXT NOT NULL DEFAULT 'null'",
     "DROP INDEX IF EXISTS ledger_unanswered",
     f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",
 )

@@ -1,6 +1,6 @@
 """Map the structs of `core.model.rows` to tables, with one column per field under the same name.
 
-Tuples of strings are stored as JSON. Enums and booleans are converted to plain strings and integers, which `sqlite3`
+Tuples and structs are stored as JSON. Enums and booleans are converted to plain strings and integers, which `sqlite3`
 binds several times faster than values that go through its adapter protocol.
 """
 
@@ -66,7 +66,12 @@ def _decoder(kind: object) -> Callable[[Any], object] | None:
         return kind
     if typing.get_origin(kind) is tuple:
         return lambda text: tuple(json.loads(text))
-    return None
+    return (lambda text: msgspec.convert(json.loads(text), kind)) if _is_json(kind) else None
+
+
+def _is_json(kind: object) -> bool:
+    is_struct = any(isinstance(one, msgspec.StructMeta) for one in typing.get_args(kind))
+    return is_struct or typing.get_origin(kind) is tuple
 
 
 def _bindable_path(field: str, kind: object) -> str:
@@ -89,7 +94,7 @@ class Table(Generic[R]):
         self._values = attrgetter(*(_bindable_path(field, hints[field]) for field in self.fields))
         decoders = ((index, _decoder(hints[field])) for index, field in enumerate(self.fields))
         self._decoders = tuple((index, decoder) for index, decoder in decoders if decoder is not None)
-        self._tuples = tuple(i for i, field in enumerate(self.fields) if typing.get_origin(hints[field]) is tuple)
+        self._json = tuple(index for index, field in enumerate(self.fields) if _is_json(hints[field]))
 
     def replace_sql(self) -> str:
         """Return the SQL that inserts a row, replacing any row with the same key."""
@@ -99,11 +104,11 @@ class Table(Generic[R]):
     def values(self, row: R) -> tuple[object, ...]:
         """Encode `row` as parameters in the order of `columns`."""
         values: tuple[object, ...] = self._values(row)
-        if not self._tuples:
+        if not self._json:
             return values
         changed = list(values)
-        for index in self._tuples:
-            changed[index] = json.dumps(changed[index])
+        for index in self._json:
+            changed[index] = json.dumps(msgspec.to_builtins(changed[index]))
         return tuple(changed)
 
     def row(self, values: Sequence[Any]) -> R:

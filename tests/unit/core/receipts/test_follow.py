@@ -119,7 +119,7 @@ def test_lost_notice_of_a_turn_without_a_reply_is_obtained_again():
     beta.run(ev.TurnEnded(beta.gid("worker"), None, "interrupt"))
     withhold(world, beta, Kind.OUTCOME)
     reconnect(world)
-    assert result(alpha, task) == ("ended", "")
+    assert result(alpha, task) == ("ended", "interrupted")
 
 
 def test_restored_requester_gets_the_reply_again():

@@ -40,7 +40,9 @@ def test_message_recalled_before_arrival_is_acknowledged_but_not_delivered() -> 
     assert beta.injected == []
 
 
-@pytest.mark.parametrize(("has_arrived", "expected"), [(False, "failed(recipient-gone)"), (True, "injected")])
+@pytest.mark.parametrize(
+    ("has_arrived", "expected"), [(False, "failed(recipient-gone)"), (True, "injected(session-ended)")]
+)
 def test_query_settles_a_message_whose_recipient_was_removed_while_its_host_was_offline(has_arrived, expected):
     world, alpha, beta = pair()
     msg_id = alpha.send("worker@beta")

@@ -112,7 +112,10 @@ def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str, *, s
         when=row.when,
         interface=interface_of(row.gid, executor),
     )
-    if (row.re or facts.from_gateway) and (entity := gateway.roster.entities.get(row.gid)) and entity.is_model:
+    entity = gateway.roster.entities.get(row.gid)
+    if entity and entity.withdrawn:
+        facts = msgspec.structs.replace(facts, withdrawn=[*map(short_id, entity.withdrawn)])
+    if (row.re or facts.from_gateway) and entity and entity.is_model:
         tasks = [task for task in gateway.tasks_continued_by(row) if starts_turn or task.is_in_turn]
         return _with_context(facts, row, tasks, gateway)
     return facts
