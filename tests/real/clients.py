@@ -85,6 +85,11 @@ class Client:
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(content if isinstance(content, str) else json.dumps(content))
 
+    def expecting_outages(self):
+        """Prepare the client for `Model.begin_outage`, before it starts."""
+        self.facts.expect_outages(self)
+        return self
+
     @contextlib.contextmanager
     def running(self, mode, options="", after_setup="true"):
         """Start the client with `fleettrio CLIENT` (mode `launch`), or by itself after `setup` and `attach`.

@@ -11,11 +11,14 @@ The newest scripted input since the model's last output decides the response:
     STALL word      stream the start of a message that contains this word, and never finish it
 
 Without a script it follows a frame's instruction to read more, or says "done".
+
+Between `begin_outage` and `end_outage`, every request gets one of the provider's errors instead.
 """
 
 import collections
 import contextlib
 import json
+import math
 import re
 import threading
 import time
@@ -139,6 +142,54 @@ def gemini(_asked, said, tool, arguments):
     return [("", {"candidates": [{"content": {"role": "model", "parts": [part]}, "finishReason": end}]})]
 
 
+ERRORS = {
+    "limit": (
+        (429, "rate_limit_error", "This request would exceed your account's rate limit. Please try again later."),
+        (429, "usage_limit_reached", "The usage limit has been reached"),
+        (429, "RESOURCE_EXHAUSTED", "Resource has been exhausted (e.g. check quota)."),
+    ),
+    "credit": (
+        (400, "invalid_request_error", "Your credit balance is too low to access the Anthropic API."),
+        (429, "insufficient_quota", "You exceeded your current quota, please check your plan and billing details."),
+        (429, "RESOURCE_EXHAUSTED", "You exceeded your current quota, please check your plan and billing details."),
+    ),
+    "login": (
+        (401, "authentication_error", "invalid x-api-key"),
+        (401, "invalid_api_key", "Incorrect API key provided."),
+        (401, "UNAUTHENTICATED", "Request had invalid authentication credentials."),
+    ),
+    "overload": (
+        (529, "overloaded_error", "Overloaded"),
+        (503, "server_is_overloaded", "The server is overloaded. Please try again later."),
+        (503, "UNAVAILABLE", "The model is overloaded. Please try again later."),
+    ),
+    "overflow": (
+        (400, "invalid_request_error", "prompt is too long: 250000 tokens > 200000 maximum"),
+        (400, "context_length_exceeded", "Your input exceeds the context window of this model."),
+        (400, "INVALID_ARGUMENT", "The input token count exceeds the maximum number of tokens allowed."),
+    ),
+}
+"""The status, type and message of each error, from Anthropic, OpenAI and Google."""
+
+
+def refusal(api, kind, resets_at):
+    """Return the status, body and headers of an error. `resets_at` is a Unix time, or 0."""
+    status, code, message = ERRORS[kind][0 if api is anthropic else 2 if api is gemini else 1]
+    headers = {"retry-after": max(1, math.ceil(resets_at - time.time()))} if resets_at else {}
+    if api is gemini:
+        return status, {"error": {"code": status, "status": code, "message": message}}, headers
+    error = {"type": code, "message": message}
+    if api is anthropic:
+        unified = {"status": "rejected", "reset": resets_at, "representative-claim": "five_hour"} if resets_at else {}
+        headers |= {f"anthropic-ratelimit-unified-{key}": value for key, value in unified.items()}
+        return status, {"type": "error", "error": error}, headers
+    if resets_at:
+        error["resets_at"] = resets_at
+        window = {"used-percent": 100, "window-minutes": 300, "reset-at": resets_at}
+        headers |= {f"x-codex-primary-{key}": value for key, value in window.items()}
+    return status, {"error": error | {"code": code}}, headers
+
+
 def name(kind: str) -> str:
     return f"{kind}_{time.time_ns()}"
 
@@ -164,6 +215,9 @@ class Model(ThreadingHTTPServer):
         self.further_cuts = self.cuts_left = 0
         """How many continuations of a `LIMIT` response end at the limit too."""
         self.gates = collections.defaultdict(threading.Event)
+        self.outage = ("", 0)
+        self.refused = []
+        """The new input of each request that an outage refused. It is not in `inputs`."""
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -171,6 +225,24 @@ class Model(ThreadingHTTPServer):
             gate.set()
         self.shutdown()
         self.server_close()
+
+    def begin_outage(self, kind, reset_s=0):
+        """Refuse requests with one of `ERRORS`. With `reset_s`, it ends by itself at the Unix time that is returned."""
+        assert kind in ERRORS
+        self.outage = (kind, math.ceil(time.time() + reset_s) if reset_s else 0)
+        return self.outage[1]
+
+    def end_outage(self):
+        self.outage = ("", 0)
+
+    def refuse(self, api, request):
+        """Return the `refusal` of a request, if there is an outage."""
+        kind, resets_at = self.outage
+        if not kind or 0 < resets_at <= time.time():
+            return None
+        if tool_names(request):
+            self.refused.append("\n".join(new_input(request)))
+        return refusal(api, kind, resets_at)
 
     def saw(self, text):
         """Return the new input of each request that contained `text`."""
@@ -242,6 +314,10 @@ class Handler(BaseHTTPRequestHandler):
         if api is None:
             self._answer(b'{"input_tokens":1}', "application/json")
             return
+        if refused := self.server.refuse(api, asked):
+            status, body, headers = refused
+            self._answer(json.dumps(body).encode(), "application/json", status, headers=headers)
+            return
         decision = self.server.decide(asked)
         if decision is None:
             error = {"type": "error", "error": {"type": "invalid_request_error", "message": "scripted failure"}}
@@ -255,8 +331,10 @@ class Handler(BaseHTTPRequestHandler):
         stalls_at = data.index(b"\n\n", data.index(UNFINISHED.encode())) + 2 if UNFINISHED in decision[0] else None
         self._answer(data, "text/event-stream", stalls_at=stalls_at)
 
-    def _answer(self, data: bytes, kind: str, status: int = 200, stalls_at: int | None = None) -> None:
+    def _answer(self, data: bytes, kind: str, status: int = 200, stalls_at: int | None = None, headers=None) -> None:
         self.send_response(status)
+        for header, value in (headers or {}).items():
+            self.send_header(header, str(value))
         self.send_header("content-type", kind)
         self.send_header("content-length", str(len(data)))
         self.end_headers()

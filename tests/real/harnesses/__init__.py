@@ -16,6 +16,8 @@ class Facts:
     """Return the tool and the arguments that run a command line. The call needs permission if the client ever asks."""
     tool_prefix: str = ""
     """The prefix of the MCP tools, unless it ends in `__`."""
+    expect_outages: Callable = lambda _client: None
+    """Before it starts, make it retry as little as it can, and use the kind of account that has a usage limit."""
 
     modes: tuple[str, ...] = ("launch",)
     """How it starts in a terminal: `launch` (by `fleettrio CLIENT`) and `setup`. If empty, no scenario runs it."""

@@ -15,6 +15,11 @@ def files(_url, work):
     return {".claude.json": answers}
 
 
+def expect_outages(client):
+    del client.env["ANTHROPIC_API_KEY"]
+    client.env |= {"CLAUDE_CODE_OAUTH_TOKEN": "dummy", "CLAUDE_CODE_MAX_RETRIES": "1"}
+
+
 FACTS = Facts(
     env=lambda url: {
         "ANTHROPIC_BASE_URL": url,
@@ -23,6 +28,7 @@ FACTS = Facts(
     },
     files=files,
     shell_call=lambda command: ("Bash", {"command": command, "description": "test"}),
+    expect_outages=expect_outages,
     modes=("launch", "setup"),
     options="--permission-mode default",
     prompt="❯\xa0",

@@ -34,10 +34,16 @@ def trust_hooks(client, mode):
         wait_until("the hooks are trusted", advance)
 
 
+def expect_outages(client):
+    path, retries = client.home / ".codex/config.toml", "request_max_retries = 1\nstream_max_retries = 1\n"
+    path.write_text(path.read_text().replace(retries, "").replace("env_key", f"{retries}env_key"))
+
+
 FACTS = Facts(
     env=lambda _url: {"SCRIPT_KEY": "none"},
     files=files,
     shell_call=shell_call,
+    expect_outages=expect_outages,
     modes=("launch", "setup"),
     prompt="› Ask Codex",
     after_start=trust_hooks,

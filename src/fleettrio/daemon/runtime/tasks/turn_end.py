@@ -1,13 +1,16 @@
-"""Report the end of an agent's turn to the core."""
+"""Report the end of an agent's turn, or its outage, to the core. A client's error text is sanitised here."""
 
 from __future__ import annotations
 
-from fleettrio.core.model.events import Event, TurnEnded
-from fleettrio.core.model.outage import Outage
+import msgspec
+
+from fleettrio.core.model.events import Event, OutageSeen, TurnEnded
+from fleettrio.core.model.outage import MAX_TEXT, Outage
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import Gid
+from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("end_turn", "turn_ended")
+__all__ = ("end_turn", "outage_seen", "turn_ended")
 
 
 async def end_turn(
@@ -37,4 +40,14 @@ def turn_ended(
 ) -> TurnEnded:
     """Return a `TurnEnded` with a new message id for each automatic reply that the final output may become."""
     count = executor.gateway.open_task_count(gid)
-    return TurnEnded(gid, output, how, tuple(executor.new_msg_id() for _ in range(count)), turn, problem, outage)
+    ids = tuple(executor.new_msg_id() for _ in range(count))
+    return TurnEnded(gid, output, how, ids, turn, one_line(problem, MAX_TEXT), outage and _sanitised(outage))
+
+
+def outage_seen(gid: Gid, outage: Outage) -> OutageSeen:
+    """Return the event for an error after which the client tries again within its turn."""
+    return OutageSeen(gid, _sanitised(outage))
+
+
+def _sanitised(outage: Outage) -> Outage:
+    return msgspec.structs.replace(outage, text=one_line(outage.text, MAX_TEXT))
