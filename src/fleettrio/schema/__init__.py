@@ -33,7 +33,7 @@ from fleettrio.schema import (
     spawns,
     steering,
 )
-from fleettrio.schema.agents import AgentView, Attach, Attached, Detach, Token
+from fleettrio.schema.agents import AgentView, Attach, Attached, Detach, Token, Unavailable
 from fleettrio.schema.base import Done, Empty, Hello, Welcome
 from fleettrio.schema.files import FileView
 from fleettrio.schema.fleet import (
@@ -156,6 +156,7 @@ __all__ = (
     "Token",
     "Trace",
     "Traced",
+    "Unavailable",
     "Wait",
     "Waited",
     "Welcome",

@@ -15,6 +15,7 @@ __all__ = (
     "Attached",
     "Detach",
     "Token",
+    "Unavailable",
 )
 
 
@@ -91,6 +92,17 @@ class Token(msgspec.Struct, forbid_unknown_fields=True):
     """The agent's name. If there is no such agent, it is attached."""
 
 
+class Unavailable(msgspec.Struct, frozen=True):
+    """Why an agent's model cannot be used. Its messages stay queued, and pools pass it over."""
+
+    reason: str
+    """`usage-limit` or `overloaded`, which end by themselves, or `login` or `credit`, which need a person."""
+    text: str
+    """The client's own message, sanitised. Empty if it gave none, or its host does not announce it."""
+    until: int | None
+    """The reset time; null if it is unknown."""
+
+
 class AgentView(msgspec.Struct, kw_only=True):
     """An agent as listed in this host's roster."""
 
@@ -137,6 +149,8 @@ class AgentView(msgspec.Struct, kw_only=True):
     """The program, version and mode of a local ACP agent. Empty until it is ready."""
     has_tools: bool = False
     """Whether a local ACP agent is connected to the MCP tools."""
+    unavailable: Unavailable | None = None
+    """Set while the agent's model cannot be used. Its `status` is then `blocked`, unless it is away."""
 
 
 METHODS: Methods = {

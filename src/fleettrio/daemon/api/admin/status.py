@@ -26,6 +26,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.api.views.files import stalled_transfers
+from fleettrio.daemon.api.views.outages import unavailable_view
 from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.times import clock
 from fleettrio.daemon.launch.launcher import attach_command
@@ -165,6 +166,7 @@ class FleetView:
             head=entity.head,
             about=acp.about if acp else "",
             has_tools=acp is not None and self._executor.tools.has_listed(entity.gid),
+            unavailable=unavailable_view(entity, gateway, self._executor.clock.now().wall),
         )
 
     def _remote_agent(self, remote: PeerEntity) -> schema.AgentView:
@@ -187,6 +189,7 @@ class FleetView:
             full=remote.full,
             paused=pause.by if (pause := self._gateway.pauses.on_peer(remote.host, remote.gid)) else "",
             head=remote.head,
+            unavailable=unavailable_view(remote, self._gateway, self._executor.clock.now().wall),
         )
 
 
