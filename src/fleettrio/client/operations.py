@@ -29,6 +29,7 @@ import msgspec
 from fleettrio import schema
 from fleettrio.client import earlier_wait
 from fleettrio.client.batch import status_request
+from fleettrio.client.earlier_send import adapt
 from fleettrio.client.effects import Invoke, Operation, Semaphore
 from fleettrio.client.errors import (
     CallFailed,
@@ -87,6 +88,8 @@ class SendOptions(BroadcastOptions, AttachOptions, total=False):
     live: bool
     supersedes: str
     any: bool
+    attempts: int
+    fresh: bool
     queue: bool
     budget: int
 
@@ -163,6 +166,7 @@ class Operations(Generic[M, K]):
         """Send a message to `name`, `name@host` or `role:NAME`, and return once it is queued for the recipient."""
         attach, fields = split_options(options)
         params = schema.Send(to=[to], body=_encode(body), key=key or _new_key(), **fields)
+        adapt(params, self.pool.welcome.version)
         notes = yield from self._files.attach(params, attach)
         result = yield from self._submit("send", params)
         return Sent.of(result.messages, [*result.warnings, *notes, *_binary_warning(body)])
@@ -257,6 +261,7 @@ class Operations(Generic[M, K]):
         options.setdefault("wants_reply", True)
         attach, fields = split_options(options)
         params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **fields)
+        adapt(params, self.pool.welcome.version)
         yield from self._files.attach(params, attach)
         params.call = timeout_s != 0
         try:
@@ -300,6 +305,7 @@ class Operations(Generic[M, K]):
         options.setdefault("wants_reply", True)
         attach, fields = split_options(options)
         template = schema.Send(to=[to], body=b"", depth=self._depth, call=timeout_s != 0, **fields)
+        adapt(template, self.pool.welcome.version)
         return Mapping(
             self.pool.dedicated(),
             iter(bodies),

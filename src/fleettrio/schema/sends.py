@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from fleettrio.limits import MAX_BUDGET
+from fleettrio.limits import MAX_ATTEMPTS, MAX_BUDGET
 from fleettrio.schema.base import Depth, Line, Methods, Path
 from fleettrio.schema.files import Attachments
 from fleettrio.schema.messages import MessageView
@@ -71,6 +71,10 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """
     any: bool | msgspec.UnsetType = msgspec.UNSET
     """Deliver to exactly one of the agents that match `to`: the first that is free. This host queues it until then."""
+    attempts: Annotated[int, Meta(ge=1, le=MAX_ATTEMPTS)] | msgspec.UnsetType = msgspec.UNSET
+    """With `any`: the task is safe to repeat, so another member gets it if one fails, up to this many times in all."""
+    fresh: bool | msgspec.UnsetType = msgspec.UNSET
+    """Start a new conversation for this message, so that the model sees no earlier task."""
     queue: bool | msgspec.UnsetType = msgspec.UNSET
     """If the broker is unreachable, store the message and send it after reconnecting, instead of failing."""
     call: bool | msgspec.UnsetType = msgspec.UNSET

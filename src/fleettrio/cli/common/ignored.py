@@ -35,7 +35,7 @@ RULES: Mapping[str, tuple[_Rule, ...]] = {
         _NEEDS_WAIT,
         _Rule(
             "--when --intent --priority --expires --remind --no-reply --live --supersedes --path --no-causal "
-            "--on-stale --claim --key --any --queue --budget",
+            "--on-stale --claim --key --any --attempts --fresh --queue --budget",
             "with --retry, which resends the message unchanged",
             lambda given: given["retry"],
         ),

@@ -36,7 +36,7 @@ from fleettrio.cli.messages.sending import (
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.client.tracker import is_earlier_daemon
 from fleettrio.errors import FAILED
-from fleettrio.limits import MAX_BUDGET
+from fleettrio.limits import MAX_ATTEMPTS, MAX_BUDGET
 from fleettrio.schema import Coord, Retry, SendResult
 
 __all__ = ("reply", "send")
@@ -73,6 +73,13 @@ _INPUT_WAIT_S = 3.0
 )
 @click.option("--remind", type=DURATION, default="0", help="Remind you if there is no reply within this time (30m).")
 @click.option("--any", is_flag=True, help="Deliver to exactly one of the recipients: the first that is free.")
+@click.option(
+    "--attempts",
+    type=click.IntRange(1, MAX_ATTEMPTS),
+    metavar="N",
+    help="With --any: the task is safe to repeat, so if a member fails, try another, up to N attempts in all.",
+)
+@click.option("--fresh", is_flag=True, help="Start a new conversation, so that the model sees no earlier task.")
 @click.option("--queue", is_flag=True, help="If the broker is unreachable, send after reconnecting instead of failing.")
 @click.option(
     "--budget",
@@ -145,8 +152,9 @@ def send(
 
     With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
     sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
-    supersedes, cwd, paths, on_stale, claim, key, depth, any, queue, call, budget and, in seconds, expires_s, after_s
-    and remind_s. The exit code is that of the worst outcome. One result is printed per line, in order:
+    supersedes, cwd, paths, on_stale, claim, key, depth, any, attempts, fresh, queue, call, budget and, in seconds,
+    expires_s, after_s and remind_s. The exit code is that of the worst outcome. One result is printed per line, in
+    order:
 
     \b
       {"line": 1, "messages": [{"msg_id", "gid", "state"}]}

@@ -37,7 +37,7 @@ QUOTING_HINT = "all arguments but the last are recipients, so quote a body that 
 FILE_HINT = "with --file, all arguments are recipients"
 REPLY_WAIT_S, REPLY_RETRY_S = 8 * 3_600.0, 1.0
 """How long, and how often, an unattended command repeats a reply that can be neither sent nor saved."""
-_NEWER_FIELDS = ("any", "queue", "budget", "files")
+_NEWER_FIELDS = ("any", "attempts", "fresh", "queue", "budget", "files")
 """Sent only when they are set, because the daemon of an earlier release refuses them."""
 
 

@@ -30,6 +30,8 @@ _OPTIONS = (
     "claim",
     "remind_ms",
     "any",
+    "attempts",
+    "fresh",
     "is_call",
     "budget",
     "files",

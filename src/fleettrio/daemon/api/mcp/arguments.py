@@ -54,6 +54,8 @@ class SendArgs(_Args, kw_only=True):
     text: Text = ""
     texts: Annotated[list[str], Meta(max_length=50, description="instead of text: a batch of up to 50 tasks")] = []
     any: Annotated[bool, Meta(description="deliver only to the first free agent of `to`")] = False
+    attempts: Annotated[int, Meta(description="with any, if safe to repeat")] = 0
+    fresh: Annotated[bool, Meta(description="start a new conversation")] = False
     wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="what to wait for; default no")] = "no"
     wait_s: WaitS = _WAIT_S
     when: When = "idle"

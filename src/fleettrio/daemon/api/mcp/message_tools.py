@@ -99,6 +99,8 @@ def _send_params(call: Call, params: args.SendArgs, text: str) -> dict[str, Any]
         "supersedes": params.supersedes,
         "remind_s": params.remind_s,
         "any": params.any,
+        "attempts": params.attempts or 1,
+        "fresh": params.fresh,
         "queue": params.queue,
         "call": params.wait == "answer" and params.wait_s > 0,
     }

@@ -127,7 +127,9 @@ TOOLS = (
         message_tools.send,
         ignores=(
             _Ignored(
-                "to any when wants_reply claim paths supersedes remind_s queue", "with coord", lambda given: given.coord
+                "to any attempts fresh when wants_reply claim paths supersedes remind_s queue",
+                "with coord",
+                lambda given: given.coord,
             ),
             _Ignored("wait_s", "without wait", lambda given: given.wait == "no" and given.wait_s),
             _UNUSED_BASE,

@@ -200,6 +200,8 @@ class SendMethods:
             raise CallError(USAGE, "usage", "no recipient was given", hint, tool_hint)
         if params.any or params.queue:
             _check_queueing(params)
+        if params.attempts or params.fresh:
+            _check_task_options(params)
         if params.budget and not caller.is_operator:
             raise CallError(FAILED, "not-a-person", "only the operator can set a budget", "omit --budget")
         expires_s, after_ms = params.expires_s, delay_ms(params.after_s, "--after")
@@ -229,6 +231,8 @@ class SendMethods:
             wants_reply=params.wants_reply,
             live=params.live,
             any=params.any is True,
+            attempts=params.attempts or 1,
+            fresh=params.fresh is True,
             queue=params.queue is True,
             supersedes=supersedes,
             on_stale="drop" if params.on_stale == "drop" else None,
@@ -409,6 +413,20 @@ def _check_queueing(params: schema.Send) -> None:
     if other := next((option for option, is_set in conflicts.items() if is_set), None):
         text = f"{'--any' if params.any else '--queue'} cannot be combined with {other}"
         raise CallError(USAGE, "usage", text, "omit one of them")
+
+
+def _check_task_options(params: schema.Send) -> None:
+    """Raise `CallError` if `attempts` or `fresh` could have no effect."""
+    if (params.attempts or 1) > 1:
+        if not params.any:
+            text = "attempts apply only to a pool, where another member can take the task over"
+            raise CallError(USAGE, "usage", text, "add --any, or omit --attempts", "add any=true, or omit attempts")
+        if params.wants_reply is False:
+            text = "attempts apply only to a message that wants a reply, since no other can be seen to fail"
+            raise CallError(USAGE, "usage", text, "omit --no-reply or --attempts", "omit wants_reply or attempts")
+    if params.fresh and params.when == "now":
+        text = "a message that is delivered during a turn cannot start a new conversation"
+        raise CallError(USAGE, "usage", text, "omit --when now or --fresh", "omit when or fresh")
 
 
 def _trace_of(rows: Sequence[SentRow]) -> TraceId:
