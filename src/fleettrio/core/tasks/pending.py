@@ -43,6 +43,10 @@ class Pending(msgspec.Struct, omit_defaults=True):
     requests: dict[str, Request] = msgspec.field(default_factory=dict)
     outage: str = ""
     """The reason of the outage that stopped its last turn (`core.tasks.availability`)."""
+    prompts: int = 0
+    """How many notices have asked the model to continue since that outage."""
+    is_set_aside: bool = False
+    """The client was given other work after that outage, and would continue that by itself instead."""
     is_between_turns: bool = False
     went_idle: bool = False
     """In this turn, an agent without hooks was seen working and then idle. Its stored status no longer shows that."""

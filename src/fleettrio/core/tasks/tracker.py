@@ -300,6 +300,7 @@ class TaskTracker:
             task.worked, task.is_overtaken = self._agents[row.gid].is_working, False
             actions = self._tasks.withdraw_notice(task, now)
             task.pending.finished, task.pending.outage = [], ""
+            task.pending.prompts, task.pending.is_set_aside = 0, False
             self._tasks.advance(task, Trigger.DELIVER)
         self._depths.resume(row.gid, task.hop or HopContext(row.depth, row.trace_id))
         self._turns.on_resumed(row, turn)
@@ -394,9 +395,19 @@ class TaskTracker:
 
     def _turn_resumed(self, event: TurnResumed, now: Now) -> list[Action]:
         is_free = not self._is_taken(event.gid, event.turn)
-        stalled = [task for task in self._tasks.of(event.gid) if task.pending.outage and is_free]
+        stalled = self._last_stalled(event.gid) if is_free else ()
         actions = [action for task in stalled for action in self._wake(task, event.turn, now)]
         return [*actions, *self._availability.on_client_resumed(event.gid, now)]
+
+    def _last_stalled(self, gid: Gid) -> list[Task]:
+        return [task for task in self._tasks.of(gid) if task.pending.outage and not task.pending.is_set_aside]
+
+    def _set_aside(self, gid: Gid, now: Now) -> list[Action]:
+        """Let only a notice continue the stalled tasks, because the client has turned to other work."""
+        tasks = self._last_stalled(gid)
+        for task in tasks:
+            task.pending.is_set_aside = True
+        return [action for task in tasks for action in self._tasks.save(task, now)]
 
     def _conversation_replaced(self, event: ConversationReplaced, now: Now) -> list[Action]:
         """End the tasks whose next turn would have to answer them without knowing them."""
@@ -412,6 +423,7 @@ class TaskTracker:
         for task in tasks:  # a queued prompt may yet join this turn, which a restarted daemon could not tell
             task.pending.withheld = "typed"
         actions = [action for task in tasks for action in self._tasks.save(task, now, "")]
+        actions += self._set_aside(event.gid, now)
         if event.turn == agent.turn:
             actions += self._owners.on_typed(event.gid, event.turn, is_queued=event.is_queued)
         return actions
@@ -459,6 +471,8 @@ class TaskTracker:
         output = event.final_output if not is_typed and self._reply_mode(event.gid) == AUTO else None
         stalls, recorded = self._availability.on_turn_ended(event, now)
         actions += recorded
+        if outage and (tasks or is_typed):
+            actions += self._set_aside(event.gid, now)
         if is_typed:
             agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
         if turn == agent.turn:

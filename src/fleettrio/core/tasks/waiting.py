@@ -8,7 +8,8 @@ Rules:
    commands pending, the task ends as `still-running`. Time alone never answers a task.
 4. A notice is an ordinary message, so a pause holds it. It is withdrawn if the task continues or ends without it.
 5. An agent with pending work announces it in `Entity.waits`, so that pools pass it over.
-6. A task that an outage has stalled gets one notice, as soon as its agent is available (`core.tasks.availability`).
+6. A task that an outage has stalled gets a notice as soon as its agent is available (`core.tasks.availability`). If
+   that does not start its turn, it is repeated at doubling intervals.
 """
 
 from __future__ import annotations
@@ -108,7 +109,8 @@ class WaitingTasks:
         pending, timer = task.pending, (WAKE_TIMER, task.row.gid, task.row.msg_id)
         if pending.outage:
             entity = self._roster.entities.get(task.row.gid)
-            delay_s = None if pending.notice or entity is None or entity.unavailable else 0.0
+            backoff_s = min(RESUME_S * (2 ** min(pending.prompts, _MAX_DOUBLINGS) - 1), REMIND_S)
+            delay_s = None if pending.notice or entity is None or entity.unavailable else backoff_s
         elif task.state is TaskState.OVERDUE and (pending.has_work or not pending.finished):
             delay_s = None
         elif pending.notice or any(request.result for request in pending.awaited):
@@ -162,6 +164,7 @@ class WaitingTasks:
         subject = f"task {short_id(msg_id)} from {self._roster.address(row.sender, row.from_host)}"
         if pending.outage:
             text = f"an error ({pending.outage}) stopped your work on {subject}; continue it from where you were"
+            pending.prompts += 1
         elif not pending.has_work:
             text = f"nothing is pending for {subject} any more; finish it now: your last message is the answer"
         else:

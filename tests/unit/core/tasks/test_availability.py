@@ -11,6 +11,7 @@ from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.tasks import availability
 from fleettrio.core.tasks.availability import FIRST_WAIT_S, MAX_TRIES, MAX_WAIT_S, RESET_MARGIN_S
 from fleettrio.core.tasks.states import ERROR, INTERRUPTED, SESSION_ENDED
+from fleettrio.core.tasks.waiting import RESUME_S
 from tests.unit.core.tasks.test_pending_work import Scene
 
 
@@ -79,6 +80,55 @@ def test_a_client_that_fails_to_continue_is_prompted(scene):
     scene.worker.fail(USAGE_LIMIT, 10, resumes=True)
     scene.worker.wait(10 + availability.RESUME_S)
     assert take_notice(scene) == WAKE_UP
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_client_that_continues_the_operators_prompt_does_not_answer_the_task(restarts):
+    scene = Scene()
+    worker = scene.worker
+    worker.fail(USAGE_LIMIT, 10, resumes=True)
+    worker.turn = "typed"
+    worker.run(ev.TurnSeen(worker.gid, worker.turn), ev.PromptTyped(worker.gid, worker.turn))
+    worker.fail(USAGE_LIMIT, 10, resumes=True)
+    if restarts:
+        scene.restart()
+    worker.resumed()
+    worker.end(b"private")
+    assert scene.answer is None
+    worker.wait(1)
+    assert take_notice(scene) == WAKE_UP
+    worker.end(b"done")
+    assert scene.answer == b"done"
+
+
+def test_a_client_that_continues_by_itself_answers_only_the_task_that_was_stopped_last(scene):
+    worker = scene.worker
+    worker.start("a")
+    worker.end(b"Started.")
+    earlier = scene.give()
+    worker.fail(USAGE_LIMIT, 10, resumes=True)
+    worker.notified("a")
+    worker.fail(USAGE_LIMIT, 10, resumes=True)
+    worker.resumed()
+    worker.end(b"done")
+    assert scene.answer == b"done"
+    assert outcome_of(scene.alpha.sent(earlier)) is Outcome.DELIVERED
+
+
+def test_a_prompt_to_continue_that_is_unconfirmed_is_repeated_ever_later(scene):
+    worker = scene.worker
+    worker.fail(USAGE_LIMIT, 10)
+    worker.wait(10 + RESET_MARGIN_S)
+    for factor in (1, 3, 7):
+        (row,) = worker.queued()
+        worker.run(ev.AgentReserved(worker.gid, row.msg_id))
+        worker.run(ev.Injected(worker.gid, row.msg_id, "unconfirmed", "tmux"))
+        worker.wait(factor * RESUME_S - 1)
+        assert worker.queued() == []
+        worker.wait(1)
+    assert take_notice(scene) == WAKE_UP
+    worker.end(b"done")
+    assert scene.answer == b"done"
 
 
 def test_an_outage_without_a_reset_time_ends_the_task_after_five_tries():
