@@ -22,7 +22,9 @@ def main() -> None:
     try:
         trio.run(run_adapter, AcpCommand.from_words(sys.argv[1:]), os.environ.pop(SESSION_VARIABLE, ""))
     except* Failure as failures:
-        emit("failed", problem=str(first_of(failures)))
+        failure = first_of(failures)
+        assert isinstance(failure, Failure)
+        emit("failed", problem=str(failure), outage=failure.outage)
     if os.getpgrp() == os.getpid():  # the daemon starts the adapter in a session of its own
         os.killpg(0, signal.SIGTERM)
 

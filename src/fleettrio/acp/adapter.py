@@ -16,8 +16,10 @@ from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_o
 from fleettrio.acp.lines import LineReader, emit, record
 from fleettrio.acp.sdk_records import SdkRecords
 from fleettrio.acp.session import LOG_IN, Session, open_session
+from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.clients import REFUSAL_NOTICE, SideChannel, extra_arguments, is_fleet_tool, is_subagent
 from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.acp.errors import outage_of, quota_reset_ms
 from fleettrio.integrations.harnesses.programs import mcp_command
 
 __all__ = ("run_adapter",)
@@ -74,7 +76,7 @@ class _Adapter:
         self._in_turn = self._is_cancelled = False
         self._answer, self._side = Answer(), SideChannel()
         self._sdk = SdkRecords()
-        self._chunks = 0
+        self._chunks = self._quota_reset_ms = 0
         self._refused = ""
         """The title of the last call that was refused."""
         self._last_key = ""
@@ -95,7 +97,7 @@ class _Adapter:
         emit("ready", about=session.about)
         record(f"[{'continuing' if session.id == saved else 'new'} conversation with {session.about}]")
         if session.not_restored:
-            emit("session", id=session.id)
+            emit("session", id=session.id, replaces=saved)
             notice = f"Started a new conversation, because {saved} could not be continued: {session.not_restored}"
             self._nursery.start_soon(self._approvals.tell, notice)
         async for line in LineReader(trio.lowlevel.FdStream(os.dup(0))):
@@ -122,6 +124,7 @@ class _Adapter:
         emit("session", id=session.id)  # one without a prompt may not be restorable
         record(text)
         task_status.started()
+        outage = None
         try:
             end = await self._agent.call(
                 "session/prompt", sessionId=session.id, prompt=[{"type": "text", "text": text}]
@@ -130,6 +133,7 @@ class _Adapter:
             problem = _STOP_PROBLEMS.get(reason, f"the agent stopped: {reason}")
         except AgentError as error:
             problem = f"{LOG_IN}: {error}" if error.needs_login else str(error) or "the agent reported an error"
+            outage = outage_of(error.fields, problem, self._quota_reset_ms)
         self._in_turn = False
         self._cancel_requests()
         try:
@@ -139,14 +143,16 @@ class _Adapter:
                 await trio.sleep(QUIET_S)
                 await trio.lowlevel.checkpoint()  # on a busy machine, the reader may have been woken just now too
         finally:  # the program may exit right after its response
-            self._report(problem or self._side.problem)
+            self._report(problem or self._side.problem, outage or self._side.outage)
             self._sdk.release()
 
-    def _report(self, problem: str) -> None:
+    def _report(self, problem: str, outage: Outage | None) -> None:
         """Write the turn's result. Text is not an answer if it only announced a call that was refused or failed."""
         answer, is_before_call = self._answer.text, self._answer.is_before_call
         if self._is_cancelled:
-            answer, problem = "", "interrupted"
+            answer, problem, outage = "", "interrupted", None
+        elif outage:
+            answer = ""  # some programs repeat the error as text
         elif self._refused and (problem or is_before_call or answer.strip() in ("", REFUSAL_NOTICE)):
             answer, problem = "", f"permission was refused for: {self._refused}"
         elif self._refused:
@@ -155,7 +161,7 @@ class _Adapter:
             problem = f"its last tool call failed: {title_of(self._last_call)}"
         record(f"[turn failed: {problem}]" if problem else "[turn ended]")
         answer = fit_answer(answer.encode("utf-8", "replace"), MAX_BODY_BYTES).decode()
-        emit("result", text=answer, problem=shorten(problem.strip(), _MAX_PROBLEM))
+        emit("result", text=answer, problem=shorten(problem.strip(), _MAX_PROBLEM), outage=outage)
 
     def handle(self, message: Json) -> None:
         """Act on a request or notification from the program."""
@@ -172,6 +178,8 @@ class _Adapter:
                 self._on_update(session, params)
             case "_claude/sdkMessage" if self._is_own(params):
                 self._sdk.observe(as_object(params.get("message")), in_turn=self._in_turn)
+            case "quota/status_update":
+                self._quota_reset_ms = quota_reset_ms(params)
             case "$/cancel_request" if request := self._requests.get(json.dumps(params.get("requestId"))):
                 request.withdraw()
 
@@ -205,6 +213,8 @@ class _Adapter:
         if len(self._calls) > MAX_CALLS:  # an open call may yet need permission, so a finished one goes first
             del self._calls[max(self._calls, key=lambda name: "is_over" in self._calls[name])]
         if self._starts_call(key, update, known) and self._is_own(params) and not is_subagent(call):
+            if self._in_turn:
+                emit("responded")
             self._answer.on_call()
             self._last_key = key
         if key == self._last_key:

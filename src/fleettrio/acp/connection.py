@@ -13,24 +13,29 @@ import trio
 
 from fleettrio._util.answers import shorten
 from fleettrio.acp.lines import MAX_LINE_BYTES, LineReader, LineTooLong, record
+from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.acp.errors import AUTH_REQUIRED
 from fleettrio.transports.text.stream_dialects import strip_terminal_codes
 
-__all__ = ("AUTH_REQUIRED", "AgentError", "Connection", "Failure", "Json", "as_object", "objects")
+__all__ = ("AgentError", "Connection", "Failure", "Json", "as_object", "objects")
 
 Json = dict[str, Any]
-AUTH_REQUIRED = -32000
 _MAX_QUOTED = 200
 
 
 class Failure(Exception):
     """The program cannot serve as an agent, and must be restarted. The text says why."""
 
+    def __init__(self, text: str, outage: Outage | None = None) -> None:
+        super().__init__(text)
+        self.outage = outage
+
 
 class AgentError(Exception):
     """The program answered a request with an error."""
 
     def __init__(self, error: object) -> None:
-        fields = as_object(error)
+        self.fields = fields = as_object(error)
         data = fields.get("data")
         detail = data if isinstance(data, str) else json.dumps(data, ensure_ascii=False) if data else ""
         super().__init__(" ".join(filter(None, (str(fields.get("message", error)), detail))))

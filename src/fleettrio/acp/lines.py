@@ -8,6 +8,7 @@ import os
 import sys
 import time
 
+import msgspec
 import trio
 
 __all__ = ("LineReader", "LineTooLong", "emit", "record")
@@ -48,7 +49,7 @@ class LineReader:
 
 def emit(kind: str, **fields: object) -> None:
     """Write one line for the daemon. Standard output is a file, so this blocks only while its disk is full."""
-    line = (json.dumps({"type": kind, **fields}) + "\n").encode()
+    line = (json.dumps({"type": kind, **fields}, default=msgspec.to_builtins) + "\n").encode()
     while line:
         try:
             line = line[os.write(sys.stdout.fileno(), line) :]

@@ -14,7 +14,10 @@ from fleettrio.integrations.harnesses.stream_work import ends_nothing
 
 __all__ = ("SdkRecords",)
 
-_FIELDS = ("type", "subtype", "task_id", "task_type", "parent_task_id", "ambient", "tasks", "status", "is_error")
+_FIELDS = (
+    *("type", "subtype", "task_id", "task_type", "parent_task_id", "ambient", "tasks", "status"),
+    *("is_error", "api_error_status"),
+)
 
 
 class SdkRecords:

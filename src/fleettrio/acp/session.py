@@ -8,9 +8,10 @@ import os
 import trio
 
 from fleettrio import __version__
-from fleettrio.acp.connection import AUTH_REQUIRED, AgentError, Connection, Failure, Json, as_object, objects
+from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
 from fleettrio.integrations.acp.clients import EXTENSIONS, SESSION_EXTENSIONS
 from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.acp.errors import AUTH_REQUIRED, outage_of
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
 
 __all__ = ("LOG_IN", "Session", "open_session")
@@ -59,7 +60,8 @@ async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Se
         except AgentError as error:
             methods = ", ".join(str(one.get("id")) for one in objects(hello.get("authMethods")))
             advice = LOG_IN + (f", or select a method with --auth ({methods})" if methods else "")
-            raise Failure(f"{advice if error.needs_login else 'the program cannot open a session'}: {error}") from None
+            problem = f"{advice if error.needs_login else 'the program cannot open a session'}: {error}"
+            raise Failure(problem, outage_of(error.fields, str(error))) from None
         if not isinstance(opened.get("sessionId"), str):
             raise Failure("the program opened a session without an id")
         info = as_object(hello.get("agentInfo"))

@@ -4,15 +4,19 @@ It extends the `lines` dialect:
 
     stdin   {"type": "decide", "request": ID, "allow": true}
     stdout  {"type": "ready", "about": TEXT}           the session is open; no message is delivered before
-            {"type": "failed", "problem": TEXT}        the adapter exits, and its turn fails
-            {"type": "session", "id": ID}              the conversation to continue after a restart
+            {"type": "failed", "problem": TEXT}        the adapter exits, and its turn fails; may have an `outage`
+            {"type": "session", "id": ID}              the conversation to continue after a restart; it `replaces`
+                                                       one that could not be continued
             {"type": "blocked", "request": ID, "text": TEXT, "approvable": true}
             {"type": "unblocked", "request": ID, "allowed": true}
-            {"type": "result", "text": TEXT, "problem": TEXT}
+            {"type": "responded"}                      the model has called a tool in this turn
             {"type": "sdk", "record": OBJECT}          a `stream-json` record (`acp.sdk_records`)
             {"type": "note" or "text", "text": TEXT}   for `peek`: whole lines, or a fragment of the answer
 
 A new daemon reads the running turn's lines again, and so finds its open permission requests.
+
+Some programs read their login only when they start. After a turn has failed for want of one, the program is therefore
+restarted just before its next message, and continues its conversation.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ from typing import Any
 import msgspec
 import trio
 
+from fleettrio.core.model.outage import LOGIN, Outage
 from fleettrio.integrations.acp.command import SESSION_VARIABLE, AcpCommand
 from fleettrio.schema.steering import DialogView
 from fleettrio.transports.base import AgentState, NotReady, Reserved, Turn
@@ -33,13 +38,19 @@ from fleettrio.transports.child_process import MAX_NOTE
 from fleettrio.transports.steering import SteeringError, check_complete
 from fleettrio.transports.stream import POLL_S, StreamTransport
 from fleettrio.transports.text.sanitise import one_line
-from fleettrio.transports.text.stream_dialects import LINES, STREAM_JSON, encode_line, parse_object
+from fleettrio.transports.text.stream_dialects import (
+    LINES,
+    MAX_PROBLEM,
+    STREAM_JSON,
+    encode_line,
+    outage_in,
+    parse_object,
+)
 
 __all__ = ("STARTING_POLL_S", "AcpTransport")
 
 DECIDE_S = 5.0
 STARTING_POLL_S, IDLE_POLL_S = 0.1, 3.0
-_MAX_PROBLEM = 600
 
 
 class _Request(msgspec.Struct):
@@ -58,8 +69,17 @@ class AcpTransport(StreamTransport):
         self._requests: dict[str, _Request] = {}
         self._has_model, self._has_failed = True, False
         self.session = session
+        self.lost_session = ""
+        """The latest conversation that the program could not continue."""
         self.problem = ""
         """Why the program last failed, until it is ready again."""
+        self.outage: Outage | None = None
+        """The same, if the cause is an outage."""
+        self._has_stale_login = False
+
+    def on_outage(self, outage: Outage | None) -> None:
+        """Record the outage, if any, that the running program met last."""
+        self._has_stale_login = outage is not None and outage.reason == LOGIN
 
     @property
     def about(self) -> str:
@@ -73,7 +93,18 @@ class AcpTransport(StreamTransport):
 
     def glance(self) -> Reserved | None:
         found = super().glance()
-        return found if self.about and not self._requests else None
+        return found if self.about and not (self._requests or self._has_stale_login) else None
+
+    async def reserve(self, when: str) -> Reserved | NotReady:
+        found = await self._check_ready()
+        if not self._has_stale_login or isinstance(found, NotReady) or self.work.running():
+            return found
+        self._is_ending, self._was_alive = True, False  # not a crash, so the restart is not delayed
+        try:
+            await self._child.end()
+        finally:
+            self._is_ending = False
+        return await self._check_ready()
 
     async def current_request(self) -> DialogView | None:
         """Return the oldest open permission request. Its text is not sanitised."""
@@ -120,21 +151,26 @@ class AcpTransport(StreamTransport):
 
     def _start(self) -> None:
         self._requests.clear()
-        self._has_failed = False
+        self._has_failed = self._has_stale_login = False
         self._child.start(**{SESSION_VARIABLE: self.session})
+
+    def _end_turn(self, turn: Turn) -> None:
+        self.on_outage(turn.outage)
+        super()._end_turn(turn)
 
     def _on_line(self, line: bytes, event: Mapping[str, Any]) -> None:
         match event:
             case {"type": "ready", "about": str(about)}:
-                self.problem = ""
+                self.problem, self.outage = "", None
                 with contextlib.suppress(OSError):  # the start of a turn saves it too
                     self._child.save_note(one_line(about, MAX_NOTE) or "unnamed")
             case {"type": "failed", "problem": str(problem)}:
-                self._has_failed, self.problem = True, one_line(problem, _MAX_PROBLEM)
+                self._has_failed, self.problem = True, one_line(problem, MAX_PROBLEM)
+                self.outage = outage_in(event)
                 if self._child.in_turn:
                     self._end_turn(Turn(None, "error", self.problem))
             case {"type": "session", "id": str(session)} if "\0" not in session:
-                self.session = session
+                self.session, self.lost_session = session, str(event.get("replaces", self.lost_session))
             case {"type": "blocked", "request": str(named), "text": str(text), "approvable": bool(is_approvable)}:
                 self._requests[named] = _Request(text, is_approvable)
             case {"type": "unblocked", "request": str(named), "allowed": bool(allowed)} if named in self._requests:
@@ -142,9 +178,9 @@ class AcpTransport(StreamTransport):
             case {"type": "sdk", "record": dict(record)}:
                 self._follow_work(record)
                 if self._is_unprompted and isinstance(turn := STREAM_JSON.decode(record), Turn):
-                    self._end_turn(turn)
-            case {"type": "result", "text": str(text), "problem": str(problem)} if problem and self._child.in_turn:
-                self._end_turn(Turn(text.encode("utf-8", "replace"), "error", one_line(problem, _MAX_PROBLEM)))
+                    self._end_turn(self._classified(turn, record))
+            case {"type": "responded"}:
+                self._has_responded = True
             case _:
                 super()._on_line(line, event)
 

@@ -13,6 +13,7 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
+from fleettrio.core.model.outage import Outage
 from fleettrio.ids import MsgId
 from fleettrio.integrations.harnesses.reports import AgentState
 from fleettrio.integrations.harnesses.work import WorkReport
@@ -136,6 +137,8 @@ class Turn(msgspec.Struct, frozen=True):
     """The changes to background work before the turn ended."""
     running: frozenset[str] | None = None
     """The background work that was running then, if that is known."""
+    outage: Outage | None = None
+    """The error, if it would fail any task."""
 
 
 @runtime_checkable

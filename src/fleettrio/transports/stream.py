@@ -28,6 +28,7 @@ from fleettrio._util.observe import failpoint, get_logger
 from fleettrio.errors import ConfigError
 from fleettrio.ids import MsgId
 from fleettrio.integrations.harnesses.final_message import FinalMessage
+from fleettrio.integrations.harnesses.stream_errors import StreamErrors, is_response
 from fleettrio.integrations.harnesses.stream_work import StreamWork, ends_nothing, is_unprompted
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
@@ -82,7 +83,8 @@ class StreamTransport:
         self._received = self._child.inherited
         self._unconfirmed: tuple[MsgId, ...] = ()
         """The messages of the running turn, while the program has shown no sign of them."""
-        self._final = FinalMessage()
+        self._final, self._errors = FinalMessage(), StreamErrors()
+        self._has_responded = False
         self.work = StreamWork()
         self._is_briefed = False
         self._is_unprompted = False
@@ -107,6 +109,11 @@ class StreamTransport:
         """Return, once for each process and each compaction, that a model has yet to be told how to answer tasks."""
         is_due, self._is_briefed = not self._is_briefed, True
         return is_due and self._has_model
+
+    def take_response(self) -> bool:
+        """Return whether the model has produced output since the previous call."""
+        has_responded, self._has_responded = self._has_responded, False
+        return has_responded
 
     async def state(self) -> AgentState:
         """Process new output and return the agent's state, starting the program if it is not running."""
@@ -303,6 +310,8 @@ class StreamTransport:
     def _on_line(self, line: bytes, event: Mapping[str, Any]) -> None:
         if self._dialect is STREAM_JSON:
             self._final.observe(event)
+            self._errors.observe(event)
+            self._has_responded |= is_response(event)
             self._follow_work(event)
         match self._dialect.decode(event) or oversized_result(line):
             case Turn() if ends_nothing(event) or (is_unprompted(event) and not self._is_unprompted):
@@ -311,11 +320,15 @@ class StreamTransport:
                 if turn.words and (whole := self._final.whole(turn.words.decode())):
                     turn = msgspec.structs.replace(turn, words=whole.encode("utf-8", "replace"))
                 self._confirm()
-                self._end_turn(turn)
+                self._end_turn(self._classified(turn, event) if self._dialect is STREAM_JSON else turn)
             case TurnStarted(is_interruptible):
                 self._began = True
                 self._confirm()
                 self._accepts_interrupt |= is_interruptible
+
+    def _classified(self, turn: Turn, result: Mapping[str, Any]) -> Turn:
+        """Add the outage, if any, that has caused a `stream-json` result."""
+        return msgspec.structs.replace(turn, outage=self._errors.outage(result, turn.detail)) if turn.detail else turn
 
     def _follow_work(self, record: Mapping[str, Any]) -> None:
         if record.get("subtype") == "init" and not self._child.in_turn and self.work.may_start_turn:
@@ -333,6 +346,7 @@ class StreamTransport:
         if self._is_interrupting and turn.how == "error":
             turn = Turn(None, "interrupt")
         self._last_end, self._final, self._is_unprompted = turn.how, FinalMessage(), False
+        self._errors = StreamErrors()
         if (running := self.work.running()) is not None:
             turn = msgspec.structs.replace(turn, work=self.work.take(), running=running)
         self._finished = [*self._finished, turn][-_MAX_FINISHED_TURNS:]

@@ -37,12 +37,13 @@ def test_without_a_login_the_reason_is_listed_and_the_agent_starts_once_there_is
     assert agent.start().code == FAILED
     result, problem = agent.task("say hello"), agent.view().problem
     assert "--auth (key)" in problem
+    assert wait_until("it is unavailable", lambda: agent.view().unavailable).reason == "login"
     assert problem in " ".join(host.ok("list").text.split())
     assert f"agent {agent.name}" in [check.name for check in failing_checks(host)]
     assert view(host, result.msg_id).exit_code != FAILED
     (agent.folder / "logged-out").unlink()
     assert result() == (0, "hello")
-    assert agent.view().problem == ""
+    assert (agent.view().problem, agent.view().unavailable) == ("", None)
 
 
 @pytest.mark.parametrize("features", [(), ("auth-status",)])

@@ -1,7 +1,8 @@
 """An ACP agent that is built on the official SDK and shares no code with fleettrio.
 
 Usage: acp_program.py FOLDER [FEATURE...]. It keeps its conversations in FOLDER, and obeys the first word of each
-message's body. These files in FOLDER control its start: `hold` delays it, and `logged-out` refuses a session.
+message's body. These files in FOLDER control its start: `hold` delays it, and `logged-out` refuses a session. While
+`error.json` exists, each prompt fails with that error; with the feature `stuck`, so does each later one.
 """
 
 import asyncio
@@ -28,6 +29,7 @@ def chunk_of(text):
 class Agent:
     def on_connect(self, client):
         self.client, self.mode, self.is_authenticated = client, MODES[0], False
+        self.error = None
 
     async def initialize(self, protocol_version, **_):
         while (FOLDER / "hold").exists():  # noqa: ASYNC110
@@ -90,12 +92,26 @@ class Agent:
         body = self.frame.splitlines()[-2].split(maxsplit=1)[1]
         with (FOLDER / session_id).open("a") as history:
             print(body, file=history)
+        if (FOLDER / "error.json").exists():
+            self.error = json.loads((FOLDER / "error.json").read_text())
+        elif "stuck" not in FEATURES:
+            self.error = None
+        if self.error:
+            raise acp.RequestError(**self.error)
         verb, _, rest = body.partition(" ")
         return acp.PromptResponse(stop_reason=await getattr(self, f"do_{verb}")(rest) or "end_turn")
 
     async def do_say(self, text):
         for chunk in (text[:2], text[2:]):
             await self.client.session_update(self.session, chunk_of(chunk))
+
+    async def do_this(self, _):
+        """Answer a probe."""
+        await self.do_say("OK")
+
+    async def do_an(self, _):
+        """Continue the work that an error has stopped."""
+        await self.do_say("continued")
 
     async def do_quote(self, name):
         text = (FOLDER / name).read_bytes().decode()

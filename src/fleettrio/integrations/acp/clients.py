@@ -10,6 +10,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fleettrio._util.answers import OUTPUT_LIMIT
+from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.acp.errors import outage_in_codex_text
+from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.stream_work import SUBTYPES
 
@@ -35,6 +38,7 @@ SESSION_EXTENSIONS = {"claudeCode": {"emitRawSDKMessages": _CLAUDE_RECORDS}}
 REFUSAL_NOTICE = "Info: Operation cancelled by user"
 """The text that Copilot sends in place of an answer when a refused permission ends its turn."""
 _MAX_PROBLEM = 10_000
+_FAILED = "the program failed: "
 _QUALIFIED = re.compile(rf"mcp__{MCP_NAME}__(?:fleet_[a-z]+|claim)")
 _COPILOT = re.compile(r"copilot(?:@[^/]+)?")
 """The program, or the last part of its npm package, which `npx` takes with a version."""
@@ -50,6 +54,7 @@ class SideChannel:
 
     problem: str = ""
     """Why the turn has failed, whatever its stop reason."""
+    outage: Outage | None = None
     _is_reporting: bool = False
     _echo: str = ""
     """The text that the program is about to repeat as a chunk."""
@@ -60,7 +65,7 @@ class SideChannel:
             case "session/update", {"update": {"_meta": {"codex": {"threadStatus": {"type": status}}}}}:
                 if status in ("systemError", "active"):
                     self._is_reporting = status == "systemError"
-                    self.problem = "the program failed: " if self._is_reporting else ""
+                    self.problem, self.outage = _FAILED if self._is_reporting else "", None
             case "github.com/copilot/sessionEvent", {"type": str(kind), "data": dict(data)}:
                 self._on_copilot_event(kind, data, is_own=not params.get("agentId"))
 
@@ -68,17 +73,21 @@ class SideChannel:
         match kind:
             case "assistant.usage" if is_own and data.get("interactionType") == "conversation-agent":
                 self.problem = OUTPUT_LIMIT if data.get("finishReason") == "length" else ""
+                self.outage = None
             case "assistant.message_delta":
                 self._echo = "" if is_own else str(data.get("deltaContent"))
             case "session.error" | "session.info" | "session.warning":
                 self._echo = f"{kind.removeprefix('session.').capitalize()}: {data.get('message')}"
                 if is_own and kind == "session.error":
                     self.problem = self._echo
+                    status = found if isinstance(found := data.get("statusCode"), int) else 0
+                    self.outage = classify(str(data.get("message")), code=str(data.get("errorType")), status=status)
 
     def takes(self, text: str) -> bool:
         """Return whether this chunk of a message is not the agent's own text."""
         if self._is_reporting:
             self.problem = (self.problem + text)[:_MAX_PROBLEM]
+            self.outage = outage_in_codex_text(self.problem.removeprefix(_FAILED))
         elif text and text == self._echo:
             self._echo = ""
             return True

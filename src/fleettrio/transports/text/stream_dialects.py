@@ -9,6 +9,9 @@ stream-json --output-format stream-json --verbose`. `lines` is for custom script
             {"type": "result", "text": "final output"}    the turn has ended; `"error": true` marks a failure
 
 `interrupt` is sent only in a turn whose `began` has `"interruptible": true`. All other output is ignored.
+
+A failed result may give its cause as `"problem": TEXT`, and as `"outage": {"reason", "text", "until"}` if that would
+fail any task (`core.model.outage`).
 """
 
 from __future__ import annotations
@@ -23,16 +26,20 @@ from typing import Any, Protocol
 import msgspec
 
 from fleettrio._util.answers import shorten
+from fleettrio.core.model.outage import REASONS, Outage
 from fleettrio.transports.base import Text, Turn
+from fleettrio.transports.text.sanitise import one_line
 
 __all__ = (
     "LINES",
+    "MAX_PROBLEM",
     "SKIPPED",
     "STREAM_JSON",
     "Dialect",
     "TurnStarted",
     "dialect_of",
     "encode_line",
+    "outage_in",
     "oversized_result",
     "parse_object",
     "strip_terminal_codes",
@@ -46,6 +53,7 @@ _TERMINAL_CODE = re.compile(
 )
 """A control string such as a window title, a control sequence, another escape sequence, a bell or a byte order mark."""
 _MAX_SUMMARY = 200
+MAX_PROBLEM = 600
 
 
 class TurnStarted(msgspec.Struct, frozen=True):
@@ -79,7 +87,9 @@ class _Lines:
             case "began":
                 return TurnStarted(event.get("interruptible") is True)
             case "result":
-                return _turn(event.get("text"), failed=event.get("error", False))
+                problem, outage = _problem(event.get("problem")), outage_in(event)
+                turn = _turn(event.get("text"), failed=event.get("error") or problem or outage)
+                return msgspec.structs.replace(turn, detail=problem, outage=outage)
         return None
 
     def encode_interrupt(self) -> bytes:
@@ -102,8 +112,11 @@ class _StreamJson:
 
     def decode(self, event: Mapping[str, Any]) -> TurnStarted | Turn | None:
         match event.get("type"):
+            case "result" if event.get("is_error"):
+                errors = found if isinstance(found := event.get("errors"), list) else ()
+                return Turn(None, "error", _problem(event.get("result") or "; ".join(map(str, errors))))
             case "result":
-                return _turn(event.get("result"), failed=event.get("is_error", False))
+                return _turn(event.get("result"), failed=False)
             case "system" | "assistant" | "user" | "stream_event":
                 return TurnStarted()
         return None
@@ -165,6 +178,19 @@ def oversized_result(line: bytes) -> Turn | None:
     if SKIPPED in line and _RESULT.search(line):
         return Turn(None, "error", "its result is too long to read; ask for it as a file")
     return None
+
+
+def outage_in(event: Mapping[str, Any]) -> Outage | None:
+    """Return the outage that a line names, if it is valid."""
+    try:
+        outage = msgspec.convert(event["outage"], Outage)
+    except (KeyError, ValueError):
+        return None
+    return Outage(outage.reason, _problem(outage.text), outage.until) if outage.reason in REASONS else None
+
+
+def _problem(text: object) -> str:
+    return one_line(text, MAX_PROBLEM) if isinstance(text, str) else ""
 
 
 def _turn(output: object, *, failed: object) -> Turn:

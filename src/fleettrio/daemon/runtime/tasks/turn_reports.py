@@ -7,6 +7,7 @@ Rules:
    the next daemon reports again cannot answer a later task.
 3. Background work ends for its task when the model is told, or else after the turn, so that the task gets another one.
    If the program runs hooks, they report it, and they end the turns that they have named.
+4. An outage that a hook has reported too changes nothing further: the tasks of its turn have been stalled or ended.
 """
 
 from __future__ import annotations
@@ -16,11 +17,18 @@ from collections.abc import Iterable, Mapping
 import trio
 
 from fleettrio._util.observe import failpoint
-from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, SessionSeen, WorkEnded
-from fleettrio.core.model.rows import COMMAND_TRANSPORTS
+from fleettrio.core.model.events import (
+    AgentSeen,
+    ConversationReplaced,
+    HookDeliveryObserved,
+    ModelResponded,
+    SessionSeen,
+    WorkEnded,
+)
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.isolation import isolated
-from fleettrio.daemon.runtime.tasks.turn_end import end_turn
+from fleettrio.daemon.runtime.tasks.turn_end import end_turn, outage_seen
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses.work import WorkReport
@@ -55,13 +63,15 @@ class TurnReports:
         self._recoverable = transport if isinstance(transport, RecoverableTransport) else None
         self._source = self._recoverable or (transport if isinstance(transport, ManagedTransport) else None)
         self._is_uncommitted = False
+        if isinstance(transport, AcpTransport) and (known := executor.gateway.roster.entities.get(gid)):
+            transport.on_outage(known.unavailable)
 
     async def report(self, *, is_poll: bool = False) -> None:
         """Report what the transport has observed, and the session that it happened in."""
         gid, executor, source = self._gid, self._executor, self._source
         known = executor.gateway.roster.entities.get(gid)
-        if isinstance(source, AcpTransport) and known is not None and source.session not in ("", known.session):
-            await executor.handle(SessionSeen(gid, source.session, ""))
+        if isinstance(source, AcpTransport) and known is not None:
+            await self._report_session(source, known)
         if is_poll or executor.gateway.open_task_count(gid):
             while not await executor.send_spooled_replies():  # noqa: ASYNC110 - the store or the broker is failing
                 await trio.sleep(SPOOL_RETRY_S)
@@ -72,6 +82,8 @@ class TurnReports:
             await executor.handle(HookDeliveryObserved(gid, received))
         later = source.work.take() if isinstance(source, StreamTransport) else ()
         is_in_doubt = self._is_uncommitted or bool(executor.gateway.store_error)
+        if isinstance(source, StreamTransport) and source.take_response() and known and known.has_outage:
+            await executor.handle(ModelResponded(gid))
         for turn in turns:
             failpoint("T1-turn-read")
             await (self._end(turn) if turn.running is None else self._end_with_work(turn, turn.running))
@@ -83,6 +95,15 @@ class TurnReports:
             if not self._is_uncommitted:
                 self._recoverable.commit_turns()
 
+    async def _report_session(self, source: AcpTransport, known: Entity) -> None:
+        if source.session not in ("", known.session):
+            replaced = (
+                [ConversationReplaced(self._gid)] if known.session and known.session == source.lost_session else []
+            )
+            await self._executor.handle(SessionSeen(self._gid, source.session, ""), *replaced)
+        if source.outage and not known.unavailable:
+            await self._executor.handle(outage_seen(self._gid, source.outage))
+
     async def _report_work(self, reports: Iterable[WorkReport]) -> None:
         if not self._executor.agent_states.has_hooks(self._gid):
             events = (event for one in reports for event in one.events(self._gid, "", starts_turn=one.starts_turn))
@@ -93,14 +114,14 @@ class TurnReports:
         if not executor.agent_states.has_hooks(gid):
             await self._report_work(turn.work)
             missing = [WorkEnded(gid, work) for work in executor.gateway.background_work(gid) if work not in running]
-            await end_turn(gid, turn.words, turn.how, executor, "", turn.detail, *missing)
+            await end_turn(gid, turn.words, turn.how, executor, "", turn.detail, *missing, outage=turn.outage)
         elif turn.how != "done" or not executor.gateway.current_turn(gid):  # otherwise the next one may be running
             await self._end(turn)
 
     async def _end(self, turn: Turn) -> None:
         gid, executor = self._gid, self._executor
         if turn.how != "done" or not isinstance(self._source, ProcessTransport):
-            await end_turn(gid, turn.words, turn.how, executor, problem=turn.detail)
+            await end_turn(gid, turn.words, turn.how, executor, problem=turn.detail, outage=turn.outage)
         elif executor.gateway.open_task_count(gid):  # it lapses in a moment, unless a background process replies
             await executor.handle(AgentSeen(gid, "idle", observed=True))
 

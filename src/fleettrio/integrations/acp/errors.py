@@ -1,0 +1,74 @@
+"""Recognise outages in the errors of ACP programs, which share few codes."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import Any
+
+from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.harnesses.outages import classify
+from fleettrio.integrations.harnesses.stream_errors import rejected_until_ms
+
+__all__ = ("AUTH_REQUIRED", "outage_in_codex_text", "outage_of", "quota_reset_ms")
+
+AUTH_REQUIRED = -32000
+_STATUSES = {
+    AUTH_REQUIRED: 401,
+    -32003: 429,
+    -32004: 529,
+    -31001: 429,
+    -31002: 401,  # Vibe
+    **{status: status for status in (401, 402, 429, 502, 503, 504, 529)},  # Gemini and Qwen; 500 is their default
+}
+"""The HTTP status for which a JSON-RPC error code stands."""
+_CODEX_STATUS = re.compile(r"(?:unexpected status|last status:) (\d{3})\b")
+_CODEX_OVERLOAD = re.compile("model is at capacity|experiencing high demand")
+_CODEX_RESET = re.compile(r"[Tt]ry again at (?:(\w{3} \d+)\w\w, (\d{4}) )?(\d+:\d\d [AP]M)")
+
+
+def outage_of(error: Mapping[str, Any], text: str, quota_ms: int = 0) -> Outage | None:
+    """Return the outage that a JSON-RPC error shows. `quota_ms` is the reset time of a limit that names none."""
+    data = found if isinstance(found := error.get("data"), dict) else {}
+    status = _STATUSES.get(number, 0) if isinstance(number := error.get("code"), int) else 0
+    code = str(data.get("errorKind") or data.get("codexErrorInfo") or "")
+    if isinstance(message := data.get("message") or error.get("message"), str) and (code or status):
+        text = message
+    until_ms = _iso_ms(data.get("resetsAt")) or rejected_until_ms(data.get("rateLimit")) or _codex_reset_ms(text)
+    is_limit = status == _STATUSES[-32003] or code == "rate_limit"
+    return classify(text, code=code, status=status, until_ms=until_ms or quota_ms * is_limit)
+
+
+def quota_reset_ms(status: Mapping[str, Any]) -> int:
+    """Return the earliest time at which an exhausted pool of a `quota/status_update` is usable again, or 0."""
+    resets = []
+    with contextlib.suppress(LookupError, TypeError, AttributeError):
+        for pool in status["pools"]:
+            meters = (meter for meter in pool["meters"] if meter.get("status") == "exceeded")
+            resets.append(max((_iso_ms(meter.get("resetsAt")) for meter in meters), default=0))
+    return min(filter(None, resets), default=0)
+
+
+def outage_in_codex_text(text: str) -> Outage | None:
+    """Return the outage in an error that `codex-acp` has passed on without its code."""
+    status = int(found[1]) if (found := _CODEX_STATUS.search(text)) else 0
+    return classify(text.strip(), code="overloaded" if _CODEX_OVERLOAD.search(text) else "", status=status)
+
+
+def _iso_ms(value: object) -> int:
+    try:
+        return int(datetime.fromisoformat(str(value)).timestamp() * 1_000)
+    except (ValueError, OverflowError):
+        return 0
+
+
+def _codex_reset_ms(text: str) -> int:
+    """Return the end of the minute that Codex names, in local time. It gives the date unless that is today."""
+    if found := _CODEX_RESET.search(text):
+        day = f"{found[1]} {found[2]}" if found[1] else f"{datetime.now().astimezone():%b %d %Y}"
+        with contextlib.suppress(ValueError, OverflowError):
+            minute = datetime.strptime(f"{day} {found[3]}", "%b %d %Y %I:%M %p").astimezone()
+            return int((minute + timedelta(minutes=1)).timestamp() * 1_000)
+    return 0
