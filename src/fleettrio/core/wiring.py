@@ -141,7 +141,6 @@ class Components:
             self.trust.check,
             self.pauses.check,
             self.steering.check,
-            self.availability.check,
             self.cascade.check,
             self.loop_guard.check,
             self.outcome_notices.check,
@@ -149,6 +148,7 @@ class Components:
             self.inbox.drift_checks.check,
             self.claim_gate.check,
             self.pending_asks.check,
+            self.availability.check,  # last, because its holds do not withhold a reply
         )
 
     def __iter__(self) -> Iterator[Any]:

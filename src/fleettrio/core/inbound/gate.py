@@ -17,7 +17,17 @@ from fleettrio.core.model.actions import Action
 from fleettrio.core.model.rows import InboxRow, InboxState
 from fleettrio.ids import MsgId, Now, WallMs
 
-__all__ = ("Decision", "DeliveryPolicies", "End", "Gate", "Hold", "NeedsDriftCheck", "Policy", "check_expiry")
+__all__ = (
+    "Decision",
+    "DeliveryPolicies",
+    "End",
+    "Gate",
+    "Hold",
+    "NeedsDriftCheck",
+    "Policy",
+    "check_expiry",
+    "is_withheld",
+)
 
 
 class Hold(msgspec.Struct, frozen=True):
@@ -31,6 +41,8 @@ class Hold(msgspec.Struct, frozen=True):
     allows_overtaking: bool = False
     """Whether later messages may overtake the held one."""
     until: WallMs | None = None
+    withholds: bool = True
+    """If false, it only keeps the message out of the agent's turns: a reply answers its request and a waiting call."""
 
 
 class End(msgspec.Struct, frozen=True):
@@ -66,6 +78,11 @@ class DeliveryPolicies(Protocol):
 def check_expiry(row: InboxRow, now: Now) -> Decision | None:
     """End the message if `expiresAt` has passed by this host's clock."""
     return End(InboxState.EXPIRED) if row.expires_at <= now.wall else None
+
+
+def is_withheld(decision: Decision | None) -> bool:
+    """Return whether a reply must not count as the answer to its request yet."""
+    return isinstance(decision, Hold) and decision.withholds
 
 
 class Gate:

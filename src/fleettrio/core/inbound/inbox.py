@@ -138,7 +138,8 @@ class Inbox:
         for row in sorted(rows, key=lambda r: r.seq):
             if row.state is InboxState.INJECTING or (row.reason == CRASHED and not row.answer):
                 self._crashed[row.gid] = row.key
-            if row.state is InboxState.INJECTING and row.wants_reply and (row.turn_id or row.answer):  # it was seen
+            was_seen = row.wants_reply and (row.turn_id or row.answer or row.pending)
+            if row.state is InboxState.INJECTING and was_seen:
                 actions += self.ledger.finish(row, now, InboxState.INJECTED)
             elif row.state is InboxState.INJECTING:
                 reason = LEDGER_LOST if row.reason == LEDGER_LOST else CRASHED

@@ -15,7 +15,7 @@ import msgspec
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import summarise_request
-from fleettrio.core.inbound.gate import End, Gate, Hold
+from fleettrio.core.inbound.gate import End, Gate, Hold, is_withheld
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.pull import FETCHING_S, PullDelivery
 from fleettrio.core.inbound.push import PushDelivery
@@ -108,7 +108,7 @@ class Intake:
             actions += self._supersedes.supersede(row.supersedes, row, now)
         self._ledger.enqueue(row, now)
         self._batch.setdefault(gid, []).append(row.key)
-        if row.re and row.kind == Kind.REPLY and not isinstance(self._gate.check(row, now), End | Hold):
+        if row.re and row.kind == Kind.REPLY and self._may_answer(row, now):
             # Offer the reply before marking the original answered, which would end the waiting call.
             wait = self._calls.answer_wait(gid, row.re, row.sender)
             actions += self._pull_delivery.offer_replies(wait, [row], now) if wait else []
@@ -239,7 +239,11 @@ class Intake:
         return at < self._clock_guard.store_created_at
 
     def _is_held(self, row: InboxRow, now: Now) -> bool:
-        return isinstance(self._gate.check(row, now), Hold)
+        return is_withheld(self._gate.check(row, now))
+
+    def _may_answer(self, reply: InboxRow, now: Now) -> bool:
+        decision = self._gate.check(reply, now)
+        return decision is None or not (isinstance(decision, End) or is_withheld(decision))
 
     def predates_store(self, ts: int, host: HostId) -> bool:
         """Return whether a message sent at `ts` predates this store and so may have been delivered already.

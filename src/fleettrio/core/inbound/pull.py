@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 import msgspec
 
 from fleettrio.core.inbound.drift_check import DriftChecks
-from fleettrio.core.inbound.gate import Gate, Hold
+from fleettrio.core.inbound.gate import Gate, Hold, is_withheld
 from fleettrio.core.inbound.push import HOLD_REPORT_S, HOLD_TIMER
 from fleettrio.core.inbound.selection import Selection, Selector
 from fleettrio.core.model.actions import Action, RecordInbox, Resolve
@@ -157,7 +157,7 @@ class PullDelivery:
         """Resolve a wait call with queued replies, which arrived before the call began or were held until now."""
         queued = self._ledger.queue(wait.gid).in_order()
         rows = [row for row in queued if row.kind in ANSWER_KINDS and (row.re, row.sender) in wait.rows]
-        deliverable = [row for row in rows if not isinstance(self._gate.check(row, now), Hold)]
+        deliverable = [row for row in rows if not is_withheld(self._gate.check(row, now))]
         return self.offer_replies(wait, deliverable[: wait.max_answers], now) if deliverable else []
 
     def acknowledge(self, session: str, cursor: int, now: Now) -> list[Action]:

@@ -90,9 +90,10 @@ class Availability:
             return None if entity.unavailable else End(InboxState.RECALLED)
         if outage := entity.unavailable:
             cause = f"{outage.reason}: {outage.text}" if outage.text else outage.reason
-            return Hold(f"{entity.name} is unavailable ({cause})", allows_overtaking=True)
+            return Hold(f"{entity.name} is unavailable ({cause})", allows_overtaking=True, withholds=False)
         if (stalled := self._stalled(row.gid)) and all(task.pending.notice != row.msg_id for task in stalled):
-            return Hold("an earlier task continues first", allows_overtaking=True, until=WallMs(now.wall + _RECHECK_MS))
+            until = WallMs(now.wall + _RECHECK_MS)
+            return Hold("an earlier task continues first", allows_overtaking=True, until=until, withholds=False)
         return None
 
     def on_turn_ended(self, event: TurnEnded, now: Now) -> tuple[bool, list[Action]]:

@@ -12,6 +12,7 @@ from fleettrio.core.tasks import availability
 from fleettrio.core.tasks.availability import FIRST_WAIT_S, MAX_TRIES, MAX_WAIT_S, RESET_MARGIN_S
 from fleettrio.core.tasks.states import ERROR, INTERRUPTED, SESSION_ENDED
 from fleettrio.core.tasks.waiting import RESUME_S
+from tests.support.core.models import Model
 from tests.unit.core.tasks.test_pending_work import Scene
 
 
@@ -182,6 +183,35 @@ def test_a_client_that_retries_within_its_turn_keeps_the_task(scene):
     assert announced(scene).status == "blocked"
     worker.wait(61)
     assert (announced(scene).status, worker.queued()) == ("working", [])
+    worker.end(b"done")
+    assert scene.answer == b"done"
+
+
+@pytest.mark.parametrize("waits_first", [False, True])
+def test_a_reply_to_an_unavailable_agent_answers_its_request_and_a_waiting_call(scene, waits_first):
+    helper = Model(scene.world, scene.beta, "helper")
+    request = scene.worker.send("helper")
+    helper.take()
+    scene.worker.fail(USAGE_LIMIT, 100)
+    call = scene.beta.await_answer(request, "worker") if waits_first else None
+    helper.end(b"42")
+    assert outcome_of(scene.beta.sent(request)) is Outcome.ANSWERED
+    assert deliverable(scene) == []
+    assert scene.beta.results[call or scene.beta.await_answer(request, "worker")].answers
+
+
+def test_a_task_that_stalls_before_its_write_is_reported_survives_a_crash():
+    scene = Scene()
+    worker = scene.worker
+    worker.end(b"first")
+    scene.task, worker.turn = scene.alpha.send("worker@beta"), "next"
+    scene.world.settle()
+    worker.run(ev.AgentReserved(worker.gid, scene.task))
+    worker.run(ev.TurnSeen(worker.gid, worker.turn), ev.HookDeliveryObserved(worker.gid, (scene.task,), worker.turn))
+    worker.fail(USAGE_LIMIT, 10)
+    scene.restart()
+    worker.wait(10 + RESET_MARGIN_S)
+    assert take_notice(scene) == WAKE_UP
     worker.end(b"done")
     assert scene.answer == b"done"
 
