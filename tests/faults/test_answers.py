@@ -227,13 +227,12 @@ def test_saved_reply_counts_only_for_the_agent_that_signed_it(fleet, start, tmp_
     victim.assert_answered(name, msg_id)
 
 
-@pytest.mark.parametrize(("script", "state"), [("exit 17", "unconfirmed"), ("cat >/dev/null; exit 17", "ended")])
-def test_sender_learns_the_exit_code_of_a_command(fleet, script, state):
-    name = f"exits-{state}"
+@pytest.mark.parametrize(("name", "script"), [("exits", "exit 17"), ("reads-and-exits", "cat >/dev/null; exit 17")])
+def test_sender_learns_the_exit_code_of_a_command(fleet, name, script):
     attach(fleet["beta"], name, command=["sh", "-c", script])
     done = fleet["alpha"].cli("send", f"{name}@beta", "work", "--wait", "--json")
     (message,) = done.json()["messages"]
-    assert (done.code, message["state"]) == (5 if state == "unconfirmed" else 3, state)
+    assert (done.code, message["state"], message["reason"]) == (3, "ended", "error")
     assert "17" in message["detail"]
 
 

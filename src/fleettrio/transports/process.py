@@ -8,6 +8,7 @@
    started but did none of these, the outcome is `unconfirmed`.
 5. An interrupt ends the command and every process in its session.
 6. Each run is a turn, which fails unless the command exits with 0. The code is lost if it exits after a restart.
+   The cause of a failure has the end of its standard error, which therefore has a file of its own.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("ProcessTransport", "find_program", "open_output")
 
@@ -51,6 +53,7 @@ TAIL_BYTES = 64 * 1024
 RESERVED_BYTES = 256 * 1024
 """The disk space reserved for further output, so that a full disk does not make a program fail."""
 EXIT_UNKNOWN = "the command ended, and its exit code was lost in a daemon restart"
+_QUOTED_BYTES = 500
 _ID_VARIABLE = "FLEETTRIO_MSG_ID"
 
 
@@ -72,8 +75,8 @@ def find_program(program: str, cwd: str, path: str | None) -> str | None:
 class ProcessTransport:
     """Runs `argv` (without a shell) in `cwd` with exactly `env`, which defaults to this process's environment.
 
-    Output is appended to the file `output`, or discarded if that is None. `FLEETTRIO_MSG_ID` is set to the message's
-    short id.
+    Output is appended to the file `output`, or discarded if that is None. The latest run's standard error is kept
+    beside it. `FLEETTRIO_MSG_ID` is set to the message's short id.
     """
 
     name = "process"
@@ -93,10 +96,11 @@ class ProcessTransport:
         self._argv, assigned = _split_assignments(argv)
         self._env = {**(without_secrets(inheritable(os.environ)) if env is None else env), **assigned}
         self._cwd = cwd or None
-        self._output = output
+        self._output, self._errors = output, output and output.with_suffix(".err")
         self._read_bound_s = read_bound_s
         self._running: subprocess.Popen[bytes] | None = None
         self._runs = 0
+        self._messages: tuple[MsgId, ...] = ()
         self._is_ending = False
         self._unfetched: str | None = None
         """The short id of the latest message, until the command fetches it."""
@@ -158,6 +162,11 @@ class ProcessTransport:
             self._unread = os.dup(source.fileno()), text.ids
         return Delivery.unconfirmed(f"the command did not read the message within {self._read_bound_s:g} s")
 
+    @property
+    def messages(self) -> tuple[MsgId, ...]:
+        """The messages for which the command was last started, whether or not it has read them."""
+        return self._messages
+
     def received(self) -> tuple[MsgId, ...]:
         received, self._received = self._received, ()
         return received
@@ -181,16 +190,27 @@ class ProcessTransport:
             self._unread = None
 
     async def output(self, lines: int) -> str:
-        """Return the end of the latest run's output."""
+        """Return the end of the latest run's output, followed by the end of its standard error."""
+        output, errors = await trio.to_thread.run_sync(self._tails)
+        if output and errors:
+            last_errors = errors.splitlines()[-(lines // 2 + 1) :]
+            output = b"\n".join((output.removesuffix(b"\n"), b"[standard error]", *last_errors))
+        return (output or errors).decode("utf-8", "replace")
+
+    def _tails(self) -> tuple[bytes, bytes]:
+        if self._output is None or self._errors is None:
+            return b"", b""
         try:
-            size = self._output.stat().st_size - self._output_start if self._output else 0
+            size = self._output.stat().st_size - self._output_start
         except OSError:
-            return ""
-        if self._output is None or size <= 0:
-            return ""
-        return (await trio.to_thread.run_sync(read_tail, self._output, min(size, TAIL_BYTES))).decode(
-            "utf-8", "replace"
-        )
+            size = 0
+        return read_tail(self._output, max(0, min(size, TAIL_BYTES))), read_tail(self._errors, TAIL_BYTES)
+
+    def _last_errors(self) -> str:
+        """Return the end of the latest run's standard error, as the last part of a cause."""
+        tail = read_tail(self._errors, _QUOTED_BYTES + 1) if self._errors else b""
+        text = one_line(tail[-_QUOTED_BYTES:], 2 * _QUOTED_BYTES)
+        return text and f": {'…' * (len(tail) > _QUOTED_BYTES)}{text}"
 
     async def interrupt(self, is_running: Callable[[], bool]) -> None:
         """End the running command. The agent counts as working until its children have exited too."""
@@ -219,30 +239,38 @@ class ProcessTransport:
                 messages = self._run.messages if self._is_read else ()
                 with contextlib.suppress(OSError):
                     self._save(msgspec.structs.replace(self._run, messages=messages, code=code))
-            self._finished.append(Turn(None, "interrupt") if self._is_interrupted else _turn_of(code))
+            self._finished.append(Turn(None, "interrupt") if self._is_interrupted else self._turn_of(code))
             self._inherited, self._is_in_turn, self._is_interrupted = None, False, False
         return is_running
 
+    def _turn_of(self, code: int | None) -> Turn:
+        if code is None:
+            return Turn(None, EXIT_UNKNOWN)
+        return Turn(None, "error", f"the command {_ending(code)}{self._last_errors()}") if code else Turn(None, "done")
+
     def _start(self, source: IO[bytes], text: Text) -> subprocess.Popen[bytes]:
-        """Start the command or raise `OSError`. The output file has mode 0600 because it may contain message text."""
-        output = open_output(self._output) if self._output is not None else os.open(os.devnull, os.O_WRONLY)
-        try:
+        """Start the command or raise `OSError`. The output files have mode 0600 because they may hold message text."""
+        with contextlib.ExitStack() as files:
+            if self._errors and read_tail(self._errors, 1):
+                self._errors.unlink()
+            output, errors = (
+                files.enter_context(open(open_output(path) if path else os.devnull, "ab", buffering=0)).fileno()
+                for path in (self._output, self._errors)
+            )
             self._output_start, self._unfetched = os.fstat(output).st_size, text.short_id
             self._save(run := _Run(short_id=text.short_id, messages=text.ids))
             child = subprocess.Popen(
                 self._argv,
                 stdin=source,
                 stdout=output,
-                stderr=output,
+                stderr=errors,
                 cwd=self._cwd,
                 env={**self._env, _ID_VARIABLE: text.short_id},
                 start_new_session=True,
             )
-        finally:
-            os.close(output)
         failpoint("R5-command-started")
         self._running, self._is_in_turn, self._is_read = child, True, False
-        self._runs += 1
+        self._runs, self._messages = self._runs + 1, text.ids
         self._record(child.pid, run)
         threading.Thread(target=self._watch, args=(child,), name=f"wait-{child.pid}", daemon=True).start()
         return child
@@ -261,15 +289,16 @@ class ProcessTransport:
     def _watch(self, child: subprocess.Popen[bytes]) -> None:
         """Reap the child, limiting the size of its output file until it exits. Runs in a thread."""
         while child.poll() is None:
-            if self._output is not None:
+            if self._output and self._errors:
                 self._output_start = max(0, self._output_start - _limit_output(self._output))
+                _limit_output(self._errors)
             time.sleep(WATCH_S)
 
     async def _wait_until_read(self, child: subprocess.Popen[bytes], source: int) -> Delivery:
         backoff = Backoff(POLL_S)
         while not self._has_read(source, code := child.poll()):
             if code is not None:
-                return Delivery.unconfirmed(f"the command exited with code {code} without reading its input")
+                return Delivery.unconfirmed(f"the command {_ending(code)} without reading its input")
             await backoff.pause()
         self._is_read = True
         return Delivery(DeliveryOutcome.SUBMITTED, f"process {child.pid}", saw_work=True)
@@ -279,11 +308,8 @@ class ProcessTransport:
         return code == 0 or self._unfetched is None or os.lseek(source, 0, os.SEEK_CUR) >= os.fstat(source).st_size
 
 
-def _turn_of(code: int | None) -> Turn:
-    if code is None:
-        return Turn(None, EXIT_UNKNOWN)
-    ending = f"exited with code {code}" if code > 0 else f"was ended by signal {-code}"
-    return Turn(None, "error", f"the command {ending}") if code else Turn(None, "done")
+def _ending(code: int) -> str:
+    return f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}"
 
 
 def _split_assignments(argv: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:

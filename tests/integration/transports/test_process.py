@@ -159,7 +159,7 @@ async def test_missing_working_directory_is_reported(tmp_path: Path) -> None:
     [
         ("exit 3", DeliveryOutcome.UNCONFIRMED, "3"),
         ("exit 0", DeliveryOutcome.SUBMITTED, "process"),
-        ("kill -9 $$", DeliveryOutcome.UNCONFIRMED, "-9"),
+        ("kill -9 $$", DeliveryOutcome.UNCONFIRMED, "signal 9"),
         ("cat >/dev/null; exit 3", DeliveryOutcome.SUBMITTED, "process"),
     ],
 )
@@ -195,6 +195,18 @@ async def test_each_run_is_a_turn_that_says_how_the_command_ended(tmp_path, endi
     later = ProcessTransport(argv, output=output)
     assert await later.state() is AgentState.IDLE
     assert (later.received(), later.turns_over()) == (("a",), [turn if number else Turn(None, process.EXIT_UNKNOWN)])
+
+
+async def test_a_failure_quotes_the_end_of_its_own_standard_error_and_no_output(tmp_path):
+    script = "cat >/dev/null; echo private; test -e ran || { touch ran; seq 1000 >&2; }; exit 4"
+    transport, details = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), output=tmp_path / "out.log"), []
+    for shown in ("1000", "private"):
+        await transport.deliver(await reserve(transport), framed())
+        await wait_until_idle(transport)
+        await transport.state()
+        details += [turn.detail.partition("code 4")[2] for turn in transport.turns_over()]
+        assert (await transport.output(40)).split()[-1] == shown
+    assert (details[0][:3], details[0][-8:], "private" in details[0], details[1]) == (": …", "999 1000", False, "")
 
 
 @pytest.mark.parametrize(("command", "received"), [("cat", ("a",)), ("true", ())])

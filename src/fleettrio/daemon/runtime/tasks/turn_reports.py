@@ -119,8 +119,12 @@ class TurnReports:
             await self._end(turn)
 
     async def _end(self, turn: Turn) -> None:
-        gid, executor = self._gid, self._executor
-        if turn.how != "done" or not isinstance(self._source, ProcessTransport):
+        gid, executor, source = self._gid, self._executor, self._source
+        if turn.how == "error" and isinstance(source, ProcessTransport):  # a task fails even if it was never read
+            unread = [task.row.msg_id for task in executor.gateway.tasks.of(gid) if not task.is_in_turn]
+            if failed := tuple(msg_id for msg_id in unread if msg_id in source.messages):
+                await executor.handle(HookDeliveryObserved(gid, failed))
+        if turn.how != "done" or not isinstance(source, ProcessTransport):
             await end_turn(gid, turn.words, turn.how, executor, problem=turn.detail, outage=turn.outage)
         elif executor.gateway.open_task_count(gid):  # it lapses in a moment, unless a background process replies
             await executor.handle(AgentSeen(gid, "idle", observed=True))
