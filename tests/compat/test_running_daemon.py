@@ -44,6 +44,17 @@ def test_current_commands_work_and_ask_for_a_restart(host):
     assert asks_for_restart(host)
 
 
+def test_a_failure_is_refused_and_does_not_become_a_reply(host):
+    token = host.ok("attach", "--name", "worker", "--json").json()["token"]
+    msg_id = host.ok("send", "worker", "hello", "--json").json()["messages"][0]["msg_id"]
+    with fleettrio.connect(home=host.env["FLEETTRIO_HOME"], token=token) as client:
+        with pytest.raises(fleettrio.CallFailed) as raised:
+            client.receive(BOUND_S).fail("no disk")
+        refused = host.cli("reply", msg_id, "--failed", "no disk", token=token)
+    assert (refused.code != 0, "fleettrio restart" in refused.err, "restart" in raised.value.hint) == (True,) * 3
+    assert not inbox(host)
+
+
 def test_scheduled_send_that_cannot_be_awaited_is_refused_before_it_is_stored(host):
     refused = host.cli("send", "human", "later", "--after", "1h", "--wait", "--json")
     assert (refused.code, "fleettrio restart" in refused.err) == (3, True)

@@ -125,6 +125,10 @@ class AsyncMessage(BaseMessage["AsyncClient"]):
         """Reply to this message or answer this question, which also acknowledges it."""
         return await self._client.reply(self, body, key=key, **options)
 
+    async def fail(self, text: str) -> None:
+        """Report that this task failed, with `text` as the cause, which also acknowledges it."""
+        await self._client.fail(self, text)
+
     async def save_files(self, to: str | os.PathLike[str] | None = None) -> list[Path]:
         """Save the attachments in the folder `to`, or in a new one under `TMPDIR`, and return their paths."""
         return await self._client.save_files(self, to)
@@ -192,6 +196,7 @@ class AsyncClient(BaseClient[AsyncMessage, AsyncClaim]):
     wait = _method(_Operations.wait)
     cancel = _method(_Operations.cancel)
     reply = _method(_Operations.reply)
+    fail = _method(_Operations.fail)
     ask = _method(_Operations.ask)
     answer = _method(_Operations.answer)
     broadcast = _method(_Operations.broadcast)

@@ -42,6 +42,10 @@ class Message(BaseMessage["Client"]):
         """Reply to this message or answer this question, which also acknowledges it."""
         return self._client.reply(self, body, key=key, **options)
 
+    def fail(self, text: str) -> None:
+        """Report that this task failed, with `text` as the cause, which also acknowledges it."""
+        self._client.fail(self, text)
+
     def save_files(self, to: str | os.PathLike[str] | None = None) -> list[Path]:
         """Save the attachments in the folder `to`, or in a new one under `TMPDIR`, and return their paths."""
         return self._client.save_files(self, to)
@@ -77,6 +81,7 @@ class Client(BaseClient[Message, Claim]):
     wait = _method(_Operations.wait)
     cancel = _method(_Operations.cancel)
     reply = _method(_Operations.reply)
+    fail = _method(_Operations.fail)
     ask = _method(_Operations.ask)
     answer = _method(_Operations.answer)
     broadcast = _method(_Operations.broadcast)

@@ -192,6 +192,19 @@ class Operations(Generic[M, K]):
         notes = yield from self._files.attach(params, attach)
         return (yield from self._respond("reply", params, params.re, [*notes, *_binary_warning(body)]))
 
+    def fail(self, message: M | str, text: str) -> Operation[None]:
+        """Report that a task failed, which also acknowledges it. Its sender gets `worker-failed` and `text`."""
+        params = schema.Reply(re=_id_of(message), body=text.encode("utf-8", "replace"), failed=True)
+        try:
+            result: schema.SendResult = yield from self.pool.call("reply", params)
+        except CallFailed as problem:
+            if problem.reason == "bad-request" and is_earlier_daemon(self.pool.welcome.version):
+                problem.hint = "the daemon is too old to report a failure; run `fleettrio restart`"
+            raise
+        self.pool.settle(params.re)
+        for warning in result.warnings:
+            logging.getLogger("fleettrio.client").warning("%s", warning)
+
     def answer(self, question: M | str, body: str | bytes, *, key: str = "") -> Operation[Sent]:
         """Answer a question, given as a message or its id."""
         params = Answer(_id_of(question), _encode(body), key or _new_key())

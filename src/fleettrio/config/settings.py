@@ -149,6 +149,10 @@ class LimitsSection(msgspec.Struct, frozen=True):
     """
     inbox_bytes: Annotated[int, msgspec.Meta(ge=64 * _KIB, le=1024 * _MIB)] = 64 * _MIB
     """The maximum total size of the messages queued on this host for one agent, in bytes."""
+    deliveries: Annotated[int, msgspec.Meta(ge=0, le=1_000)] = 5
+    """How often a pull client may disconnect with a message as its oldest unacknowledged one. The message then leaves
+    the queue as `unconfirmed(deliveries)`. 0 disables this limit.
+    """
 
 
 class LoopsSection(msgspec.Struct, frozen=True):

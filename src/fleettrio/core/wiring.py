@@ -102,6 +102,7 @@ from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.turns import Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
+from fleettrio.core.tasks.worker_failures import WorkerFailures
 from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
@@ -328,6 +329,7 @@ class Components:
         self.turns = Turns(settings.epoch, self.inbox.push_delivery.current_injection)
         self.withdrawals = Withdrawals(self.roster)
         self.tasks = OpenTasks(self.ledger, self.receipts, self.timers, self.auto_replier.send, self.withdrawals.add)
+        self.worker_failures = WorkerFailures(self.roster, self.inbox, self.tasks)
         self.task_requests = Requests(self.roster, self.ledger, self.outbox, self.tasks, self._working_on)
         self.waiting_tasks = WaitingTasks(
             self.roster, self.presence, self.ledger, self.timers, self.tasks, self.task_requests, notify=self._notify

@@ -215,7 +215,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 environments,
                 _start_metrics(local, Collector(executor, trust, relay), metrics_listeners),
                 _start_traffic_log(local, executor),
-                stopping.set,
+                stopping,
                 token,
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
@@ -370,7 +370,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             operator_seen_at=WallMs(int(contents.settings.get(operator.SETTING, "0"))),
             notify_on=config.notify.on,
             receipt_delay_s=RECEIPT_DELAY_S,
-            limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes),
+            limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes, config.limits.deliveries),
             refused_copies=stored_copies(contents.settings),
             budgets=contents.settings.get(budgets.SETTING, ""),
             opens=contents.settings.get(encryption.setting_name(me.fleet_id), ""),

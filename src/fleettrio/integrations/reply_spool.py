@@ -33,6 +33,7 @@ class SpooledReply(msgspec.Struct, frozen=True):
     key: str
     may_be_sent: bool = False
     """An attempt without that key was cut off, and may have succeeded."""
+    failed: bool = False
 
 
 def signer_of(token: str) -> str:

@@ -122,6 +122,8 @@ class Reply(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Idempotency key, as for `send`."""
     files: Attachments | msgspec.UnsetType = msgspec.UNSET
     """Attachments, as for `send`."""
+    failed: bool | msgspec.UnsetType = msgspec.UNSET
+    """End the task as `worker-failed`, with `body` as the cause. No message is sent, so the result lists none."""
 
 
 class Retry(msgspec.Struct, forbid_unknown_fields=True):

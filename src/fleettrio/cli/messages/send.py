@@ -266,12 +266,14 @@ def _split(arguments: tuple[str, ...], *, has_file: bool, is_retry: bool) -> tup
     epilog="\b\nExamples:\n"
     "  fleettrio reply @last 'done: 3 findings, see below'\n"
     "  fleettrio reply 9f31c2d4 'fixed' --attach-git --attach test.log\n"
+    "  fleettrio reply 9f31c2d4 --failed 'the build does not compile'\n"
     "  ./review.sh | fleettrio reply 9f31c2d4 -",
 )
 @click.argument("message_id", metavar="ID")
 @click.argument("body", cls=BodyArgument, required=False, metavar="[BODY|-]")
 @file_option
 @attach_options
+@click.option("--failed", is_flag=True, help="Report that the task failed, with BODY as the cause.")
 @key_option
 @json_option
 def reply(
@@ -281,6 +283,7 @@ def reply(
     attach: tuple[str, ...],
     attach_git: bool,
     base: str,
+    failed: bool,
     key: str,
     as_json: bool,
 ) -> int:
@@ -289,7 +292,10 @@ def reply(
     ID is the id shown with the message, a unique suffix of it, or @last. Attachments work as for `send`.
     """
     if not check_attach_options(attach, attach_git, base, [body] if body else []):
-        return report(send_reply(connect, message_id, read_body(body, file, True), key), as_json=as_json)
+        fields = {"failed": True} if failed else {}  # the daemon of an earlier release refuses it
+        return report(send_reply(connect, message_id, read_body(body, file, True), key, **fields), as_json=as_json)
+    if failed:
+        raise click.UsageError("--failed cannot be combined with attachments; send them in a separate message")
     text, files = read_and_upload(body, file, attach, attach_git, base, re=message_id)
     result = send_reply(connect, message_id, text, key, files=files)
     code = report(result, as_json=as_json)

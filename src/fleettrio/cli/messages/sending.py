@@ -131,7 +131,8 @@ def _spool(token: str, request: dict[str, Any], *, was_cut_off: bool) -> SendRes
     from fleettrio.integrations.reply_spool import FOLDER, SpooledReply, save_reply
     from fleettrio.schema import SendResult
 
-    reply = SpooledReply(request["re"], request["key"] or os.urandom(16).hex(), was_cut_off and not request["key"])
+    key, may_be_sent = request["key"] or os.urandom(16).hex(), was_cut_off and not request["key"]
+    reply = SpooledReply(request["re"], key, may_be_sent, request.get("failed", False))
     if not save_reply(resolve_paths(os.environ).state_dir / FOLDER, token, reply, request["body"]):
         return None
     return SendResult("", [], ["the daemon is unavailable; the reply is saved, and will be sent when it is back"])

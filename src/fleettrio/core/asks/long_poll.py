@@ -130,7 +130,7 @@ class LongPolls:
         if event.gone:
             self._inbox.loop_guard.on_session_gone(event.session)
             self._responder.session_gone(event.session)
-            actions += self._inbox.session_gone(event.session, now)
+            actions += self._inbox.session_gone(event.session, now, hung_up=event.hung_up)
         actions += self._inbox.pull_delivery.call_ended(event.call, now) if event.call is not None else []
         actions += self._inbox.hook_delivery.call_ended(event, now)
         for end in self._on_call_ended:

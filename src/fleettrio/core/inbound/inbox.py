@@ -199,10 +199,10 @@ class Inbox:
         gids = self.pull_delivery.offer_recipients(cursor)
         return [*self.pull_delivery.end_lease(cursor, now), *self.pump_all(gids, now)]
 
-    def session_gone(self, session: str, now: Now) -> list[Action]:
+    def session_gone(self, session: str, now: Now, *, hung_up: bool) -> list[Action]:
         """Requeue the messages offered to a disconnected client, and restart push delivery to their recipients."""
         gids = self.pull_delivery.session_recipients(session)
-        return [*self.pull_delivery.session_gone(session, now), *self.pump_all(gids, now)]
+        return [*self.pull_delivery.session_gone(session, now, hung_up=hung_up), *self.pump_all(gids, now)]
 
     def pump_all(self, gids: Iterable[Gid], now: Now) -> list[Action]:
         return [action for gid in gids for action in self.push_delivery.pump(gid, now)]

@@ -16,6 +16,8 @@ Invariants:
    `repeat`. If they stayed leased, the acknowledgement of a later cursor would drain them.
 5. A message that is recalled, superseded or expires while offered becomes `unconfirmed(offered)` when its lease ends,
    because the client may have read it.
+6. A client that disconnects was probably working on the oldest message that it had. After `[limits] deliveries` such
+   disconnects, that message becomes `unconfirmed(deliveries)`, so that it cannot keep a worker from those behind it.
 """
 
 from __future__ import annotations
@@ -189,10 +191,10 @@ class PullDelivery:
         drained = self._ledger.finish(current, now, InboxState.DRAINED, via="pull", is_answered=True)
         return [*drained, *self._ledger.check_full(current.gid, now)]
 
-    def end_lease(self, cursor: int, now: Now, *, may_be_seen: bool = True) -> list[Action]:
+    def end_lease(self, cursor: int, now: Now, *, may_be_seen: bool = True, suspect: Key | None = None) -> list[Action]:
         """Requeue the messages of an unacknowledged offer, or finish those that must not be offered again.
 
-        Requeued messages are marked `repeat` unless the client cannot have seen them.
+        Requeued messages are marked `repeat` unless the client cannot have seen them. See invariant 6 for `suspect`.
         """
         actions: list[Action] = []
         for row in self._close(cursor):
@@ -202,7 +204,10 @@ class PullDelivery:
                 actions += self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason="offered")
                 actions += self._ledger.check_full(row.gid, now)
                 continue
-            actions += self._ledger.requeue(row, now, repeat=may_be_seen or row.repeat)
+            if key == suspect:
+                actions += self._ledger.requeue_after_disconnect(row, now)
+            else:
+                actions += self._ledger.requeue(row, now, repeat=may_be_seen or row.repeat)
             actions += self._ledger.check_full(row.gid, now)
             if pull := self._calls.pull_for(row.gid, row.sender):
                 actions += self.pull(pull, now)
@@ -245,11 +250,18 @@ class PullDelivery:
         cursors = [number for number, offer in self._offers.items() if offer.call == call]
         return [action for cursor in cursors for action in self.end_lease(cursor, now, may_be_seen=False)]
 
-    def session_gone(self, session: str, now: Now) -> list[Action]:
+    def session_gone(self, session: str, now: Now, *, hung_up: bool) -> list[Action]:
         """Drop the calls of a disconnected client and requeue the messages offered to it."""
         self._calls.end_session(session)
         cursors = [*self._cursors_by_session.get(session, ())]
-        return [action for cursor in cursors for action in self.end_lease(cursor, now)]
+        leased = (key for cursor in cursors for key in self._offers[cursor].keys if self._is_leased(key, cursor))
+        suspect = next(leased, None) if hung_up else None
+        return [action for cursor in cursors for action in self.end_lease(cursor, now, suspect=suspect)]
+
+    def _is_leased(self, key: Key, cursor: int) -> bool:
+        """Return whether an offer still has a message. Questions and answers do not count: they end with their call."""
+        row = self._ledger.rows.get(key)
+        return self._cursor_by_key.get(key) == cursor and row is not None and row.when != CALL
 
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
         """Handle a failed store write. A row that rolls back to `offered` gets a new lease of its own."""

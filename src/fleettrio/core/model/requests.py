@@ -28,6 +28,7 @@ __all__ = (
     "Confirmed",
     "CoordRequested",
     "DetachRequested",
+    "FailureReported",
     "HookDeliveryRequested",
     "PauseRequested",
     "PingRequested",
@@ -150,6 +151,13 @@ class ReplyRequested(Request, frozen=True, kw_only=True):
     known: tuple[SentRow, ...] = ()
 
 
+class FailureReported(Request, frozen=True):
+    """The recipient of `original` could not do it. `text` says why, as one sanitised line."""
+
+    original: InboxRow
+    text: str
+
+
 class AskRequested(Request, frozen=True, kw_only=True):
     """Ask a question, which requires the recipient to be online.
 
@@ -252,6 +260,8 @@ class CallEnded(Event, frozen=True):
     call: CallId | None
     session: str
     gone: bool
+    hung_up: bool = False
+    """The client disconnected by itself, and not because the daemon is stopping."""
 
 
 class CallTimedOut(Event, frozen=True):

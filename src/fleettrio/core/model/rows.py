@@ -157,6 +157,8 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     depth: int = 0
     repeat: bool = False
     """The message was offered before without being acknowledged, so it is marked as a possible redelivery."""
+    disconnects: int = 0
+    """How often its client has disconnected while this was the oldest message that it had on lease."""
     notified: bool = True
     """False until the broker has confirmed the receipt for this state."""
     to: str = ""

@@ -26,10 +26,12 @@ __all__ = ("CoordinatorSettings", "InboxLimits", "LoopLimits", "RestoredState", 
 
 
 class InboxLimits(msgspec.Struct, frozen=True):
-    """The limits of one inbox. At either limit, its broker queue is paused until the inbox is below 80% of both."""
+    """The limits of one inbox. At a size limit, its broker queue is paused until the inbox is below 80% of both."""
 
     messages: int = 1_000
     bytes: int = 64 * 1024 * 1024
+    deliveries: int = 5
+    """The number of disconnects after which a pulled message leaves the queue (`core.inbound.pull`); 0 for none."""
 
 
 class LoopLimits(msgspec.Struct, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.model.topology import InboxQueue, inbox_of
 from fleettrio.core.state.clock_guard import LEDGER_LOST
-from fleettrio.core.state.outcomes import NO_REPLY_DETAILS
+from fleettrio.core.state.outcomes import DELIVERIES, NO_REPLY_DETAILS
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, Now, Seconds
@@ -225,10 +225,16 @@ class Ledger:
         changed = self.change(row, **changes, notified=row.notified and not needs_receipt)
         return [*changed, *self._receipts.enqueue(self.rows[row.key], now)]
 
-    def requeue(self, row: InboxRow, now: Now, *, repeat: bool) -> list[Action]:
-        waiting = msgspec.structs.replace(row, state=InboxState.WAITING, repeat=repeat, at=now.wall)
+    def requeue(self, row: InboxRow, now: Now, *, repeat: bool, **changes: object) -> list[Action]:
+        waiting = msgspec.structs.replace(row, state=InboxState.WAITING, repeat=repeat, at=now.wall, **changes)
         self.enqueue(waiting, now)
         return [RecordInbox(waiting, row), *([] if waiting.notified else self._receipts.enqueue(waiting, now))]
+
+    def requeue_after_disconnect(self, row: InboxRow, now: Now) -> list[Action]:
+        """Requeue a row that may have crashed its client, unless that has happened too often."""
+        if 0 < self._limits.deliveries <= row.disconnects + 1:
+            return self.finish(row, now, InboxState.UNCONFIRMED, reason=DELIVERIES)
+        return self.requeue(row, now, repeat=True, disconnects=row.disconnects + 1)
 
     def dequeue(self, row: InboxRow, now: Now, state: InboxState, stale: str = "") -> InboxRow:
         """Move a row from its queue to `injecting` or `offered`, with `stale` as its drift note.
@@ -265,7 +271,7 @@ class Ledger:
         self.rows.pop(key, None)
         self.recent.put(key, done)
         if state is InboxState.UNCONFIRMED:
-            if reason == LEDGER_LOST and row.wants_reply and not row.answer:  # it is never injected
+            if reason in (LEDGER_LOST, DELIVERIES) and row.wants_reply and not row.answer:  # nobody works on it
                 self.recent.put(key, done := msgspec.structs.replace(done, answer=Answer.ENDED))
             self._on_unconfirmed(done, now)
         if not send_receipt:

@@ -22,12 +22,14 @@ import msgspec
 
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
+from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.model.rows import ENDED, UNSENT_STATES, Answer, Key, SentRow, SentState, Source
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
 
 __all__ = (
+    "DELIVERIES",
     "NOT_KEPT",
     "NO_REPLY_DETAILS",
     "OFFERED",
@@ -60,6 +62,8 @@ OTHER_COPY = "other-copy"
 """Reason code: one copy failed, as the detail describes, but another may have arrived or may still arrive."""
 OFFERED = "offered"
 """The reason on an `unconfirmed` message that a client fetched, never acknowledged and will not be offered again."""
+DELIVERIES = "deliveries"
+"""The reason on an `unconfirmed` message whose client disconnected too often while it had it (`core.inbound.pull`)."""
 RECIPIENT_GONE = "recipient-gone"
 REPLY_FAILED = "reply-failed"
 """The reason on a request whose reply cannot be delivered, for the reason in its detail."""
@@ -99,7 +103,6 @@ PEER_TRANSITIONS: dict[SentState, frozenset[SentState]] = {
 """The transitions allowed between two receipts from the recipient's host."""
 REPLY_COMPATIBLE_STATES = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED, SentState.DRAINED})
 """The states that are consistent with having received a reply."""
-_READ_BY_AGENT = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED})
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
@@ -247,7 +250,7 @@ def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> di
         if new is SentState.HELD and receipt.reason != row.reason:
             return {"reason": receipt.reason, "detail": receipt.detail, "at": receipt.at}  # held for another reason now
         return {}
-    if new is SentState.HELD:
+    if new is SentState.HELD or (new is SentState.DRAINED and outcome_of(row) is Outcome.ENDED):  # it was overtaken
         return {}
     if row.reason.startswith(REFUSED) and new is SentState.RECALLED:
         return {}  # refused as expired and later recalled: both mean that it was not delivered
@@ -277,9 +280,10 @@ def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: Sou
 
 def _turn_ended_changes(row: SentRow, receipt: Receipt, said_by: Source) -> dict[str, Any]:
     """Return the changes for a turn that ended without a reply. A later reply still counts."""
-    is_settled = row.said_by is Source.PEER and row.state not in _READ_BY_AGENT
+    is_settled = row.said_by is Source.PEER and row.state not in REPLY_COMPATIBLE_STATES
     is_known = row.answer is Answer.ENDED and row.state is not SentState.UNCONFIRMED
     if said_by is not Source.PEER or row.answered_by or is_known or is_settled:
         return {}
     why = {"reason": receipt.reason, "detail": receipt.detail, "at": receipt.at}
-    return {"state": SentState.INJECTED, "answer": Answer.ENDED, "said_by": Source.PEER, "recalling": False, **why}
+    state = SentState.DRAINED if row.state is SentState.DRAINED else SentState.INJECTED
+    return {"state": state, "answer": Answer.ENDED, "said_by": Source.PEER, "recalling": False, **why}

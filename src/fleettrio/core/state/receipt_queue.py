@@ -63,8 +63,8 @@ _PROGRESS_CUT = "\n[…]\n"
 
 
 def is_ended(row: InboxRow) -> bool:
-    """Return whether the turn that received the message ended without a reply."""
-    return row.state is InboxState.INJECTED and row.answer is Answer.ENDED
+    """Return whether a message was delivered, and the work on it ended without a reply."""
+    return row.answer is Answer.ENDED and row.state in DELIVERED_STATES
 
 
 def reason_of(row: InboxRow) -> str:

@@ -31,6 +31,7 @@ from fleettrio.core.tasks.states import (
     FAILURES,
     INTERRUPTED,
     TRANSITIONS,
+    WORKER_FAILED,
     TaskState,
     Trigger,
 )
@@ -216,6 +217,17 @@ class OpenTasks:
             self.advance(task, Trigger.REPLY)
             actions = self.withdraw_notice(task, now)
         return actions if row.answer is Answer.REPLIED else [*actions, *self._record_answer(row, None, now)]
+
+    def failed_by_worker(self, row: InboxRow, detail: str | None, now: Now) -> list[Action]:
+        """Record that the agent reported a failure. Without `detail`, the reason that its sender was given stands."""
+        actions: list[Action] = []
+        if task := self.get(row.gid, row.msg_id):
+            self.advance(task, Trigger.ABORT)
+            actions = self.withdraw_notice(task, now)
+        if detail is None:
+            return [*actions, *self._write(row, now, pending="", waits_for="")]
+        end: dict[str, Any] = {"answer": Answer.ENDED, "reason": WORKER_FAILED, "detail": detail, "at": now.wall}
+        return [*actions, *self._write(row, now, is_news=True, pending="", waits_for="", **end)]
 
     def withdraw_notice(self, task: Task, now: Now) -> list[Action]:
         """Take back the message that was to start a task's next turn, unless it has been written."""

@@ -23,6 +23,7 @@ __all__ = (
     "SESSION_ENDED",
     "STILL_RUNNING",
     "TRANSITIONS",
+    "WORKER_FAILED",
     "TaskState",
     "Trigger",
 )
@@ -71,7 +72,7 @@ class Trigger(enum.Enum):
     REPLY = enum.auto()
     """The agent replied explicitly."""
     ABORT = enum.auto()
-    """It was interrupted, or the agent's session ended."""
+    """It was interrupted, the agent reported its failure, or the agent's session ended."""
 
 
 _S, _T = TaskState, Trigger
@@ -93,8 +94,9 @@ STILL_RUNNING = "still-running"
 ERROR, SESSION_ENDED, INTERRUPTED = "error", "session-ended", "interrupted"
 END_REASONS = {"error": ERROR, "session": SESSION_ENDED, "interrupt": INTERRUPTED, STILL_RUNNING: STILL_RUNNING}
 """The reason codes of the endings that have one, by their keys in `END_DETAILS`."""
-FAILURES = frozenset({ERROR, SESSION_ENDED, *outage.REASONS})
-"""The reasons for which the agent failed a task. These tasks, and interrupted ones, are withdrawn from its model."""
+WORKER_FAILED = "worker-failed"
+FAILURES = frozenset({ERROR, SESSION_ENDED, WORKER_FAILED, *outage.REASONS})
+"""The reasons for which the agent failed a task. Unless it said so itself, the task is withdrawn from its model."""
 END_DETAILS = {
     "done": "the turn completed",
     "interrupt": "the turn was interrupted",

@@ -68,12 +68,12 @@ async def run_local_socket(
     environments: Inheritance,
     scrape: Callable[[], Awaitable[bytes]],
     traffic: TrafficLog,
-    stop: Callable[[], None],
+    stopping: trio.Event,
     operator_token: str,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve local clients until cancelled. The `down` method calls `stop` to shut the daemon down.
+    """Serve local clients until cancelled. The `down` method sets `stopping` to shut the daemon down.
 
     See `api.server.listener.serve` for start-up and errors.
     """
@@ -86,7 +86,9 @@ async def run_local_socket(
         messages,
         files,
         attach,
-        StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen, relay),
+        StatusMethods(
+            executor, config, executor.clock.now().wall, trust, stopping.set, notifier, hooks.last_seen, relay
+        ),
         RegionMethods(executor, relay),
         HostMethods(executor),
         RotationMethods(rotator),
@@ -113,7 +115,7 @@ async def run_local_socket(
 
     async def on_disconnect(connection: Connection) -> None:
         activity.on_disconnect(connection)
-        await messages.waiting.on_disconnect(connection)
+        await messages.waiting.on_disconnect(connection, hung_up=not stopping.is_set())
         await files.on_disconnect(connection)
 
     mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect))

@@ -172,7 +172,7 @@ LEDGER = MessageTable(
     InboxRow,
     mutable=(
         *("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale"),
-        *("answer", "turn_id", "pending", "waits_for", "progress", "files"),
+        *("answer", "turn_id", "pending", "waits_for", "progress", "files", "disconnects"),
     ),
 )
 OUTBOX = MessageTable(

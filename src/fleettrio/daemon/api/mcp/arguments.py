@@ -88,6 +88,7 @@ class ReplyArgs(_Args):
 
     id: Annotated[str, Meta(description="message id, or @last")]
     text: Text
+    failed: Annotated[bool, Meta(description="the task could not be done")] = False
     attach: Attach = []
     attach_git: AttachGit = False
     base: Base = ""

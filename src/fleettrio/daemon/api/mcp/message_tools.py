@@ -166,7 +166,9 @@ async def reply(call: Call, params: args.ReplyArgs) -> ToolResult:
         original = await Lookup(call.context.executor).to_reply(re, Gid(call.caller.gid))
         re, to = original.msg_id, [original.sender]
     files, notes = await file_tools.upload(call, params, to)
-    result = await call.request("reply", re=re, body=params.text.encode(), **files)
+    result = await call.request("reply", re=re, body=params.text.encode(), failed=params.failed, **files)
+    if params.failed:
+        return with_warnings(ToolResult({"sent": []}, "Failure reported."), result.warnings)
     return with_warnings(report(call, result.messages), [*notes, *result.warnings])
 
 

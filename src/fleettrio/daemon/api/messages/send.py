@@ -36,6 +36,7 @@ from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
+from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
 
@@ -290,6 +291,8 @@ class SendMethods:
 
     async def reply(self, params: schema.Reply, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
+        if params.failed:
+            return await self._report_failure(params, sender)
         known = await self.rows_for_key(params.key, sender)
         original = await self._lookup.to_reply(params.re, sender)
         files = await self._attachments.field(params.files) if params.files else None
@@ -304,6 +307,14 @@ class SendMethods:
             known=known,
         )
         return await self.submit(request, caller, connection)
+
+    async def _report_failure(self, params: schema.Reply, sender: Gid) -> schema.SendResult:
+        if params.files:
+            raise CallError(USAGE, "usage", "a failure cannot have attachments", "send them in a separate message")
+        original = await self._lookup.to_reply(params.re, sender)
+        text = one_line(params.body, len(params.body) + 1) or "no cause was given"
+        warnings = await self._executor.request(ask.FailureReported(NEW_CALL, original, text), tuple)
+        return schema.SendResult(original.trace_id, [], list(warnings))
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
         row, *members = await self._lookup.all_sent(params.id, identity_of(caller))

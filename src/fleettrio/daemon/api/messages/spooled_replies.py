@@ -125,5 +125,5 @@ class SpooledReplies:
             return
         caller = Caller(entity.gid, entity.name, rule="token")
         await self._sending.reply(
-            schema.Reply(re=reply.re, body=body, key=reply.key), caller, Connection(pid=0, uid=-1)
+            schema.Reply(re=reply.re, body=body, key=reply.key, failed=reply.failed), caller, Connection(pid=0, uid=-1)
         )

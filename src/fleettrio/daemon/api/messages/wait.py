@@ -178,12 +178,12 @@ class WaitMethods:
         )
         return schema.Done()
 
-    async def on_disconnect(self, connection: Connection) -> None:
+    async def on_disconnect(self, connection: Connection, *, hung_up: bool = True) -> None:
         """Requeue the messages that a disconnected client was offered but did not acknowledge."""
         if watcher := self._watchers.pop(connection.session, None):
             watcher.close()
         self._told.pop(connection.session, None)
-        await self._executor.handle(ask.CallEnded(None, connection.session, gone=True))
+        await self._executor.handle(ask.CallEnded(None, connection.session, gone=True, hung_up=hung_up))
 
     # --- helpers
 

@@ -33,7 +33,7 @@ from fleettrio.core.model.rows import (
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import NO_REPLY_DETAILS, OTHER_COPY, REFUSED, REPLY_FAILED, WAITING_STATES
 from fleettrio.core.tasks.pending import MAX_SUMMARY
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.tasks.states import END_DETAILS, WORKER_FAILED
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
 from fleettrio.daemon.api.views.files import progress_text
 from fleettrio.daemon.api.views.queued import queued_text
@@ -242,6 +242,8 @@ _BY_KIND: Mapping[str, Callable[[SentRow, str], str]] = {
 
 def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     """Describe a pending recall or a kind-specific state. Return an empty string if the general text applies."""
+    if row.reason == WORKER_FAILED:
+        return f"{recipient} reported a failure: {row.detail}"
     if row.reason == REPLY_FAILED:
         return f"{recipient} replied, but the reply or its files cannot reach this host ({row.detail})"
     if row.reason in NO_REPLY_DETAILS and row.state in DELIVERED_STATES:
@@ -361,7 +363,7 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
         case InboxState.INJECTED:
             return _unfinished(row, name) if row.waits_for else _delivered(row, name)
         case InboxState.DRAINED:
-            return f"read by {name} at {clock(row.at)}"
+            return f"{name} reported a failure: {row.detail}" if row.answer else f"read by {name} at {clock(row.at)}"
         case InboxState.UNCONFIRMED:
             return _unconfirmed(row, name)
         case InboxState.FAILED if is_ciphertext(row):
