@@ -11,6 +11,7 @@ import contextlib
 import os
 import shlex
 import subprocess
+import threading
 import time
 import uuid
 from collections.abc import Callable, Mapping
@@ -19,7 +20,9 @@ from typing import Any, BinaryIO
 
 from fleettrio.testing.agents.background import KINDS, Background
 from fleettrio.testing.agents.composer import Composer
+from fleettrio.testing.agents.failures import Failure
 from fleettrio.testing.agents.hooks import Answer, Hooks, claude_entries, codex_entries
+from fleettrio.testing.agents.model import ask
 from fleettrio.testing.agents.records import SessionFile, Transcript
 
 __all__ = ("Agent",)
@@ -32,6 +35,10 @@ The real Codex has no limit, but the fake applies this one so that a turn always
 MAX_WAKES = 8
 """How many turns background hooks may start in Claude Code between two typed prompts."""
 FOLDED_LINES, FOLDED_CHARS = 4, 800
+_CONTINUE = (
+    "Your claude.ai usage limit has reset. Continue the task you were working on when the limit was reached; "
+    "do not repeat work that is already complete."
+)
 _ASKED = {"tool_name": "Bash", "tool_input": {"command": "rm -r build"}}
 
 
@@ -59,7 +66,11 @@ class Agent(Composer):
         self.is_held = False
         self._session_started = self._in_turn = False
         self.last_words = ""
-        self._fails = False
+        self._failure: Failure | None = None
+        self.resumes_at: float | None = None
+        """When Claude Code continues by itself after a usage limit. The real one does so about a minute later."""
+        self._responses: collections.deque[tuple[str, str]] = collections.deque()
+        """The output of the model at `--model-port`, with the turn that asked for it."""
         self._background = Background(self._wake_up)
         home = Path(os.environ.get("HOME", "/"))
         config = Path(os.environ.get("CLAUDE_CONFIG_DIR") or home / ".claude")
@@ -165,6 +176,8 @@ class Agent(Composer):
         if answer.blocks:
             self.note("refused", text=text, why=answer.blocks)
             return
+        if self.is_codex:
+            self._transcript.event("task_started", turn_id=self._prompt_id)
         self._transcript.user(text)
         self._set_status("busy")
         self._in_turn = True
@@ -176,9 +189,16 @@ class Agent(Composer):
 
     def _work(self, text: str) -> None:
         self.last_words = self.options.say or f"turn {self.turns}.{self._stops} is done"
+        if self.options.model_port:
+            threading.Thread(target=self._ask_model, args=(self._prompt_id,), daemon=True).start()
+            return
         if self.options.on_turn:
             self._run_command(text)
         self.ends_at = None if self.options.hold else time.monotonic() + self.options.work
+
+    def _ask_model(self, turn: str) -> None:
+        self._responses.append((turn, ask(self.options.model_port, self._transcript.conversation)))
+        self._wake_up()
 
     def _run_command(self, text: str) -> None:
         """Run the `--on-turn` command as the model's shell tool would, and use its output as the agent's."""
@@ -192,17 +212,21 @@ class Agent(Composer):
         )
         output = result.stdout.decode("utf-8", "replace")
         self.note("command", code=result.returncode, out=output, err=result.stderr.decode("utf-8", "replace"))
+        self._take_output(output)
+
+    def _take_output(self, output: str) -> None:
         said = "".join(line for line in output.splitlines(keepends=True) if not self._obey(line.strip()))
         self.last_words = self.options.say or said.strip() or self.last_words
 
     def _obey(self, line: str) -> bool:
-        """Carry out a line of the `--on-turn` command's output, and return whether it was a directive."""
+        """Carry out a line of the model's output, and return whether it was a directive."""
         directive, _, command = line.partition(" ")
-        if directive == "!fail":
-            self._fails = True
+        if failure := Failure.parse(line):
+            self._failure = failure
             return True
         if self.is_codex or not directive.startswith("!") or directive[1:] not in KINDS:
             return False
+        self._transcript.conversation.append(line)
         work = self._background.start(directive[1:], command, self._env())
         if directive == "!subagent":
             tool, response = "Agent", {"status": "async_launched", "agentId": work}
@@ -219,11 +243,11 @@ class Agent(Composer):
         if self.mode != "working" or self.is_held:
             return
         self.ends_at = None
-        if self._fails:
-            self._fails = False
-            self._fire("StopFailure", error="server_error")
-            self._end_turn("failed")
+        failure, self._failure = self._failure, None
+        if failure:
+            self._fail(failure)
             return
+        self.resumes_at = None
         self._transcript.assistant(self.last_words)
         self.note("said", text=self.last_words)
         active = self._stops > 0
@@ -239,6 +263,19 @@ class Agent(Composer):
             self._work("\n".join(follow_ups))
             return
         self._end_turn("stopped")
+
+    def _fail(self, failure: Failure) -> None:
+        """End the turn with an API error. Codex fires no hook."""
+        if self.is_codex:
+            error, window = failure.codex_error, {"used_percent": 100.0, "resets_at": failure.resets_at}
+            if failure.resets_at:
+                self._transcript.event("token_count", rate_limits={"primary": window | {"window_minutes": 300}})
+            self._transcript.event("task_complete", turn_id=self._prompt_id, last_agent_message=None, error=error)
+        else:
+            self._transcript.api_error(failure)
+            self._fire("StopFailure", error=failure.claude_code, last_assistant_message=failure.claude_text)
+            self.resumes_at = time.monotonic() + failure.resets_at - time.time() + 1 if failure.resets_at else None
+        self._end_turn("failed")
 
     def _allow(self) -> None:
         self._close_request("allowed")
@@ -315,6 +352,15 @@ class Agent(Composer):
 
     def tick(self) -> None:
         self._apply_answers()
+        while self._responses:
+            turn, output = self._responses.popleft()
+            if turn == self._prompt_id and self._in_turn:
+                self._take_output(output)
+                self.finish()
+        if self.resumes_at is not None and time.monotonic() >= self.resumes_at and self.mode == "idle":
+            self.resumes_at, message = None, "Usage limit reset — Claude is continuing your task"
+            self._fire("Notification", message=message, notification_type="quota_auto_resume_fired")
+            self._prompt(_CONTINUE)
         if self.ends_at is not None and time.monotonic() >= self.ends_at and self.mode == "working":
             self.finish()
 

@@ -6,8 +6,9 @@ It has an input box, hooks, a session file and a transcript. It honours the real
 SIGUSR1 opens a permission prompt, SIGUSR2 approves the prompt or ends the turn, and SIGVTALRM calls a tool. `/clear`,
 `/quit` and Codex's `/stop` are commands, Escape interrupts, and Up moves a queued prompt back into the input box.
 
-The output of `--on-turn` is the turn's final message, except for these lines: `!fail` ends the turn with an API error,
-and in Claude Code `!subagent COMMAND` and `!shell COMMAND` start background work, whose end starts a turn.
+The output of `--on-turn` or of the model at `--model-port` is the turn's final message, except for these lines: `!fail`
+ends the turn with an API error (see `failures`), and in Claude Code `!subagent COMMAND` and `!shell COMMAND` start
+background work, whose end starts a turn.
 
 The log has the events of `fleettrio.testing.agents.composer`, plus:
 
@@ -53,7 +54,8 @@ def run(agent: Agent, wake: int) -> None:
     while True:
         paint(*screen(agent))
         is_working = agent.mode == "working" and not agent.is_held
-        timeouts = [at - time.monotonic() for at in (agent.ends_at,) if at is not None and is_working]
+        due = agent.ends_at if is_working else agent.resumes_at if agent.mode == "idle" else None
+        timeouts = [] if due is None else [due - time.monotonic()]
         timeouts += [ESCAPE_S] if agent.may_be_escape else []
         ready, _, _ = select.select([0, wake], [], [], max(0.0, min(timeouts)) if timeouts else None)
         if wake in ready:
@@ -88,6 +90,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--restore", action="store_true", help="put an interrupted prompt back, as Claude Code does")
     parser.add_argument("--say", default="", help="final output of every turn")
     parser.add_argument("--on-turn", default="", help="command to run in each turn, with the prompt on stdin")
+    parser.add_argument("--model-port", type=int, default=0, help="port of a model that gets the whole conversation")
     parser.add_argument("--draft", default="", help="initial contents of the input box")
     parser.add_argument("--swallow", type=int, default=0, help="number of Enter presses that do not submit")
     parser.add_argument("--hook-times", type=int, default=1, help="run each hook this many times")

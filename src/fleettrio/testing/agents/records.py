@@ -7,8 +7,11 @@ import os
 import re
 import time
 import uuid
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+
+from fleettrio.testing.agents.failures import Failure
 
 __all__ = ("SessionFile", "Transcript")
 
@@ -53,26 +56,46 @@ class Transcript:
         self.path = project_dir / f"{session}.jsonl"
         self._session = session
         self.path.touch()
+        self.conversation: list[str] = []
+        """The texts that the model has received or written."""
 
     def user(self, text: str) -> None:
+        self.conversation.append(text)
         self._add("user", message={"role": "user", "content": text})
 
     def assistant(self, text: str) -> None:
+        self.conversation.append(text)
         self._add("assistant", message={"role": "assistant", "content": [{"type": "text", "text": text}]})
 
+    def api_error(self, failure: Failure) -> None:
+        """Record an error as Claude Code does, which then plans to continue by itself after a reset."""
+        message = {"role": "assistant", "content": [{"type": "text", "text": failure.claude_text}]}
+        quota = {"quotaLimits": failure.claude_quota} if failure.resets_at else {}
+        self._add("assistant", message=message, **quota, error=failure.claude_code, isApiErrorMessage=True)
+        if failure.resets_at:
+            notice = f"Usage limit reached · set to continue automatically at {failure.clock_time}"
+            self._add("system", subtype="informational", content=notice, level="notice")
+
+    def event(self, kind: str, **fields: object) -> None:
+        """Record an event as Codex does."""
+        self._add("event_msg", payload={"type": kind, **fields})
+
     def context(self, event: str, text: str) -> None:
+        self.conversation.append(text)
         attachment = {"type": "hook_additional_context", "content": [text], "hookName": event, "hookEvent": event}
         self._add("attachment", attachment=attachment)
 
     def response_item(self, text: str) -> None:
         """Record hook context as Codex does."""
+        self.conversation.append(text)
         self._add("response_item", payload={"role": "developer", "content": [{"type": "input_text", "text": text}]})
 
     def queue(self, operation: str) -> None:
         self._add("queue-operation", operation=operation)
 
     def _add(self, kind: str, **fields: object) -> None:
-        line = {"type": kind, "uuid": str(uuid.uuid4()), "sessionId": self._session, **fields}
+        at = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        line = {"type": kind, "uuid": str(uuid.uuid4()), "timestamp": at, "sessionId": self._session, **fields}
         with self.path.open("a", encoding="utf-8") as file:
             file.write(json.dumps(line, separators=(",", ":")) + "\n")
 
