@@ -77,7 +77,10 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
     host.stop()
     received, bodies, sent = remote
     assert [host.rows(query) for query in REMOTE_ROWS] == [
-        [{**row, "files": b"", "pending": "", "subject": "", "disconnects": 0, **TASK_COLUMNS} for row in received],
+        [
+            {**row, "files": b"", "pending": "", "subject": "", "fresh": 0, "disconnects": 0, **TASK_COLUMNS}
+            for row in received
+        ],
         bodies,
         [{**row, **LATER_COLUMNS, **TASK_COLUMNS} for row in sent],
     ]

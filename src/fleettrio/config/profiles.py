@@ -73,6 +73,8 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     reply: Literal["auto", "nag", "manual"] = "auto"
     """What happens when the agent ends a turn without answering its task. `auto`: its final output is sent as the
     reply. `nag`: it is reminded once. `manual`: the task is only reported as unanswered."""
+    fresh: bool = False
+    """Start a new conversation for each task, as `send --fresh` does."""
     role: str = "worker"
     """The role with which agents of this profile are announced to the fleet."""
     mode: str = ""
@@ -126,6 +128,7 @@ def _validate(profile: Profile, own_harnesses: Path) -> list[str]:
         *_folder_errors(profile),
         *_ready_errors(profile),
         *_acp_errors(profile),
+        *_fresh_errors(profile),
         *(f"groups: {group!r} is not a valid group name" for group in profile.groups if not is_name(group)),
     ]
 
@@ -170,6 +173,12 @@ def _acp_errors(profile: Profile) -> list[str]:
         return [f'{key}: has no effect unless runtime = "acp"' for key in given]
     errors = [] if is_operator_address(profile.approver) else [f"approver: {OPERATOR_RULE}"]
     return errors + ['harness: must be empty with runtime = "acp"'] * (profile.harness not in ("", "acp"))
+
+
+def _fresh_errors(profile: Profile) -> list[str]:
+    if profile.fresh and profile.runtime in ("tmux", "herdr") and profile.harness in ("", "line", "script"):
+        return ["fresh: in a terminal, this needs the `harness` of a client that can start a new conversation"]
+    return []
 
 
 def _folder_errors(profile: Profile) -> list[str]:

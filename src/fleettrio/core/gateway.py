@@ -17,13 +17,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from fleettrio.core.inbound.gate import NeedsNewConversation
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests
 from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, split_actions
 from fleettrio.core.model.events import PromptTyped
 from fleettrio.core.model.handlers import Handler, Handlers, TimerHandlers, merge_tables
 from fleettrio.core.model.kinds import LIVE_KINDS
-from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.state.ledger import queue_owner
@@ -226,6 +227,13 @@ class Gateway:
         """Return the message that is being injected into the agent."""
         return self.components.inbox.push_delivery.current_injection(gid)
 
+    def needs_new_conversation(self, row: InboxRow, now: Now) -> bool:
+        """Return whether a message is still queued, and nothing but the need for a new conversation holds it."""
+        current = self.ledger.rows.get(row.key)
+        if current is None or current.state is not InboxState.WAITING or self.push_suspended:
+            return False
+        return isinstance(self.components.inbox.gate.check(current, now), NeedsNewConversation)
+
     def injected_with(self, row: InboxRow) -> list[InboxRow]:
         """Return the other results that are being injected together with `row`."""
         return self.components.inbox.push_delivery.companions(row)
@@ -411,7 +419,8 @@ class Gateway:
             return []
         self.components.depths.prompt_typed(event.gid)
         self.components.loop_guard.on_prompt_typed(event.gid)
-        return self.components.task_tracker.on_prompt_typed(event, now)
+        kept = self.components.conversations.on_prompt_typed(event.gid, now)
+        return [*kept, *self.components.task_tracker.on_prompt_typed(event, now)]
 
     def set_safe_mode(self, reason: str) -> None:
         """Enter safe mode, or leave it if `reason` is empty.

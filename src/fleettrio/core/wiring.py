@@ -79,7 +79,7 @@ from fleettrio.core.outbound.pool import TASK, Pools
 from fleettrio.core.outbound.pool_members import Members
 from fleettrio.core.outbound.resend import Resender
 from fleettrio.core.outbound.scheduler import REMIND, SEND, Scheduler
-from fleettrio.core.outbound.send import Sender
+from fleettrio.core.outbound.send import TAKES_FRESH, Sender
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.receipts.confirms import ConfirmHandler
 from fleettrio.core.receipts.dead_letters import DeadLetterReporter
@@ -96,6 +96,7 @@ from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import JobOwner, StoreFailureHandler
 from fleettrio.core.tasks.auto_reply import AutoReplier
 from fleettrio.core.tasks.availability import Availability
+from fleettrio.core.tasks.conversations import Conversations
 from fleettrio.core.tasks.open_tasks import OpenTasks, Task
 from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker
@@ -111,7 +112,7 @@ __all__ = ("Components",)
 
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    return *SUPPORTED_KINDS, ANNOUNCED, TAKES_COPIES, announced_limit(settings.body_limit)
+    return *SUPPORTED_KINDS, ANNOUNCED, TAKES_COPIES, TAKES_FRESH, announced_limit(settings.body_limit)
 
 
 class Components:
@@ -149,7 +150,8 @@ class Components:
             self.inbox.drift_checks.check,
             self.claim_gate.check,
             self.pending_asks.check,
-            self.availability.check,  # last, because its holds do not withhold a reply
+            self.availability.check,  # late, because its holds do not withhold a reply
+            self.conversations.check,
         )
 
     def __iter__(self) -> Iterator[Any]:
@@ -337,6 +339,7 @@ class Components:
         self.availability = Availability(
             self.roster, self.presence, self.inbox, self.timers, self.tasks, self.waiting_tasks, probe=self._probe
         )
+        self.conversations = Conversations(self.roster, self.presence, self.outbox, self.tasks)
         self.task_tracker = TaskTracker(
             self.roster,
             self.inbox,

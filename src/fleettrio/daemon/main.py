@@ -95,6 +95,7 @@ from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
 from fleettrio.integrations import reply_spool
 from fleettrio.transports.agent_state import AgentStateTracker
+from fleettrio.transports.conversations import at_spawn
 from fleettrio.transports.factory import terminate_orphans
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.worker_token import worker_token
@@ -398,6 +399,8 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
                     harness=profile.harness,
                     groups=profile.groups,
                     reply=profile.reply,
+                    fresh=profile.fresh,
+                    conversation=at_spawn(profile.transport, profile.harness),
                 )
                 for profile in config.profiles
             ),

@@ -60,6 +60,8 @@ class Attach(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Take over the name even if an active session is using it. Only the operator may do this."""
     env: bytes | msgspec.UnsetType = msgspec.UNSET
     """The environment for its command or transport: NUL-separated `NAME=value` entries. Only the operator's is used."""
+    fresh: bool | msgspec.UnsetType = msgspec.UNSET
+    """Start a new conversation for each task. If omitted, the agent keeps its setting."""
 
 
 class Attached(msgspec.Struct):

@@ -112,6 +112,12 @@ class AcpTransport(StreamTransport):
         requests = self._requests.items() if self.about else ()
         return next((DialogView(request=named, text=request.text) for named, request in requests), None)
 
+    async def end_conversation(self) -> bool:
+        """Also forget the session, so that the next adapter calls `session/new`."""
+        if is_ended := await super().end_conversation():
+            self.session = ""
+        return is_ended
+
     async def decide(self, named: str, *, allow: bool, incomplete: bool = False) -> None:
         """Pass a decision to the adapter, and wait until it has applied it. Raises `SteeringError`."""
         if await self.current_request() is None:

@@ -35,6 +35,11 @@ class FallbackTransport:
         return ", ".join(transport.name for transport in self._transports)
 
     @property
+    def last(self) -> Transport:
+        """The least preferred transport, which is the terminal."""
+        return self._transports[-1]
+
+    @property
     def wakes(self) -> bool:
         return any(transport.wakes for transport in self._transports)
 

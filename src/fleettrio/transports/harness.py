@@ -85,6 +85,8 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     clear_key: _Key = ""
     command_running: list[str] = []
     stop_command: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9/]{0,80}\Z")] = ""
+    new_command: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9/]{0,80}\Z")] = ""
+    new_screen: list[str] = []
 
 
 class Harness(msgspec.Struct, frozen=True, kw_only=True):
@@ -142,6 +144,10 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     """Matches the screen while a shell command is running that would survive an interrupt."""
     stop_command: str = ""
     """The program's own command that ends such shell commands."""
+    new_command: str = ""
+    """The program's own command that starts a new conversation."""
+    new_screen: re.Pattern[str] | None = None
+    """Matches the screen of a conversation without a prompt, for a program that reports no session before one."""
 
     def alters(self, text: str) -> bool:
         """Return whether the program would change `text` if it were pasted."""
@@ -263,6 +269,8 @@ def parse_harness(name: str, data: bytes) -> Harness:
         clear_key=file.clear_key,
         command_running=_compile(name, "command_running", file.command_running),
         stop_command=file.stop_command,
+        new_command=file.new_command,
+        new_screen=_compile(name, "new_screen", file.new_screen),
     )
 
 

@@ -218,6 +218,18 @@ class StreamTransport:
             await trio.sleep(POLL_S)
             await self._poll_output()
 
+    async def end_conversation(self) -> bool:
+        """Terminate an idle program, so that the next readiness check starts it afresh. Return whether it was idle."""
+        await self._poll_output()
+        if self._child.in_turn or self._child.turn_end is not None:
+            return False
+        self._is_ending, self._was_alive = True, False  # not a crash, so the restart is not delayed
+        try:
+            await self._child.end()
+        finally:
+            self._is_ending = False
+        return True
+
     async def end(self) -> None:
         """Terminate the program and delete its files."""
         await self._child.end()

@@ -136,6 +136,10 @@ class EntityPresence(Body, frozen=True, kw_only=True):
     waits: Annotated[str, a_word] = ""
     """`requests` if the agent is between turns and waits only for replies, `work` for any other pending work."""
     unavailable: OutageEntry | None = None
+    fresh: Annotated[bool, a_flag] = False
+    """Each of its tasks starts a new conversation."""
+    renewal: Annotated[str, a_word] = ""
+    """`able` or `doubtful` if it takes tasks that need a new conversation."""
 
     def lives_on(self, fleet_id: FleetId, host: HostId) -> bool:
         """Return whether the entity belongs to `host`, that is, whether its gid derives from that host and its salt."""

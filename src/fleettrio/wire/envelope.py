@@ -30,6 +30,7 @@ from fleettrio.wire.kinds import (
 
 __all__ = (
     "CONTROL_KINDS",
+    "FRESH",
     "MAX_BUDGET",
     "MAX_KEY_GEN",
     "MESSAGE_KINDS",
@@ -46,6 +47,8 @@ __all__ = (
 
 VERSION = 1
 """Schema major version."""
+FRESH = "fresh"
+"""The `when` of a task that needs a new conversation. Earlier releases refuse it, but would ignore a field."""
 
 _SEND = Kind.SEND
 """Looking up a member of an enum is slow on Python 3.11."""
@@ -131,7 +134,7 @@ _FIELDS = (
     Field("turnId", "turn_id", Form.PRINTABLE, "1 to 64 printable characters", minimum=1, maximum=64),
     Field("spawnId", "spawn_id", Form.GID, "a gid"),
     Field("depth", "depth", Form.NUMBER, "0 to 65536", maximum=2**16),
-    Field("when", "when", Form.CHOICE, "idle, turn or now", choices=frozenset({"idle", "turn", "now"})),
+    Field("when", "when", Form.CHOICE, "idle, turn, now or fresh", choices=frozenset({"idle", "turn", "now", FRESH})),
     Field("onStale", "on_stale", Form.CHOICE, "note or drop", choices=frozenset({"note", "drop"})),
     Field("priority", "priority", Form.NUMBER, "0 to 9", maximum=9),
     Field(

@@ -8,6 +8,7 @@ import time
 
 import click
 
+from fleettrio.cli.agents.attach import fresh_option, fresh_setting
 from fleettrio.cli.agents.start import ensure_daemon
 from fleettrio.cli.common.connect import attach_with_env
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
@@ -49,6 +50,7 @@ _LAST_LINES = 12
     help="Refuse a permission request that is not decided within this time.",
 )
 @click.option("--new", is_flag=True, help="Start a new conversation instead of continuing the agent's last one.")
+@fresh_option
 @click.option("--take", is_flag=True, help="Take over the name even if an active session is using it.")
 @click.option("--no-wait", is_flag=True, help="Return without waiting for the program to be ready.")
 @json_option
@@ -62,6 +64,7 @@ def acp(
     approver: str,
     approval_s: float,
     new: bool,
+    fresh: bool | None,
     take: bool,
     no_wait: bool,
     as_json: bool,
@@ -90,6 +93,7 @@ def acp(
         harness=ACP,
         cwd=reportable_directory(required=True),
         take=take,
+        fresh=fresh_setting(fresh),
     )
     with ensure_daemon() as client:
         fleet: Fleet = client.call("list", Empty())

@@ -8,6 +8,7 @@ import shlex
 import sys
 
 import click
+import msgspec
 
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect
 from fleettrio.cli.common.current_pane import qualify_pane
@@ -18,10 +19,19 @@ from fleettrio.cli.common.paths import expand_home, reportable_directory
 from fleettrio.schema import Attach, Attached, Detach, Done, Empty, Fleet, Token
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("attach", "detach", "token")
+__all__ = ("attach", "detach", "fresh_option", "fresh_setting", "token")
 
 HERE = "(here)"
 _PANE = re.compile(r"([^:\s]+:)?%\d+")
+
+fresh_option = click.option(
+    "--fresh/--no-fresh", default=None, help="Start a new conversation for each task. The agent keeps this setting."
+)
+
+
+def fresh_setting(fresh: bool | None) -> bool | msgspec.UnsetType:
+    """Leave the field out unless the option was given, because an earlier daemon would refuse it."""
+    return msgspec.UNSET if fresh is None else fresh
 
 
 @click.command(
@@ -65,6 +75,7 @@ _PANE = re.compile(r"([^:\s]+:)?%\d+")
     type=click.Choice(["auto", "nag", "manual"]),
     help="If the agent does not reply: send its final output (auto), remind it once (nag) or do nothing (manual).",
 )
+@fresh_option
 @click.option("--take", is_flag=True, help="Take over the name even if an active session is using it.")
 @json_option
 def attach(
@@ -83,6 +94,7 @@ def attach(
     no_group: bool,
     pid: int | None,
     reply: str | None,
+    fresh: bool | None,
     take: bool,
     as_json: bool,
 ) -> int:
@@ -119,6 +131,7 @@ def attach(
         pid=pid or 0,
         reply=reply or "",
         take=take,
+        fresh=fresh_setting(fresh),
     )
     if sum(map(bool, (request.pane, request.command, transport))) > 1:
         raise click.UsageError("specify only one of --pane, --here, --herdr, --command and --transport")

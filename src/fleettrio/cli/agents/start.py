@@ -16,6 +16,7 @@ from collections.abc import Sequence
 import click
 
 from fleettrio._util.environment import AUTOSTART, agent_path
+from fleettrio.cli.agents.attach import fresh_option, fresh_setting
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect, try_connect
 from fleettrio.cli.common.current_pane import current_pane
 from fleettrio.cli.common.ignored import given_options
@@ -56,6 +57,7 @@ def launch_command(harness: str) -> click.Command:
     @click.option("--name", callback=not_blank, help="Agent name (default: derived from the program and directory).")
     @click.option("--role", default="", help="Role label, such as lead or worker.")
     @click.option("--group", "groups", multiple=True, help="Add the agent to a group (repeatable).")
+    @fresh_option
     @click.option("--take", is_flag=True, help="Take over the name even if an active session is using it.")
     @click.option("--detach", "-d", is_flag=True, help="Start in a new tmux session in the background.")
     @click.option("--here", is_flag=True, help="Run in the current tmux pane; fail outside tmux.")
@@ -65,6 +67,7 @@ def launch_command(harness: str) -> click.Command:
         name: str,
         role: str,
         groups: tuple[str, ...],
+        fresh: bool | None,
         take: bool,
         detach: bool,
         here: bool,
@@ -94,6 +97,7 @@ def launch_command(harness: str) -> click.Command:
             harness=harness,
             cwd=reportable_directory(required=True),
             take=take,
+            fresh=fresh_setting(fresh),
             program=os.getpid(),
             session=launch.session,
         )
@@ -175,6 +179,7 @@ def _start_in_new_session(
         flags = ["--name", request.name] if request.name else []
         flags += ["--role", request.role] if request.role else []
         flags += [flag for group in request.groups or () for flag in ("--group", group)]
+        flags += ["--fresh" if request.fresh else "--no-fresh"] if isinstance(request.fresh, bool) else []
         flags += ["--take"] if request.take and request.name else []
         pane = NewPane(harness, [sys.executable, "-P", "-m", "fleettrio", harness, "--here", *flags, "--", *arguments])
         if not detach:

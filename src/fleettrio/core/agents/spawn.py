@@ -242,6 +242,8 @@ class Spawns:
             transport=profile.transport,
             cwd=body.cwd,
             wakes=True,
+            fresh=profile.fresh,
+            conversation=profile.conversation,
         )
         self.rows[spawn_id] = spawn
         self._roster.put_starting(entity)

@@ -28,7 +28,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
 from fleettrio.core.model.outage import MAX_TEXT, Outage
 from fleettrio.core.model.requests import ForgetRequested
-from fleettrio.core.model.rows import Peer, PeerEntity, Waits
+from fleettrio.core.model.rows import Peer, PeerEntity, Renewal, Waits
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.errors import FAILED
 from fleettrio.ids import FleetId, Gid, HostId, Now, Seconds, Tag, TraceId, WallMs
@@ -274,4 +274,6 @@ def _peer_entity(host: HostId, entry: EntityPresence) -> PeerEntity:
         rev=entry.rev,
         waits=Waits(entry.waits) if entry.waits in ("", Waits.REQUESTS) else Waits.WORK,
         unavailable=Outage(outage.reason, shorten(outage.text, MAX_TEXT), WallMs(outage.until)) if outage else None,
+        fresh=entry.fresh,
+        renewal=Renewal(entry.renewal) if entry.renewal in ("", Renewal.ABLE) else Renewal.DOUBTFUL,
     )

@@ -248,6 +248,8 @@ def entry_of(entity: Entity) -> EntityPresence:
         rev=entity.rev,
         waits=(Waits.WORK if entity.waits and entity.status != "idle" else entity.waits).value,
         unavailable=OutageEntry(reason=outage.reason, text=outage.text, until=outage.until) if outage else None,
+        fresh=entity.fresh,
+        renewal=entity.renewal.value,
     )
 
 

@@ -24,6 +24,7 @@ __all__ = (
     "Gate",
     "Hold",
     "NeedsDriftCheck",
+    "NeedsNewConversation",
     "Policy",
     "check_expiry",
     "is_withheld",
@@ -57,7 +58,14 @@ class NeedsDriftCheck(msgspec.Struct, frozen=True):
     """Check the recipient's worktree for drift before offering or injecting the message."""
 
 
-Decision = Hold | End | NeedsDriftCheck
+class NeedsNewConversation(msgspec.Struct, frozen=True):
+    """Leave the message to the transport, which can start a new conversation. No call may take it."""
+
+    once_reserved: Hold | End | None
+    """The decision after the transport's readiness check."""
+
+
+Decision = Hold | End | NeedsDriftCheck | NeedsNewConversation
 Policy = Callable[[InboxRow, Now], Decision | None]
 
 
@@ -91,13 +99,15 @@ class Gate:
     def __init__(self, *, policies: DeliveryPolicies) -> None:
         self._policies = policies
 
-    def admit(self, row: InboxRow, now: Now, *, is_drift_checked: bool = False) -> tuple[Decision | None, list[Action]]:
+    def admit(self, row: InboxRow, now: Now, *, is_reserved: bool = False) -> tuple[Decision | None, list[Action]]:
         """Run the final check once the recipient is ready, and acquire the message's claim if it passes.
 
-        Set `is_drift_checked` if the worktree has already been checked for this attempt.
+        Set `is_reserved` if the transport has checked the worktree and the conversation for this attempt.
         """
         decision = self.check(row, now)
-        if decision is not None and not (is_drift_checked and isinstance(decision, NeedsDriftCheck)):
+        if is_reserved and isinstance(decision, NeedsNewConversation):
+            decision = decision.once_reserved
+        if decision is not None and not (is_reserved and isinstance(decision, NeedsDriftCheck)):
             return decision, []
         return self._policies.acquire_claim(row, now)
 

@@ -20,6 +20,7 @@ Invariants:
    exempt, and so are polls.
 7. What continues a waiting task needs a turn of its own (`core.inbound.shared_turn`). The hook of a running turn takes
    it only if the agent cannot be woken.
+8. No call takes a task that needs a new conversation, and no wake-up overlaps the start of one.
 """
 
 from __future__ import annotations
@@ -179,7 +180,9 @@ class HookDelivery:
         if self._push_delivery.is_suspended(call.gid, now):
             return False
         is_idle = entity.status == "idle" and self._push_delivery.current_injection(call.gid) is None
-        return call.via != REWAKE or (is_idle and not self.has_in_flight(call.gid))
+        if call.via != REWAKE:
+            return True
+        return is_idle and not self.has_in_flight(call.gid) and not self._push_delivery.may_be_renewing(entity)
 
     def _candidates(self, call: HookDeliveryCall) -> Iterable[InboxRow]:
         queued = self._ledger.queue(call.gid).in_order(call.sender)
@@ -205,7 +208,8 @@ class HookDelivery:
         limit = LEASE_S if call.via == POLL else CONFIRM_TIMEOUT_S
         self._timers.set(("handout", str(cursor)), Seconds(now.mono + limit))
         records = [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
-        return [*records, Resolve(call.call, Offered(tuple(pending), cursor))]
+        begun = self._push_delivery.begin_conversation(self._roster.entities[call.gid])
+        return [*begun, *records, Resolve(call.call, Offered(tuple(pending), cursor))]
 
     # --- confirmation
 

@@ -32,7 +32,7 @@ from fleettrio.core.state.outcomes import RECIPIENT_GONE, REPLY_FAILED
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.ids import Gid, HostId, Leaf, Now, Seconds, WallMs
 from fleettrio.wire.causal import read_causal
-from fleettrio.wire.envelope import Envelope, Kind
+from fleettrio.wire.envelope import FRESH, Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("DEFAULT_PRIORITY", "Intake")
@@ -297,6 +297,7 @@ class Intake:
         """Build the ledger row for `message`. Set `skip_receipt` if its initial state needs no receipt."""
         envelope = message.envelope
         self._seq += 1
+        fresh = envelope.when == FRESH
         return InboxRow(
             msg_id=envelope.msg_id,
             gid=gid,
@@ -313,7 +314,7 @@ class Intake:
             seq=self._seq,
             size=len(message.body),
             re=envelope.re,
-            when=envelope.when or "idle",
+            when="idle" if fresh else envelope.when or "idle",
             priority=DEFAULT_PRIORITY if envelope.priority is None else envelope.priority,
             intent=envelope.intent or "directive",
             wants_reply=envelope.expects_reply,
@@ -329,4 +330,5 @@ class Intake:
             claim=envelope.claim or "",
             files=envelope.files or b"",
             subject=subject,
+            fresh=fresh,
         )

@@ -32,9 +32,9 @@ from fleettrio.core.inbound.drift_check import drop_if_stale
 from fleettrio.core.inbound.gate import End, Gate, Hold
 from fleettrio.core.inbound.selection import Selector
 from fleettrio.core.inbound.shared_turn import SharedTurn, is_result
-from fleettrio.core.model.actions import Action, Inject, RecordInbox, Reserve
+from fleettrio.core.model.actions import Action, Inject, RecordEntity, RecordInbox, Reserve
 from fleettrio.core.model.events import AgentFoundReady, AgentReserved, Injected
-from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key
+from fleettrio.core.model.rows import Conversation, Entity, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger, RecipientQueue, urgency
@@ -50,6 +50,7 @@ MAX_SHARED, MAX_SHARED_CHARS = 20, 16_000
 """The limits of one write with several results. Every known client accepts a paste of this size."""
 UNAVAILABLE_STATUSES = ("away", "stopping", "gone")
 """Agent statuses in which no message is injected."""
+_EMPTY = Conversation.EMPTY
 
 
 class _AgentState(msgspec.Struct):
@@ -136,7 +137,7 @@ class PushDelivery:
             return [*hook_actions, *actions]
         agent.in_flight = (row.msg_id, gid)
         self._timers.cancel(("gate", gid))
-        if gid in self._found_ready and not row.has_causal:
+        if gid in self._found_ready and not (row.has_causal or row.fresh or entity.fresh):
             self._found_ready.discard(gid)
             return [*hook_actions, *actions, *self.reserved(AgentReserved(gid, row.msg_id), now)]
         return [*hook_actions, *actions, Reserve(row)]
@@ -193,7 +194,7 @@ class PushDelivery:
             agent.in_flight = None
             return []
         dropped = drop_if_stale(row, event.drift)  # first, so that a dropped message acquires no claim
-        decision, claim_actions = (dropped, []) if dropped else self._gate.admit(row, now, is_drift_checked=True)
+        decision, claim_actions = (dropped, []) if dropped else self._gate.admit(row, now, is_reserved=True)
         match decision:
             case End(state, reason, detail):
                 ended = self._ledger.finish_undelivered(row, now, state, reason, detail)
@@ -203,10 +204,26 @@ class PushDelivery:
         agent.backoff_s, agent.wait_reason = RETRY_FIRST_S, ""
         stale = event.drift.note if event.drift else ""
         agent.written = (row.msg_id, gid)
-        if row.re is not None and is_result(row) and self._roster.entities[gid].is_model:
+        entity = self._roster.entities[gid]
+        if entity.conversation is _EMPTY:
+            claim_actions = [*claim_actions, *self.begin_conversation(entity)]
+        if row.re is not None and is_result(row) and entity.is_model:
             claim_actions = [*claim_actions, *self._take_companions(row, now)]
         marked = self._ledger.dequeue(row, now, InboxState.INJECTING, stale)
         return [*claim_actions, RecordInbox(marked, row), Inject(marked)]  # a task follows its last recorded result
+
+    def begin_conversation(self, entity: Entity) -> list[Action]:
+        """Record, in the commit of a delivery, that the agent's conversation is not empty."""
+        if entity.conversation is not _EMPTY:
+            return []
+        used = msgspec.structs.replace(entity, conversation=Conversation.FLEET)
+        return [RecordEntity(self._roster.put_unannounced(used))]
+
+    def may_be_renewing(self, entity: Entity) -> bool:
+        """Return whether the transport may be discarding the agent's conversation."""
+        agent = self._agents.get(entity.gid)
+        row = self._ledger.rows.get(agent.in_flight) if agent and agent.in_flight else None
+        return row is not None and (row.fresh or entity.fresh)
 
     def _take_companions(self, first: InboxRow, now: Now) -> list[Action]:
         others = (row for row in self._ledger.queue(first.gid).in_order() if row.key != first.key)

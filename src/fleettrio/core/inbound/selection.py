@@ -2,6 +2,7 @@
 
 Invariants:
 1. A held message also blocks later messages with the same sender and `when`, unless its hold allows overtaking.
+   So does one that needs a new conversation.
 2. Messages that the gate ends are finished during selection.
 3. Messages that need a drift check are listed but not selected. Once a check's results are available, a message that
    arrived too late for that check blocks later ones like a held message.
@@ -14,7 +15,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from fleettrio.core.inbound.drift_check import DriftChecks
-from fleettrio.core.inbound.gate import End, Gate, Hold, NeedsDriftCheck
+from fleettrio.core.inbound.gate import End, Gate, Hold, NeedsDriftCheck, NeedsNewConversation
 from fleettrio.core.inbound.shared_turn import SharedTurn
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, PullCall
@@ -76,9 +77,8 @@ class Selector:
             match decision:
                 case End(state, reason, detail):
                     selection.actions += self._ledger.finish_undelivered(row, now, state, reason, detail)
-                case Hold() as hold:
-                    on_hold(row, hold)
-                    if not hold.allows_overtaking:
+                case Hold() | NeedsNewConversation():
+                    if _blocks(row, decision, on_hold):
                         blocked.add((row.sender, row.when))
                 case NeedsDriftCheck():
                     selection.unchecked.append(row)
@@ -93,3 +93,11 @@ class Selector:
         """Resolve a non-blocking call with an empty result, unless it is waiting for a drift check."""
         is_done = not call.wait and self._calls.is_open(call.call) and not self._drift_checks.is_running(call.gid)
         return self._calls.resolve_empty(call.call) if is_done else []
+
+
+def _blocks(row: InboxRow, decision: Hold | NeedsNewConversation, on_hold: Callable[[InboxRow, Hold], None]) -> bool:
+    """Report a hold, and return whether later messages must wait behind `row`."""
+    if isinstance(decision, NeedsNewConversation):
+        return True
+    on_hold(row, decision)
+    return not decision.allows_overtaking

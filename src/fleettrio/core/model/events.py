@@ -38,7 +38,9 @@ __all__ = (
     "ClockAccepted",
     "CloseCause",
     "ControlLocked",
+    "ConversationChecked",
     "ConversationReplaced",
+    "ConversationReported",
     "DriftChecked",
     "DuplicateArrived",
     "Event",
@@ -583,6 +585,26 @@ class ConversationReplaced(Event, frozen=True):
     """The agent's model has begun a new conversation, as after `/clear`, and knows nothing of its earlier turns."""
 
     gid: Gid
+
+
+class ConversationReported(Event, frozen=True):
+    """A hook named the conversation of a client in a terminal. Report this before `SessionSeen`.
+
+    `is_start` means that the client has opened it, and `is_new` that it did so without any history.
+    """
+
+    gid: Gid
+    session: str
+    is_start: bool = False
+    is_new: bool = False
+    has_prompt: bool = False
+
+
+class ConversationChecked(Event, frozen=True):
+    """The transport found the agent in a new conversation that has no session id yet, or else cannot tell."""
+
+    gid: Gid
+    is_empty: bool
 
 
 class PromptTyped(Event, frozen=True):

@@ -21,12 +21,14 @@ __all__ = (
     "COMMAND_TRANSPORTS",
     "DELIVERED_STATES",
     "ENDED",
+    "NOT_FRESH",
     "SIZE_SEPARATOR",
     "STARTING",
     "UNSENT_STATES",
     "Answer",
     "BridgeStage",
     "Claim",
+    "Conversation",
     "Entity",
     "InboxRow",
     "InboxState",
@@ -35,6 +37,7 @@ __all__ = (
     "Owed",
     "Peer",
     "PeerEntity",
+    "Renewal",
     "Report",
     "ScheduledJob",
     "SentRow",
@@ -62,6 +65,8 @@ AUTO = "auto"
 """The `Entity.reply` mode in which an agent's final output is sent as its reply."""
 ENDED = "ended"
 """The state in a receipt for a message whose turn ended without a reply."""
+NOT_FRESH = "not-fresh"
+"""The reason on a task that did not get the new conversation that it needs."""
 
 
 class Answer(enum.StrEnum):
@@ -187,6 +192,8 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """For a task, the final messages of the turns that did not answer it."""
     subject: str = ""
     """For a notice from this gateway about a task, what it concerns (`core.model.notices`)."""
+    fresh: bool = False
+    """Its sender asked for a new conversation."""
 
     if TYPE_CHECKING:
 
@@ -443,6 +450,33 @@ class Waits(enum.StrEnum):
     """A subagent or background command, or the turn that follows them."""
 
 
+class Conversation(enum.StrEnum):
+    """What an agent's conversation holds (`core.tasks.conversations`)."""
+
+    __hash__ = str.__hash__
+
+    UNTRACKED = ""
+    """The agent cannot start a new one, or no hook has run."""
+    UNKNOWN = "unknown"
+    """It may be older than the attachment."""
+    EMPTY = "empty"
+    FLEET = "fleet"
+    """Only this fleet's messages."""
+    TYPED = "typed"
+    """A prompt of the operator."""
+
+
+class Renewal(enum.StrEnum):
+    """Whether an agent can give a task a new conversation, as other hosts see it."""
+
+    __hash__ = str.__hash__
+
+    UNABLE = ""
+    DOUBTFUL = "doubtful"
+    """It refuses, unless its screen turns out to show a new conversation."""
+    ABLE = "able"
+
+
 class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """A local agent, script or operator that can receive messages."""
 
@@ -499,6 +533,15 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """How often its model has been tried since it last responded."""
     withdrawn: tuple[MsgId, ...] = ()
     """The failed tasks that its model has yet to be told not to do (`core.tasks.withdrawals`)."""
+    fresh: bool = False
+    """Whether each of its tasks starts a new conversation."""
+    conversation: Conversation = Conversation.UNTRACKED
+
+    @property
+    def renewal(self) -> Renewal:
+        if self.transport == "process" or self.conversation in (Conversation.EMPTY, Conversation.FLEET):
+            return Renewal.ABLE
+        return Renewal.DOUBTFUL if self.conversation else Renewal.UNABLE
 
     @property
     def has_outage(self) -> bool:
@@ -572,6 +615,8 @@ class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
     waits: Waits = Waits.NOTHING
     """`REQUESTS` only while the agent is idle, which its status does not show."""
     unavailable: Outage | None = None
+    fresh: bool = False
+    renewal: Renewal = Renewal.UNABLE
 
 
 class SpawnState(enum.StrEnum):
@@ -622,3 +667,6 @@ class Spawnable(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[str, ...] = ()
     reply: str = "auto"
     """How to handle a missing reply: `auto`, `nag` or `manual` (see `Entity.reply`)."""
+    fresh: bool = False
+    conversation: Conversation = Conversation.UNTRACKED
+    """That of a new agent."""

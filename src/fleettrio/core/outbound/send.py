@@ -27,7 +27,7 @@ from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.requests import CancelRequested, ReplyRequested, RetryRequested, SendRequested
-from fleettrio.core.model.rows import UNSENT_STATES, Entity, InboxRow, Key, SentRow, SentState, Source
+from fleettrio.core.model.rows import NOT_FRESH, UNSENT_STATES, Entity, InboxRow, Key, SentRow, SentState, Source
 from fleettrio.core.outbound.backlog import MAX_BYTES, MAX_MESSAGES, Backlog
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.outbound.router import Router
@@ -37,6 +37,7 @@ from fleettrio.core.state.outcomes import REFUSED, Receipt
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE
 from fleettrio.ids import Gid, HostId, MsgId, Now
 from fleettrio.wire.envelope import (
+    FRESH,
     Envelope,
     Kind,
     decode_envelope,
@@ -46,8 +47,10 @@ from fleettrio.wire.envelope import (
 )
 from fleettrio.wire.kinds import format_duration_ms
 
-__all__ = ("Recipients", "Sender", "not_resent")
+__all__ = ("TAKES_FRESH", "Recipients", "Sender", "not_resent")
 
+TAKES_FRESH = "FRESH"
+"""The word by which a host announces that it knows fresh tasks."""
 _IN_PROGRESS = AWAITING_CONFIRM | UNSENT_STATES | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
 
@@ -89,6 +92,8 @@ class Recipients:
             if isinstance(target, UnknownRecipient):
                 return Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint, target.tool_hint)
             if error := self.check_host(event, target.host):
+                return error
+            if event.fresh and (error := self.check_fresh(event.call, target)):
                 return error
             targets.append(target)
         return self._check_lifetime(event, targets[0].name) or targets
@@ -138,6 +143,18 @@ class Recipients:
             return None
         text = f"{host} runs fleettrio {self._roster.peers[host].version}, which cannot receive attachments"
         return Fail(call, FAILED, "files-unsupported", f"{text}; nothing was sent", f"update fleettrio on {host}")
+
+    def check_fresh(self, call: int, target: Target) -> Fail | None:
+        """Return an error unless `target` has announced that it can start a new conversation."""
+        entity, peer = self._roster.find(target.gid), self._roster.peers.get(target.host)
+        if peer and TAKES_FRESH not in peer.kinds:
+            text = f"{target.host} runs fleettrio {peer.version}, which cannot give a task a new conversation"
+            return Fail(call, FAILED, NOT_FRESH, text, f"update fleettrio on {target.host}")
+        if entity and entity.renewal:
+            return None
+        text = f"{target.name}@{target.host} cannot start a new conversation; nothing was sent"
+        hint = "that needs a client with hooks in a terminal, an ACP agent, or a command that resumes no session"
+        return Fail(call, FAILED, NOT_FRESH, text, hint)
 
     def check_body(self, call: int, body: bytes, *, may_attach: bool = False) -> Fail | None:
         """Return an error if `body` cannot be sent, for example because it is empty or too large."""
@@ -254,7 +271,7 @@ class Sender:
                 now=now,
             ),
             depth=step.depth,
-            when=event.when,
+            when=FRESH if event.fresh else event.when,
             intent=event.intent,
             priority=event.priority,
             wants_reply=event.wants_reply,

@@ -13,6 +13,7 @@ from __future__ import annotations
 import enum
 
 from fleettrio.core.model import outage
+from fleettrio.core.model.rows import NOT_FRESH
 
 __all__ = (
     "END_DETAILS",
@@ -92,7 +93,13 @@ TRANSITIONS: dict[TaskState, dict[Trigger, TaskState]] = {
 STILL_RUNNING = "still-running"
 """The reason on a task that only a background command has kept open, through three reminders."""
 ERROR, SESSION_ENDED, INTERRUPTED = "error", "session-ended", "interrupted"
-END_REASONS = {"error": ERROR, "session": SESSION_ENDED, "interrupt": INTERRUPTED, STILL_RUNNING: STILL_RUNNING}
+END_REASONS = {
+    "error": ERROR,
+    "session": SESSION_ENDED,
+    "interrupt": INTERRUPTED,
+    STILL_RUNNING: STILL_RUNNING,
+    NOT_FRESH: NOT_FRESH,
+}
 """The reason codes of the endings that have one, by their keys in `END_DETAILS`."""
 WORKER_FAILED = "worker-failed"
 FAILURES = frozenset({ERROR, SESSION_ENDED, WORKER_FAILED, *outage.REASONS})
@@ -107,5 +114,6 @@ END_DETAILS = {
     "unreported": "the turn was interrupted, or its end was not reported",
     "unproven": "no turn reported receiving the message",
     STILL_RUNNING: "a background command is still running, and the agent did not reply to three reminders",
+    NOT_FRESH: "the client showed a new conversation, but gave the task to its previous one",
 }
 """Status text for a task that got no answer, keyed by how it ended."""

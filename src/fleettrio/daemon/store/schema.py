@@ -253,6 +253,12 @@ _V9: Migration = (
     "ALTER TABLE entity ADD COLUMN outage_tries INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE entity ADD COLUMN withdrawn TEXT NOT NULL DEFAULT '[]'",
     "ALTER TABLE peer_entity ADD COLUMN unavailable TEXT NOT NULL DEFAULT 'null'",
+    *(
+        f"ALTER TABLE {table} ADD COLUMN fresh INTEGER NOT NULL DEFAULT 0"
+        for table in ("ledger", "entity", "peer_entity")
+    ),
+    "ALTER TABLE entity ADD COLUMN conversation TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE peer_entity ADD COLUMN renewal TEXT NOT NULL DEFAULT ''",
     "DROP INDEX IF EXISTS ledger_unanswered",
     f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",
 )

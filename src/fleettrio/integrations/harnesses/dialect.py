@@ -69,6 +69,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """The event's Unix time in milliseconds, if the input must be completed from the transcript."""
     api: str = ""
     """URL of the harness's own server."""
+    is_new: bool = False
+    """Whether the session that is starting has no history."""
     is_clear: bool = False
     """Whether the session is ending only to be replaced by a new one in the same process."""
     is_exit: bool = False
@@ -228,6 +230,7 @@ class CommandDialect(Dialect):
             prompt=fields.text("prompt"),
             final_output=fields.text_or_none("last_assistant_message"),
             transcript=fields.text("transcript_path"),
+            is_new=fields.text("source") in ("startup", "clear"),
             is_subagent=bool(fields.text("agent_id")),
             subagent=fields.text("agent_id"),
             call=_call_key(tool, None if is_question else arguments) if tool and name != "PreToolUse" else "",

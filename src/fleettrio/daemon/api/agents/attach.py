@@ -17,7 +17,7 @@ from fleettrio import schema
 from fleettrio._util.processes import is_running
 from fleettrio.core.fleet.roster import UnknownRecipient
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import NOT_FRESH, Entity
 from fleettrio.core.model.topology import ALL_GROUP
 from fleettrio.daemon.api.agents.names import Location, NamePolicy
 from fleettrio.daemon.api.agents.panes import PaneAgent, check_free, inspect_herdr_terminal, inspect_tmux_pane
@@ -33,6 +33,7 @@ from fleettrio.ids import Gid
 from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.transports.base import NotReady
+from fleettrio.transports.conversations import at_attach, may_renew
 from fleettrio.transports.environments import Environments
 from fleettrio.transports.factory import BUILT_IN, BY_NAME, open_transport
 from fleettrio.transports.harness import load_harness
@@ -89,7 +90,7 @@ class AttachMethods:
             await self._names.check(existing, params, caller, location)
         check_free(location, name, self._gateway.roster.entities.values())
         token = secrets.token_hex(32)
-        entity = self._entity(name, existing, params, location, token)
+        entity = _with_conversation(self._entity(name, existing, params, location, token), existing, params)
         self._environments.save(entity.gid, params.env or b"")
         await self._register(entity, existing)
         await announce_worktree(entity.gid, self._executor)
@@ -221,6 +222,16 @@ class AttachMethods:
                 raise CallError(FAILED, "no-such-agent", text, found.hint, found.tool_hint)
             raise CallError(FAILED, "no-such-agent", text, f"run the command on {found.host}")
         return entity
+
+
+def _with_conversation(entity: Entity, known: Entity | None, params: schema.Attach) -> Entity:
+    """Add the state of the agent's conversation, and its `fresh` setting. Only `fleettrio HARNESS` names a program."""
+    entity = msgspec.structs.replace(entity, conversation=at_attach(entity, known, has_hooks=bool(params.program)))
+    if params.fresh is True and not may_renew(entity):
+        hint = "that needs a client in a terminal, an ACP agent, or a command that resumes no session"
+        raise CallError(USAGE, NOT_FRESH, f"--fresh: {entity.name} cannot start a new conversation", hint)
+    is_kept = params.fresh is msgspec.UNSET and known is not None and known.fresh and entity.takes == "push"
+    return msgspec.structs.replace(entity, fresh=params.fresh is True or is_kept)
 
 
 def _pane_location(found: PaneAgent) -> Location:

@@ -41,6 +41,7 @@ from fleettrio.core.model.events import AgentSeen, ConversationReplaced, TurnSee
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.background import BackgroundWork
+from fleettrio.daemon.api.hooks.conversations import report_conversation, report_while_starting
 from fleettrio.daemon.api.hooks.delivery import FramedMessage
 from fleettrio.daemon.api.hooks.questions import QuestionRelay
 from fleettrio.daemon.api.hooks.spool import Spool
@@ -341,6 +342,7 @@ class HookMethods:
     async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         call = self._identify(params, caller, connection)
         if call is None:
+            await report_while_starting(Gid(caller.gid), params.harness, params.input, self._executor)
             return _NOTHING
         entity, harness = call.entity, params.harness
         failpoint("H1-event-read")
@@ -540,6 +542,7 @@ class HookMethods:
         entity, event, reader = call.entity, call.event, call.integration.session_file
         if entity.session and event.session not in ("", entity.session):
             await self._executor.handle(ConversationReplaced(entity.gid))
+        await report_conversation(entity, event, call.dialect, self._executor)
         if event.session not in ("", entity.session) or event.api not in ("", entity.api):
             await self._sessions.record(entity.gid, session=event.session, api=event.api)
         self._watch_sessions()

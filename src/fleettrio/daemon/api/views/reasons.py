@@ -70,6 +70,7 @@ FAILED: Mapping[str, str] = {
     "no-such-recipient": "no agent has that name; {list} shows the known agents",
     "no-waiter": "{who} is not listening for questions; send a message instead",
     "not-encrypted": "it was not sent; update fleettrio on {host}, then resend with {retry}",
+    "not-fresh": "{who} could not give the task a new conversation",
     "overflow": "the broker dropped it because the queue of {who} was full; resend later with {retry}",
     "queue-unavailable": "the queue of {who} is on a broker node that is down; once it is back, resend with {retry}",
     "recipient-gone": "{who} no longer exists",

@@ -26,6 +26,7 @@ from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport
 from fleettrio.daemon.runtime.tasks.drift import announce_worktree, drift_of
 from fleettrio.daemon.runtime.tasks.framing import framed_write, interface_of
 from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.daemon.runtime.tasks.renewal import renew
 from fleettrio.daemon.runtime.tasks.turn_reports import TurnReports
 from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid, short_id
@@ -230,6 +231,9 @@ async def reserve(
     is_checked = False
     try:
         found = await _check_ready(row, transport, executor, turns)
+        entity = executor.gateway.roster.entities.get(row.gid)
+        if row.fresh or (entity and entity.fresh):
+            found = await renew(row, found, transport, executor) or found
         drift = await drift_of(row, executor) if isinstance(found, Reserved) else None
         is_checked = True
     finally:

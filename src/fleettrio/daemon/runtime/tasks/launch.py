@@ -142,6 +142,8 @@ class LaunchRunner:
             entity = msgspec.structs.replace(
                 entity, status="idle", since=now, shown=False, wakes=True, session=session, api=""
             )
+            reported = executor.gateway.roster.entities.get(entity.gid, entity)  # by its hooks, while it started
+            entity = msgspec.structs.replace(entity, conversation=reported.conversation, fresh=spec.profile.fresh)
             is_attached, call = True, executor.calls.new()
             await executor.handle(_launched_event(entity.gid, launched), AttachRequested(call, entity))
             await executor.calls.result(call)

@@ -47,6 +47,7 @@ class Copilot(Dialect):
             session=fields.text("session_id") or fields.text("sessionId"),
             prompt=fields.text("prompt"),
             transcript=fields.text("transcript_path"),
+            is_new=fields.text("source") in ("startup", "new"),
             stamp=max(0, fields.number("timestamp") or _milliseconds(fields.text("timestamp"))),
             is_subagent=bool(fields.text("agent_id")),
             subagent=fields.text("agent_id"),

@@ -52,6 +52,7 @@ class OpenCode(Dialect):
             final_output=fields.text_or_none("words"),
             problem=OUTPUT_LIMIT if fields.text("finish") == "length" else "",
             api="" if fields.text("api") == _NO_SERVER else fields.text("api"),
+            is_new=event == "session.created",
             is_subagent=bool(fields.text("parent")),
             call=fields.text("id"),
             dialog="" if details is None else describe(fields.text("title"), details),

@@ -43,6 +43,7 @@ class Pi(Dialect):
             prompt=fields.text("prompt"),
             final_output=fields.text_or_none("output"),
             problem=OUTPUT_LIMIT if fields.text("stop_reason") == "length" else "",
+            is_new=fields.text("history") == "none",
             is_clear=name == "session_shutdown" and fields.text("reason") != "quit",
         )
 

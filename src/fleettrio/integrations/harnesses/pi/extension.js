@@ -63,7 +63,8 @@ export default function (pi) {
 
   pi.on("session_start", async (_, ctx) => {
     session = ctx.sessionManager.getSessionId()
-    await report("session_start")
+    const isUsed = ctx.sessionManager.getEntries().some(({ type }) => type.endsWith("message"))
+    await report("session_start", { history: isUsed ? "some" : "none" })
     awaitMessage(ctx)
   })
 

@@ -1,0 +1,120 @@
+"""Start the new conversation that a fresh task needs. `core.tasks.conversations` decides whether that is allowed.
+
+1. This is part of the readiness check, so the task is still queued: after a crash at any point, it all happens again.
+2. A program that the daemon runs is restarted without its session.
+3. A client in a terminal gets its harness's `new_command`. Its hook must then report a new session. One that reports a
+   session only with its first prompt must show `new_screen`. Otherwise its conversation counts as unknown.
+"""
+
+from __future__ import annotations
+
+import trio
+
+from fleettrio._util.observe import failpoint
+from fleettrio.core.model.events import ConversationChecked, ConversationReplaced, WithdrawalsRead
+from fleettrio.core.model.rows import Conversation, Entity, InboxRow
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.client_transport import ClientTransport, awaits_tools
+from fleettrio.errors import ConfigError
+from fleettrio.ids import Gid
+from fleettrio.panes.herdr import HerdrError
+from fleettrio.panes.terminal import TerminalError
+from fleettrio.transports.base import AgentState, NotReady, Reserved, Transport
+from fleettrio.transports.conversations import shows_new, type_new_command
+from fleettrio.transports.fallback import FallbackTransport
+from fleettrio.transports.harness import Harness, load_harness, not_ready
+from fleettrio.transports.herdr import HerdrTransport
+from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.stream import StreamTransport
+from fleettrio.transports.terminal import TerminalTransport
+
+__all__ = ("renew",)
+
+CONFIRM_S, POLL_S = 30.0, 0.05
+_STARTING = NotReady(AgentState.IDLE, "a new conversation is starting")
+_Terminal = TerminalTransport | HerdrTransport
+
+
+async def renew(row: InboxRow, found: Reserved | NotReady, transport: Transport, executor: Executor) -> NotReady | None:
+    """Prepare the conversation if `row` needs a new one. `found` is the result of the other readiness checks.
+
+    Return why the agent is not ready, or None if `found` stands. After any change, everything is checked again.
+    """
+    gid = row.gid
+    if (isinstance(found, NotReady) and found.state is not AgentState.IDLE) or not _entity_for(row, executor):
+        return None
+    inner = transport.terminal if isinstance(transport, ClientTransport) else transport
+    inner = inner.last if isinstance(inner, FallbackTransport) else inner
+    why: NotReady | None = None
+    try:
+        if isinstance(inner, StreamTransport):
+            why = await _restart(row, inner, executor)
+        elif isinstance(inner, _Terminal):
+            why = await _clear(row, inner, executor)
+        else:
+            await executor.handle(ConversationChecked(gid, is_empty=False))
+    except (ConfigError, HerdrError, SteeringError, TerminalError) as error:
+        return NotReady(AgentState.UNKNOWN, str(error))
+    entity = executor.gateway.roster.entities.get(gid)
+    if entity and entity.withdrawn and entity.conversation is Conversation.EMPTY:
+        await executor.handle(WithdrawalsRead(gid, entity.withdrawn))
+    return why
+
+
+def _entity_for(row: InboxRow, executor: Executor) -> Entity | None:
+    """Return the recipient if only its conversation keeps `row` from being delivered at this moment."""
+    is_due = executor.gateway.needs_new_conversation(row, executor.clock.now())
+    is_idle = not executor.agent_states.not_ready(row.gid, "idle")
+    return executor.gateway.roster.entities.get(row.gid) if is_due and is_idle else None
+
+
+async def _restart(row: InboxRow, transport: StreamTransport, executor: Executor) -> NotReady | None:
+    if executor.gateway.roster.entities[row.gid].conversation is not Conversation.FLEET:
+        return None
+    with trio.CancelScope(shield=True):  # ending a program takes bounded time
+        if await transport.end_conversation():
+            await _report_empty(row.gid, executor)
+    return _STARTING
+
+
+async def _clear(row: InboxRow, terminal: _Terminal, executor: Executor) -> NotReady | None:
+    gid = row.gid
+    harness = load_harness(executor.gateway.roster.entities[gid].harness)
+    view = await terminal.view() if harness.new_screen else None
+    if (entity := _entity_for(row, executor)) is None or awaits_tools(gid, executor):
+        return NotReady(AgentState.IDLE, "the agent's client is not ready for a new conversation")
+    if entity.conversation is Conversation.FLEET and (entity.session or not view) and harness.new_command:
+        if why := await type_new_command(terminal, harness):
+            return why
+        failpoint("R3-conversation-cleared", msg_id=row.msg_id)
+        await _confirm(gid, terminal, harness, executor)
+        return _STARTING
+    if view and (why := not_ready(view.state, view.draft, "idle")):
+        return why
+    if view and shows_new(view, harness):
+        if entity.conversation and (entity.session or entity.conversation is not Conversation.EMPTY):
+            await _report_empty(gid, executor)
+            return _STARTING
+    elif view or entity.conversation is Conversation.FLEET:
+        await executor.handle(ConversationChecked(gid, is_empty=False))
+    return None
+
+
+async def _confirm(gid: Gid, terminal: _Terminal, harness: Harness, executor: Executor) -> None:
+    def is_unchanged() -> bool:
+        entity = executor.gateway.roster.entities.get(gid)
+        return entity is not None and entity.conversation is Conversation.FLEET
+
+    with trio.move_on_after(CONFIRM_S):
+        while is_unchanged():
+            if harness.new_screen and shows_new(await terminal.view(), harness):
+                break
+            await trio.sleep(POLL_S)
+        if is_unchanged():
+            await _report_empty(gid, executor)
+        return
+    await executor.handle(ConversationChecked(gid, is_empty=False))
+
+
+async def _report_empty(gid: Gid, executor: Executor) -> None:
+    await executor.handle(ConversationReplaced(gid), ConversationChecked(gid, is_empty=True))
