@@ -8,6 +8,8 @@ Rules:
    harness's built-in commands run no hooks.
 4. If the terminal is gone, so is the agent, regardless of earlier reports.
 5. While a hook waits for the decision on a permission request, the agent is blocked even if no dialog is open.
+6. An agent is working until the end of its turn has been reported, or the next task would follow a failure at once. It
+   is also working while its harness waits to retry a request.
 """
 
 from __future__ import annotations
@@ -48,6 +50,10 @@ class _Agent:
     """When the screen began to show an idle composer without interruption."""
     lapsed: Report | None = None
     """A `working` report that the screen has contradicted for `QUIET_MS`."""
+    retry_at: WallMs = WallMs(0)
+    """When the harness repeats a request that has failed in the running turn."""
+    end_due: float = 0.0
+    """The monotonic time until which a hook may yet report how the turn has ended."""
     has_listed: bool | None = None
     tools_due: float = 0.0
     has_waiting_hook: bool = False
@@ -76,9 +82,19 @@ class AgentStateTracker:
 
     def record_hook(self, gid: Gid, state: AgentState, at: WallMs) -> None:
         """Record the state that a hook reported."""
-        self._agent(gid).hook = Report(state, at)
+        agent = self._agent(gid)
+        agent.hook, agent.retry_at, agent.end_due = Report(state, at), WallMs(0), 0.0
         self._reported.set()
         self._reported = trio.Event()
+
+    def record_retry(self, gid: Gid, at: WallMs) -> None:
+        """Record that the running turn shows no work until the harness tries again at `at`."""
+        self._agent(gid).retry_at = at
+
+    def record_early_idle(self, gid: Gid, at: WallMs) -> None:
+        """Record that a hook says `idle` before any has reported the end of the turn."""
+        self.record_hook(gid, AgentState.IDLE, at)
+        self._agent(gid).end_due = time.monotonic() + SILENT_MS / 1000
 
     def forget_hook(self, gid: Gid, until: WallMs) -> None:
         """Discard the last hook's report unless it is later than `until`, so that the agent is no longer `in_turns`."""
@@ -143,7 +159,10 @@ class AgentStateTracker:
         """Reread the session file, blocking. A file that is missing or belongs to another session yields no report."""
         agent = self._agents.get(gid)
         if agent is not None and agent.path and agent.reader:
-            agent.file = agent.reader.read(agent.path, agent.session)
+            file = agent.reader.read(agent.path, agent.session)
+            if file and agent.reader.explain_end and _ends_turn(file, agent.hook):
+                file = agent.reader.explain_end(agent.path, agent.session, file)
+            agent.file = file
 
     def file_report(self, gid: Gid) -> Report | None:
         """Return what the session file said when it was last read."""
@@ -174,10 +193,13 @@ class AgentStateTracker:
                 return seen if seen is AgentState.WORKING and age > SETTLED_MS else AgentState.BLOCKED
             case _ if seen is AgentState.BLOCKED:
                 return seen
+            case AgentState.IDLE if _is_ending(agent):
+                return AgentState.WORKING
             case AgentState.GONE:
                 return AgentState.GONE if age < EXIT_GRACE_MS else seen
             case AgentState.WORKING:
-                quiet = agent.idle_since is not None and now - max(agent.idle_since, report.at) >= QUIET_MS
+                since = max(agent.idle_since or 0, report.at, agent.retry_at)
+                quiet = agent.idle_since is not None and now - since >= QUIET_MS
                 agent.lapsed = report if quiet else None
                 return seen if quiet else AgentState.WORKING
             case _:
@@ -190,16 +212,16 @@ class AgentStateTracker:
                 return NotReady(AgentState.BLOCKED, "the agent is at a dialog or a permission prompt")
             case AgentState.WORKING if when != "now" and self._agents[gid].lapsed != _newest(self._agents[gid]):
                 return NotReady(AgentState.WORKING, "the agent is working")
+            case AgentState.IDLE if _is_ending(self._agents[gid]):
+                return NotReady(AgentState.WORKING, "the agent's turn is ending")
         return None
 
     def ended_silently(self, gid: Gid, now: WallMs) -> Report | None:
         """Return, once, the end of a turn that the session file records and no hook has reported."""
         agent = self._agents.get(gid)
-        if agent is None or agent.hook is None or agent.file is None:
+        if agent is None or agent.file is None:
             return None
-        open_turn = agent.hook.state in _BUSY
-        is_over = agent.file.state is AgentState.IDLE and agent.file.at > agent.hook.at
-        if not open_turn or not is_over or now - agent.file.at < SILENT_MS:
+        if not _ends_turn(agent.file, agent.hook) or now - agent.file.at < SILENT_MS:
             return None
         agent.hook = agent.file
         return agent.file
@@ -241,6 +263,14 @@ class AgentStateTracker:
 
     def _agent(self, gid: Gid) -> _Agent:
         return self._agents.setdefault(gid, _Agent())
+
+
+def _ends_turn(file: Report, hook: Report | None) -> bool:
+    return hook is not None and hook.state in _BUSY and file.state is AgentState.IDLE and file.at > hook.at
+
+
+def _is_ending(agent: _Agent) -> bool:
+    return (agent.file is not None and _ends_turn(agent.file, agent.hook)) or time.monotonic() < agent.end_due
 
 
 def _newest(agent: _Agent) -> Report | None:

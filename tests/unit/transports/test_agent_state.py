@@ -67,7 +67,28 @@ def test_newer_of_hook_and_session_file_wins(agent: Agent) -> None:
     assert agent.judge(IDLE, 1100) is WORKING
 
     agent.file("idle", 2000)
-    assert agent.judge(IDLE, 2100) is IDLE
+    assert agent.tracker.reported_state(GID) is IDLE
+
+
+def test_agent_is_idle_only_once_the_end_of_its_turn_is_reported(agent: Agent) -> None:
+    agent.hook(WORKING, 1000)
+    agent.file("idle", 2000)
+    assert (agent.judge(IDLE, 2100), agent.tracker.not_ready(GID, "now").state) == (WORKING, WORKING)
+    assert agent.tracker.ended_silently(GID, at(5000))
+    assert (agent.judge(IDLE, 5000), agent.tracker.not_ready(GID, "idle")) == (IDLE, None)
+
+
+def test_idle_hook_that_precedes_the_end_of_the_turn_releases_no_message(agent: Agent) -> None:
+    agent.tracker.record_early_idle(GID, at(1000))
+    assert (agent.judge(IDLE, 1100), agent.tracker.not_ready(GID, "idle").state) == (WORKING, WORKING)
+    agent.hook(IDLE, 1200)
+    assert (agent.judge(IDLE, 1300), agent.tracker.not_ready(GID, "idle")) == (IDLE, None)
+
+
+def test_agent_that_waits_to_retry_is_working_whatever_its_screen_shows(agent: Agent) -> None:
+    agent.hook(WORKING, 1000)
+    agent.tracker.record_retry(GID, at(600_000))
+    assert [agent.judge(IDLE, ms) for ms in (2000, 600_000, 700_000)] == [WORKING, WORKING, IDLE]
 
 
 @pytest.mark.parametrize("seen", [IDLE, UNKNOWN, BLOCKED])

@@ -15,7 +15,9 @@ from typing import Any, ClassVar
 
 import msgspec
 
+from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.harnesses.dialogs import describe
+from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.questions import Question
 from fleettrio.integrations.harnesses.reports import Report
 from fleettrio.integrations.harnesses.work import WorkReport
@@ -41,6 +43,8 @@ class EventType(enum.StrEnum):
     INTERRUPTED = "interrupted"
     FAILED = "failed"
     """The turn ended with a harness or model error."""
+    RETRYING = "retrying"
+    """A request to the model has failed. The turn goes on, and the harness tries again at `outage.until`."""
     IDLE = "at-rest"
     SESSION_ENDED = "session-over"
     OTHER = "other"
@@ -60,10 +64,13 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     turn: str = ""
     """Id of the prompt or turn; empty when the harness gives none."""
     prompt: str = ""
+    is_resumption: bool = False
+    """Whether the harness has submitted the prompt itself, to continue after an outage."""
     final_output: str | None = None
     """The agent's final output in this turn."""
     problem: str = ""
-    """Why that output is unfinished, although the harness has ended the turn normally."""
+    """Why that output is unfinished, or the harness's error message."""
+    outage: Outage | None = None
     transcript: str = ""
     stamp: int = 0
     """The event's Unix time in milliseconds, if the input must be completed from the transcript."""
@@ -151,6 +158,10 @@ class Dialect(abc.ABC):
     """
     whole_output: Callable[[bytes, float, str], str | None] | None = None
     """Likewise complete an output of which the hook may report only the end."""
+    with_reset: Callable[[bytes, float, Outage], Outage | None] | None = None
+    """Likewise add the reset time to a usage limit."""
+    refusal: ClassVar[bytes] = b""
+    """The hook output that refuses a prompt which `is_resumption`."""
     work_at_end: Callable[[bytes, float, str, Collection[str]], WorkReport] | None = None
     """Find a turn's background work, from a transcript's tail, the turn's end time and id, and the work so far."""
     work_over: Callable[[str, Collection[str]], list[str]] | None = None
@@ -178,6 +189,10 @@ class Dialect(abc.ABC):
     @abc.abstractmethod
     def accepts_context(self, event: HookEvent) -> bool:
         """Return whether the hook's output can add text to the model's context at this event."""
+
+    def shows_response(self, event: HookEvent) -> bool:
+        """Return whether the event proves that the model has responded in its turn."""
+        return event.kind is EventType.TOOL_USE or bool(event.dialog)
 
     def alters(self, event: HookEvent, text: str) -> bool:
         """Return whether the harness would change `text` on its way to the model."""
@@ -222,13 +237,17 @@ class CommandDialect(Dialect):
         name, tool, arguments = fields.text("hook_event_name"), fields.text("tool_name"), fields.mapping("tool_input")
         is_request = name == "PermissionRequest" and bool(tool)
         is_question = tool in self.questions
+        kind, output = self.event_types.get(name, EventType.OTHER), fields.text_or_none("last_assistant_message")
+        error = (output or fields.text("error_details") or fields.text("error")) if kind is EventType.FAILED else ""
         return HookEvent(
-            kind=self.event_types.get(name, EventType.OTHER),
+            kind=kind,
             name=name,
             session=fields.text("session_id"),
             turn=fields.text(self.turn_field),
             prompt=fields.text("prompt"),
-            final_output=fields.text_or_none("last_assistant_message"),
+            final_output=None if error else output,
+            problem=error,
+            outage=classify(error, code=fields.text("error")) if error else None,
             transcript=fields.text("transcript_path"),
             is_new=fields.text("source") in ("startup", "clear"),
             is_subagent=bool(fields.text("agent_id")),

@@ -13,7 +13,7 @@ from typing import Any
 
 from fleettrio._util.answers import MAX_BODY_BYTES, is_cut_from
 
-__all__ = ("FinalMessage", "whole_output")
+__all__ = ("FinalMessage", "is_own", "records_before", "text_of", "whole_output")
 
 _GO_ON = "Output token limit hit."
 
@@ -31,9 +31,9 @@ class FinalMessage:
         """Apply the next record."""
         if _starts_over(record):
             self._earlier, self._blocks, self._is_continued = "", [], False
-        elif _is_own(record, "user"):
+        elif is_own(record, "user"):
             self._is_continued = True
-        elif _is_own(record, "assistant"):
+        elif is_own(record, "assistant"):
             message = record["message"]
             if self._is_continued:
                 self._earlier, self._blocks = (self._earlier + "".join(self._blocks))[: 4 * MAX_BODY_BYTES], []
@@ -61,7 +61,7 @@ def whole_output(transcript: bytes, until: float, output: str) -> str | None:
     if not output:
         return output
     records = []
-    for record in _records_before(transcript, until):
+    for record in records_before(transcript, until):
         if _starts_over(record):
             break
         records.append(record)
@@ -71,7 +71,7 @@ def whole_output(transcript: bytes, until: float, output: str) -> str | None:
     return message.whole(output)
 
 
-def _records_before(transcript: bytes, until: float) -> Iterator[Mapping[str, Any]]:
+def records_before(transcript: bytes, until: float) -> Iterator[Mapping[str, Any]]:
     """Yield the records that have a time, newest first."""
     end = len(transcript)
     while end > 0:
@@ -94,12 +94,17 @@ def _is_reported(piece: str, output: str) -> bool:
 
 def _starts_over(record: Mapping[str, Any]) -> bool:
     """Return whether this is a prompt or a tool's result, after which the earlier text is not part of the answer."""
-    return _is_own(record, "user") and not "".join(_blocks_of(record["message"])).startswith(_GO_ON)
+    return is_own(record, "user") and not text_of(record).startswith(_GO_ON)
 
 
-def _is_own(record: Mapping[str, Any], kind: str) -> bool:
+def is_own(record: Mapping[str, Any], kind: str) -> bool:
+    """Return whether this is a message of the agent itself, from the `user` or the `assistant`."""
     is_subagent = record.get("isSidechain") or record.get("parent_tool_use_id")
     return record.get("type") == kind and isinstance(record.get("message"), dict) and not is_subagent
+
+
+def text_of(record: Mapping[str, Any]) -> str:
+    return "".join(_blocks_of(record["message"]))
 
 
 def _blocks_of(message: Mapping[str, Any]) -> list[str]:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio.core.model.outage import Outage
 from fleettrio.ids import WallMs
 
 __all__ = ("TAIL_BYTES", "AgentState", "Report", "SessionFile", "wall_of")
@@ -38,7 +39,8 @@ class Report(msgspec.Struct, frozen=True):
     how: str = "interrupt"
     output: str | None = None
     problem: str = ""
-    """Why the output is unfinished."""
+    """Why the output is unfinished, or the harness's error message."""
+    outage: Outage | None = None
 
 
 class SessionFile(msgspec.Struct, frozen=True):
@@ -53,6 +55,8 @@ class SessionFile(msgspec.Struct, frozen=True):
     """
     watch_interrupts: Callable[[Path, str], Callable[[], bool]] | None = None
     """Return a test for whether the session has since been interrupted, if the state may not show that."""
+    explain_end: Callable[[Path, str, Report], Report] | None = None
+    """Add the cause to the end of a turn that no hook has reported, if the state does not show it."""
 
     def read(self, path: Path, session: str) -> Report | None:
         """Return None if the file is missing or has no usable state."""

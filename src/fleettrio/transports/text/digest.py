@@ -10,10 +10,11 @@ from collections.abc import Sequence
 
 import msgspec
 
+from fleettrio.transports.text.frame import withdrawal
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("DIGEST_LIMIT", "DigestInfo", "briefing", "digest", "failures", "summarise_queued")
+__all__ = ("DIGEST_LIMIT", "DigestInfo", "briefing", "digest", "failures", "summarise_queued", "withdrawn")
 
 DIGEST_LIMIT = 1_500
 """Maximum length of a digest, in characters."""
@@ -86,6 +87,11 @@ def _conduct(replies_automatically: bool) -> list[str]:
 def failures(failed: Sequence[str], nonce: str, interface: Interface = SHELL) -> str:
     """Frame the delivery failures alone; return "" if there are none."""
     return _framed(_failure_lines(failed, interface), nonce)
+
+
+def withdrawn(short_ids: Sequence[str], nonce: str) -> str:
+    """Frame a withdrawal alone."""
+    return f"[fleettrio {nonce}] {withdrawal(short_ids)}"
 
 
 def summarise_queued(waiting: Sequence[tuple[str, int]]) -> str:

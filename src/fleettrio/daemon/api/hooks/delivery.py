@@ -15,6 +15,7 @@ from fleettrio._util.observe import get_logger
 from fleettrio.core.inbound.selection import FRAME_OVERHEAD
 from fleettrio.core.model.calls import Offered, Unanswered
 from fleettrio.core.model.events import HookDeliveryObserved
+from fleettrio.core.model.outage import Outage
 from fleettrio.core.model.requests import HookDeliveryRequested, ReplyReminderRequested
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.daemon.api.server.listener import Connection
@@ -103,14 +104,16 @@ class HookDeliverer:
         if ids := self._executor.nonces.delivered(nonces, gid):
             await self._executor.handle(HookDeliveryObserved(gid, ids, turn))
 
-    async def turn_ended(self, gid: Gid, output: bytes | None, how: str, turn: str = "", problem: str = "") -> None:
+    async def turn_ended(
+        self, gid: Gid, output: bytes | None, how: str, turn: str = "", problem: str = "", outage: Outage | None = None
+    ) -> None:
         """Report the end of a turn, with the agent's final output (see `core.model.events.TurnEnded`).
 
         Call this before the turn's last hook fetches messages. Those fetched so far belong to this turn, and later ones
         to the next.
         """
         await self._executor.send_spooled_replies()
-        await end_turn(gid, output, how, self._executor, turn, problem)
+        await end_turn(gid, output, how, self._executor, turn, problem, outage=outage)
 
     async def reply_reminder(self, gid: Gid) -> str:
         """Return a reminder of the agent's unanswered messages, or an empty string if its turn may end."""

@@ -15,6 +15,8 @@
    `approval_wait_s`.
 9. `api.hooks.background` reports subagents and background commands. If no hook reports their end, the harness's files
    are polled between turns.
+10. A turn's end, with its outage, is reported before the agent is idle. `api.hooks.withdrawals` tells the model of the
+    tasks that have failed, if no frame does.
 """
 
 from __future__ import annotations
@@ -37,7 +39,15 @@ from fleettrio._util.observe import COUNTERS, failpoint, get_logger
 from fleettrio._util.processes import environment_of
 from fleettrio.core.inbound.hook_delivery import HOOK, REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
-from fleettrio.core.model.events import AgentSeen, ConversationReplaced, TurnSeen
+from fleettrio.core.model.events import (
+    AgentSeen,
+    ConversationReplaced,
+    ModelResponded,
+    TurnResumed,
+    TurnSeen,
+    WithdrawalsRead,
+)
+from fleettrio.core.model.outage import USAGE_LIMIT
 from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, below_server
 from fleettrio.daemon.api.hooks.background import BackgroundWork
@@ -47,6 +57,7 @@ from fleettrio.daemon.api.hooks.questions import QuestionRelay
 from fleettrio.daemon.api.hooks.spool import Spool
 from fleettrio.daemon.api.hooks.transcript import ANSWER_TAIL_BYTES, TAIL_BYTES, TranscriptWatcher, when_recorded
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_notification, is_typed
+from fleettrio.daemon.api.hooks.withdrawals import WithdrawalNotes
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.api.views.digest import Digests
@@ -54,6 +65,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.daemon.runtime.tasks.client_transport import awaits_tools, is_client
 from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.daemon.runtime.tasks.turn_end import outage_seen
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.integrations.harnesses import HARNESSES, find_integration, integration_of
@@ -130,6 +142,7 @@ class DuplicateFilter:
 class _Agent:
     turns: TurnTracker
     work: BackgroundWork
+    withdrawals: WithdrawalNotes
     digest_session: str
     """The session that has received the start-up digest."""
     lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
@@ -194,6 +207,8 @@ class HookMethods:
         self._duplicates = DuplicateFilter()
         self._waiting: dict[Gid, trio.CancelScope] = {}
         self._wakes_left: dict[Gid, int] = {}
+        self._no_wakes_until: dict[Gid, WallMs] = {}
+        """The reset time of each usage limit. Until then, only a typed prompt is sure to reach the model."""
         self.last_seen: dict[str, WallMs] = {}
         """The time of each harness's latest hook call for an attached agent."""
 
@@ -208,6 +223,9 @@ class HookMethods:
         """Apply saved events and poll background work until cancelled. Report `started` after the events so far."""
         self._watch_sessions()
         await self._replay()
+        for entity in list(self._executor.gateway.roster.entities.values()):
+            with isolated("session file check", entity.gid):
+                await self._follow_running_turn(entity)
         task_status.started()
         while True:
             await trio.sleep(REPLAY_S)
@@ -234,7 +252,7 @@ class HookMethods:
         self._waiting[gid] = scope = trio.CancelScope()
         try:
             while not messages and self._waiting.get(gid) is scope:
-                is_spent = is_limited and self._wakes_left.get(gid, WAKES_AFTER_RESTART) <= 0
+                is_spent = is_limited and self._has_no_wakes(gid)
                 is_fallback = call.integration.prefers_typing or is_spent
                 self._waiting[gid] = scope = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
                 if is_fallback and gid not in agent_states.screen_problems:
@@ -280,6 +298,16 @@ class HookMethods:
                 with isolated("hook replay"):
                     await self._handle(params, Caller(), _SAVED)
 
+    async def _follow_running_turn(self, entity: Entity) -> None:
+        """Watch the transcript of a turn that began under an earlier daemon. If it fails, no hook may run."""
+        gid, states, integration = entity.gid, self._executor.agent_states, find_integration(entity.harness)
+        reader = integration.session_file if integration else None
+        if integration is None or reader is None or reader.find or not self._executor.gateway.current_turn(gid):
+            return
+        if is_client(entity) and not states.has_hooks(gid) and (path := await _find_transcript(entity, integration)):
+            states.set_session_file(gid, entity.session, Path(path), reader)
+            states.record_hook(gid, AgentState.WORKING, WallMs(0))
+
     async def _poll_work(self, entity: Entity) -> None:
         """Report the work that has ended while the agent is idle."""
         gid, gateway, integration = entity.gid, self._executor.gateway, find_integration(entity.harness)
@@ -287,8 +315,7 @@ class HookMethods:
             return
         agent = self._agent_of(entity)
         if not agent.transcript:  # no hook has run since the daemon started
-            env = await trio.to_thread.run_sync(environment_of, entity.process)
-            agent.transcript = await trio.to_thread.run_sync(integration.dialect.find_transcript, entity.session, env)
+            agent.transcript = await _find_transcript(entity, integration)
         if agent.transcript:
             over = await trio.to_thread.run_sync(find, agent.transcript, gateway.background_work(gid))
             if over and not gateway.current_turn(gid):
@@ -307,7 +334,7 @@ class HookMethods:
                 turns.restore(handed, gateway.unreported_messages(gid))
                 if unanswered_at <= handed.at:
                     turns.output_lost()
-            self._agents[gid] = _Agent(turns, BackgroundWork(gid), session)
+            self._agents[gid] = _Agent(turns, BackgroundWork(gid), WithdrawalNotes(), session)
         return self._agents[gid]
 
     def _save_handed(self, call: _Call, agent: _Agent) -> None:
@@ -356,14 +383,18 @@ class HookMethods:
                 COUNTERS.count("hook-repeated", harness)
                 if connection is _SAVED:
                     agent.turns.output_lost()
+                    agent.withdrawals.output_lost()
                     self._save_handed(call, agent)
                 return _answer(call, b"", wait_s)
             self.last_seen[harness] = self._executor.clock.now().wall
-            text = ""
+            text, is_refused = "", call.event.is_resumption and self._is_unwanted(call, agent)
             # The event counts as applied from here on, even if the hook hangs up.
             with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
                 try:
-                    text = await self._apply(await self._complete(call), agent)
+                    if is_refused:
+                        await self._executor.handle(TurnResumed(entity.gid))
+                    else:
+                        text = await self._apply(await self._complete(call), agent)
                 except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", harness)
@@ -371,7 +402,17 @@ class HookMethods:
             if self._spool and connection is not _SAVED:
                 self._spool.keep_if_unstored(params, call.at)
         failpoint("H2-event-applied")
+        if is_refused:
+            return schema.HookAnswer(call.dialect.refusal)
         return _answer(call, call.dialect.context(call.event, text) if text else b"", wait_s)
+
+    def _is_unwanted(self, call: _Call, agent: _Agent) -> bool:
+        """Return whether all that the harness is about to continue by itself has been withdrawn."""
+        is_withdrawn = bool(self._withdrawn(call)) and not self._executor.gateway.tasks.of(call.entity.gid)
+        return is_withdrawn and call.accepts_context and not agent.withdrawals.has_other_work
+
+    def _withdrawn(self, call: _Call) -> tuple[MsgId, ...]:
+        return self._executor.gateway.roster.entities.get(call.entity.gid, call.entity).withdrawn
 
     async def _open_request(self, call: _Call, env: bytes) -> tuple[bool, float]:
         """Record a permission request. Return whether it was known, and how long this hook may wait for a decision."""
@@ -398,6 +439,8 @@ class HookMethods:
         gid, event, states = call.entity.gid, call.event, self._executor.agent_states
         if event.is_subagent:
             return call
+        if event.outage:
+            return await self._complete_outage(call)
         if not event.stamp:
             is_end = event.kind is EventType.TURN_ENDED
             return await self._complete_work(await self._complete_output(call)) if is_end else call
@@ -414,6 +457,15 @@ class HookMethods:
         problem = problem if event.kind is EventType.TURN_ENDED else ""
         event = msgspec.structs.replace(event, transcript=path, final_output=output, problem=problem)
         return dataclasses.replace(call, event=event)
+
+    async def _complete_outage(self, call: _Call) -> _Call:
+        find, path, outage = call.dialect.with_reset, call.event.transcript, call.event.outage
+        if find is None or not path or outage is None or outage.reason != USAGE_LIMIT:
+            return call
+        whole = await when_recorded(
+            path, lambda: find(read_tail(path, TAIL_BYTES), call.wall, outage), waits=call.connection is not _SAVED
+        )
+        return dataclasses.replace(call, event=msgspec.structs.replace(call.event, outage=whole or outage))
 
     async def _complete_output(self, call: _Call) -> _Call:
         find, path, output = call.dialect.whole_output, call.event.transcript, call.event.final_output or ""
@@ -446,10 +498,7 @@ class HookMethods:
             if event.kind is EventType.NEEDS_INPUT or (is_result and event.is_allowed is not None):
                 await self._report(call, event.kind)  # a subagent's dialog blocks the whole agent
             return ""
-        if event.kind is EventType.SESSION_STARTED:
-            self._wakes_left.setdefault(gid, MAX_WAKES)
-        elif event.kind is EventType.PROMPT and not is_notification(event.prompt):
-            self._wakes_left[gid] = MAX_WAKES
+        self._update_wakes(call)
         if interrupted := self._executor.agent_states.take_interrupt(gid):
             agent.turns.interrupted(*interrupted)
         if self._status_revision(gid) != agent.status_revision and call.connection is not _SAVED:
@@ -466,15 +515,39 @@ class HookMethods:
             self._executor.echoes.confirm(event.prompt)
             await self._end_turn(gid, step)
             return ""
+        if call.entity.has_outage and call.dialect.shows_response(event):
+            step.events.append(ModelResponded(gid))
         if event.kind in (EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT) and not step.is_queued:
             await self._report(call, event.kind)  # first, so that the confirmation releases no further message
             agent.status_revision = self._status_revision(gid)
         await self._executor.handle(*step.events)
         self._executor.echoes.confirm(event.prompt)
         await self._follow(call, agent)
+        if read := agent.withdrawals.observe(event, step, self._withdrawn(call)):
+            await self._executor.handle(WithdrawalsRead(gid, read))
         if event.kind in (EventType.TOOL_USE, EventType.TURN_ENDED):
             await self._sessions.confirm_tool_results(gid)
-        return await self._respond(call, agent, step)
+        text = await self._respond(call, agent, step)
+        if (withdrawn := self._withdrawn(call)) and call.accepts_context:
+            return agent.withdrawals.added_to(text, event, step, withdrawn)
+        return text
+
+    def _update_wakes(self, call: _Call) -> None:
+        gid, event = call.entity.gid, call.event
+        if event.kind is EventType.SESSION_STARTED:
+            self._wakes_left.setdefault(gid, MAX_WAKES)
+        elif event.kind is EventType.PROMPT and not is_notification(event.prompt):
+            self._wakes_left[gid] = MAX_WAKES
+        elif event.kind is EventType.TURN_ENDED:
+            self._no_wakes_until.pop(gid, None)
+        elif event.outage and event.outage.until and call.integration.limits_wakes:
+            self._no_wakes_until[gid] = event.outage.until
+            if waiting := self._waiting.get(gid):
+                waiting.cancel()  # it decides again whether to take messages
+
+    def _has_no_wakes(self, gid: Gid) -> bool:
+        is_at_limit = self._executor.clock.now().wall < self._no_wakes_until.get(gid, 0)
+        return is_at_limit or self._wakes_left.get(gid, WAKES_AFTER_RESTART) <= 0
 
     def _status_revision(self, gid: Gid) -> tuple[str, int] | None:
         entity = self._executor.gateway.roster.entities.get(gid)
@@ -504,6 +577,8 @@ class HookMethods:
             case EventType.COMPACTED:
                 agent.digest_session = ""
                 return await self._digest(call, agent)
+            case EventType.PROMPT if event.is_resumption:  # the turn belongs to the work that it continues
+                agent.continuations = 0
             case EventType.PROMPT if not (step.is_queued or step.joins or event.work) and call.accepts_context:
                 if step.turn != agent.continued_turn:
                     agent.continuations = 0
@@ -513,14 +588,27 @@ class HookMethods:
                 return await self._context(call, agent, step)
             case EventType.TURN_ENDED | EventType.INTERRUPTED | EventType.FAILED:
                 return await self._on_turn_end(call, agent, step)
-            case EventType.IDLE:
-                await self._report(call, event.kind)
+            case EventType.IDLE | EventType.RETRYING:
+                await self._on_inactive(call)
             # Codex and opencode also end sessions while they keep running; their terminal shows when they exit.
             case EventType.SESSION_ENDED if not event.is_clear and (call.dialect.begins_idle or not call.entity.pid):
                 if event.is_exit:
                     self._on_exit(gid)
                 await self._report(call, event.kind)
         return ""
+
+    async def _on_inactive(self, call: _Call) -> None:
+        """Apply an event after which the agent shows no work, although its turn may not have ended."""
+        gid, event, executor = call.entity.gid, call.event, self._executor
+        if event.kind is EventType.RETRYING:
+            if event.outage:
+                executor.agent_states.record_retry(gid, event.outage.until)
+                await executor.handle(outage_seen(gid, event.outage))
+        elif is_client(call.entity) and executor.gateway.current_turn(gid):
+            # Qwen Code reports a failure only afterwards. If it reports none, a poll of the terminal finds it idle.
+            executor.agent_states.record_early_idle(gid, executor.clock.now().wall)
+        else:
+            await self._report(call, event.kind)
 
     def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
         """Identify the messages in a prompt. Nonces do not survive a restart; the ids of open tasks do."""
@@ -590,7 +678,7 @@ class HookMethods:
     async def _end_turn(self, gid: Gid, step: Step) -> None:
         if end := step.end:
             output = end.final_output.encode("utf-8", "replace") if end.final_output else None
-            await self._deliverer.turn_ended(gid, output, ENDS[end.kind], step.turn, end.problem)
+            await self._deliverer.turn_ended(gid, output, ENDS[end.kind], step.turn, end.problem, end.outage)
 
     async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
         """Take and frame the messages that may be delivered at this event, after `notes`."""
@@ -625,6 +713,11 @@ class HookMethods:
             state = AgentState.BLOCKED
         status = "away" if state is AgentState.GONE else str(state)
         await self._executor.handle(AgentSeen(gid, status, observed=True))
+
+
+async def _find_transcript(entity: Entity, integration: Integration) -> str:
+    env = await trio.to_thread.run_sync(environment_of, entity.process)
+    return await trio.to_thread.run_sync(integration.dialect.find_transcript, entity.session, env)
 
 
 def _answer(call: _Call, output: bytes, wait_s: float) -> schema.HookAnswer:

@@ -20,7 +20,7 @@ import dataclasses
 from collections import deque
 from collections.abc import Collection, Iterable
 
-from fleettrio.core.model.events import Event, HookDeliveryObserved, PromptTyped, TurnSeen
+from fleettrio.core.model.events import Event, HookDeliveryObserved, PromptTyped, TurnResumed, TurnSeen
 from fleettrio.daemon.api.hooks.spool import Handed
 from fleettrio.ids import Gid, MsgId
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
@@ -172,7 +172,10 @@ class TurnTracker:
         return event.kind in _TURN_EVENTS and turn != self._turn and turn in self._turns
 
     def _prompt(self, step: Step, turn: _Turn, event: HookEvent, at: float, ids: tuple[MsgId, ...]) -> None:
-        if is_typed(event.prompt):
+        by_operator = is_typed(event.prompt) and not event.is_resumption
+        if event.is_resumption and not (step.is_late or step.is_queued):
+            step.events.append(TurnResumed(self._gid, step.turn))
+        if by_operator:
             turn.is_typed = True
             step.events.append(PromptTyped(self._gid, step.turn, step.is_queued and not step.is_late))
         if ids:
@@ -181,7 +184,7 @@ class TurnTracker:
             step.end = turn.end if ids and not (step.is_queued or turn.prompted_at or turn.is_typed) else None
         elif step.is_queued:
             self._queued += ids
-            self._queued_typed |= is_typed(event.prompt)
+            self._queued_typed |= by_operator
         elif not step.joins:
             turn.prompted_at = at
             if event.work is None:  # the end of background work can overtake a queued prompt

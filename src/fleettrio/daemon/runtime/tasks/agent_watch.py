@@ -3,8 +3,8 @@
 `watch_program` marks an agent as away as soon as a harness that was started from a shell exits. The pane then belongs
 to the user again, and is not inspected until the harness is restarted.
 
-`watch_session_files` polls the session files of agents that are in a turn, because an interrupt runs no hook and is
-recorded only in that file.
+`watch_session_files` polls the session files of agents that are in a turn, because an interrupt runs no hook, nor do
+some errors.
 """
 
 from __future__ import annotations
@@ -99,14 +99,14 @@ async def _check_session_file(gid: Gid, executor: Executor) -> None:
         states.forget(gid)
         return
     await executor.permissions.refresh(gid)  # rereads the file
-    state = states.reported_state(gid)
     if gid in entities and entities[gid].status == "away":  # a program that was killed leaves its last report behind
         states.forget_hook(gid, entities[gid].since)
     elif end := states.ended_silently(gid, executor.clock.now().wall):
         idle = AgentSeen(gid, "idle", observed=True)
         if turn := end.turn or executor.gateway.current_turn(gid):
-            await end_turn(gid, end.output.encode() if end.output else None, end.how, executor, turn, "", idle)
+            output = end.output.encode() if end.output else None
+            await end_turn(gid, output, end.how, executor, turn, end.problem, idle, outage=end.outage)
         else:
             await executor.handle(idle)
-    elif states.not_ready(gid, "idle") and gid in entities and entities[gid].status != state:
-        await executor.handle(AgentSeen(gid, str(state), observed=True))
+    elif (busy := states.not_ready(gid, "idle")) and gid in entities and entities[gid].status != busy.state:
+        await executor.handle(AgentSeen(gid, str(busy.state), observed=True))

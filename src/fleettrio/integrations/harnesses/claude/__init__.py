@@ -19,7 +19,9 @@ INTEGRATION = Integration(
     plan=setup.plan,
     conflicts=setup.conflicts,
     dialect=Claude(),
-    session_file=SessionFile(sessions.read_status, sessions.find_status_file, sessions.watch_interrupts),
+    session_file=SessionFile(
+        sessions.read_status, sessions.find_status_file, sessions.watch_interrupts, sessions.explain_end
+    ),
     prefers_typing=False,
     limits_wakes=True,
     has_http_api=False,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from fleettrio.integrations.harnesses.claude.errors import is_resumption, with_reset
 from fleettrio.integrations.harnesses.claude.questions import with_question
 from fleettrio.integrations.harnesses.claude.work import work_in
 from fleettrio.integrations.harnesses.dialect import CommandDialect, EventType, Fields, HookEvent
@@ -40,6 +41,8 @@ class Claude(CommandDialect):
     questions = ("AskUserQuestion", "ExitPlanMode")
     input_marks = (b"hook_additional_context",)
     whole_output = staticmethod(whole_output)
+    with_reset = staticmethod(with_reset)
+    refusal = b'{"decision":"block","reason":"fleettrio: the task that reached the usage limit has been withdrawn"}'
 
     def shows_dialog(self, event: HookEvent) -> bool:
         """A subagent's dialog opens only after its hooks have exited."""
@@ -55,4 +58,6 @@ class Claude(CommandDialect):
         reason = fields.text("reason") if event.name == "SessionEnd" else ""
         is_clear, is_exit = reason in ("clear", "resume"), reason in ("prompt_input_exit", "logout")
         work = work_in(event.name, fields)
-        return msgspec.structs.replace(event, kind=kind, is_clear=is_clear, is_exit=is_exit, work=work)
+        return msgspec.structs.replace(
+            event, kind=kind, is_clear=is_clear, is_exit=is_exit, work=work, is_resumption=is_resumption(event.prompt)
+        )

@@ -13,9 +13,10 @@ import msgspec
 from fleettrio._util.files import read_tail
 from fleettrio._util.processes import environment_of
 from fleettrio.ids import WallMs
+from fleettrio.integrations.harnesses.claude.errors import with_error
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report
 
-__all__ = ("find_status_file", "is_saved", "read_status", "session_of_process", "watch_interrupts")
+__all__ = ("explain_end", "find_status_file", "is_saved", "read_status", "session_of_process", "watch_interrupts")
 
 _MAX_FILE_BYTES = 65_536
 _MARK = b'"[Request interrupted by user'
@@ -68,10 +69,18 @@ def read_status(path: Path, session: str) -> Report | None:
 
 def watch_interrupts(status_file: Path, session: str) -> Callable[[], bool]:
     """Watch the transcript. Nothing else records an interrupt if a queued prompt starts the next turn at once."""
-    found = glob.glob(f"{glob.escape(str(status_file.parent.parent))}/projects/*/{glob.escape(session)}.jsonl")
-    transcript = found[0] if found else ""
+    transcript = _transcript(status_file, session)
     earlier = _interrupts(transcript)
     return lambda: bool(_interrupts(transcript) - earlier)
+
+
+def explain_end(status_file: Path, session: str, end: Report) -> Report:
+    return with_error(read_tail(_transcript(status_file, session), TAIL_BYTES), end)
+
+
+def _transcript(status_file: Path, session: str) -> str:
+    found = glob.glob(f"{glob.escape(str(status_file.parent.parent))}/projects/*/{glob.escape(session)}.jsonl")
+    return found[0] if found else ""
 
 
 def _interrupts(transcript: str) -> set[bytes]:

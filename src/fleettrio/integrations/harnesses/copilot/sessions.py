@@ -11,12 +11,15 @@ import msgspec
 from fleettrio._util.answers import OUTPUT_LIMIT, omission
 from fleettrio._util.files import read_tail
 from fleettrio.ids import WallMs
+from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report, wall_of
 
 __all__ = ("current_state", "report_at_hook")
 
 _HISTORY_BYTES = 16 * TAIL_BYTES
 """A saved hook event may be followed by further turns."""
+_RECENT_MS = 5_000
+"""If the file is so much newer than its last error, a later turn may have been interrupted and deleted."""
 _ENDS = ("abort", "session.error", "session.start", "session.resume", "session.shutdown")
 
 
@@ -36,6 +39,9 @@ class _Data(msgspec.Struct, rename="camel"):
     summary: object = None
     chunk_index: object = None
     usage: _Usage | None = None
+    message: object = None
+    error_type: object = None
+    status_code: object = None
 
 
 class _Event(msgspec.Struct):
@@ -64,11 +70,19 @@ def current_state(path: Path, _session: str) -> Report | None:
         elif step == ("hook.start", "userPromptSubmitted"):
             prompted_at = prompted_at or event.data.input.timestamp
         elif event.type in _ENDS or step == ("hook.end", "agentStop"):
-            how = "error" if event.type == "session.error" else "interrupt"
-            return Report(AgentState.IDLE, prompted_at or modified_at, how=how)
+            if event.type == "session.error":
+                is_recent = modified_at - wall_of(event.timestamp) < _RECENT_MS
+                return _failure(event.data if is_recent else _Data(), prompted_at or modified_at)
+            return Report(AgentState.IDLE, prompted_at or modified_at)
         elif event.type in ("user.message", "assistant.turn_start"):
             return Report(AgentState.WORKING, answered_at) if answered_at else None
     return None
+
+
+def _failure(error: _Data, at: WallMs) -> Report:
+    text, status = str(error.message or ""), error.status_code if isinstance(error.status_code, int) else 0
+    outage = classify(text, code=str(error.error_type), status=status)
+    return Report(AgentState.IDLE, at, how="error", problem=text, outage=outage)
 
 
 def report_at_hook(transcript: str, stamp: int) -> Report | None:

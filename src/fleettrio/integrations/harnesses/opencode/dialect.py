@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import re
+
 import msgspec
 
 from fleettrio._util.answers import OUTPUT_LIMIT
+from fleettrio.core.model.outage import OVERLOADED, USAGE_LIMIT, Outage
+from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.opencode.questions import question_of
+from fleettrio.integrations.harnesses.outages import classify
 
 __all__ = ("OpenCode",)
 
@@ -24,8 +29,10 @@ _EVENT_TYPES = {
     "session.idle": EventType.TURN_ENDED,
     "session.interrupted": EventType.INTERRUPTED,
     "session.error": EventType.FAILED,
+    "session.retry": EventType.RETRYING,
     "session.deleted": EventType.SESSION_ENDED,
 }
+_LIMIT = r"(?i)\blimit|too many requests|quota|usage exceeded"
 _NO_SERVER = "http://localhost:4096/"
 """The address that opencode gives plugins when it runs no server. Another process may be listening there."""
 
@@ -43,6 +50,8 @@ class OpenCode(Dialect):
 
     def event_of(self, fields: Fields) -> HookEvent:
         event, reply, details = fields.text("event"), fields.text("reply"), fields.mapping("details")
+        error = Fields(fields.mapping("error") or {})
+        problem = error.text("message") or error.text("name")
         return HookEvent(
             kind=_EVENT_TYPES.get(event, EventType.OTHER),
             name=event,
@@ -50,7 +59,8 @@ class OpenCode(Dialect):
             turn=fields.text("message"),
             prompt=fields.text("prompt"),
             final_output=fields.text_or_none("words"),
-            problem=OUTPUT_LIMIT if fields.text("finish") == "length" else "",
+            problem=OUTPUT_LIMIT if fields.text("finish") == "length" else problem,
+            outage=_outage(error) if problem else None,
             api="" if fields.text("api") == _NO_SERVER else fields.text("api"),
             is_new=event == "session.created",
             is_subagent=bool(fields.text("parent")),
@@ -72,3 +82,13 @@ class OpenCode(Dialect):
 
     def decision(self, *, allow: bool) -> bytes:
         return msgspec.json.encode({"response": "once" if allow else "reject"})
+
+
+def _outage(error: Fields) -> Outage | None:
+    """Classify an error. Of one that it is going to retry, opencode reports only the text and the time."""
+    text, next_ms = error.text("message"), error.number("next")
+    outage = classify(text, code=error.text("name"), status=error.number("status"))
+    if not 0 < next_ms < 2**53:
+        return outage
+    reason = outage.reason if outage else USAGE_LIMIT if re.search(_LIMIT, text) else OVERLOADED
+    return Outage(reason, text, WallMs(next_ms))

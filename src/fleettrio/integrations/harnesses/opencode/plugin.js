@@ -16,7 +16,7 @@ const MAX_OUTPUT_CHARS = 2097152 // above every body limit, so the reply marks t
 // opencode can load the plugin from two places and initialise it again, after which only some instances get events.
 const shared = (globalThis[Symbol.for("fleettrio.state")] ??= {
   parents: new Map(), // session → its parent session, or ""
-  turns: new Map(), // session → its running turn: { id, prompt (the latest), error }
+  turns: new Map(), // session → its running turn: { id, prompt (the latest), error, hasRetried }
   queue: Promise.resolve(),
 })
 globalThis[Symbol.for("fleettrio.plugin")] = true // disables an installed copy from release 0.1.0
@@ -92,15 +92,26 @@ export const Fleettrio = async ({ client, serverUrl }) => {
       const isComplete = answer?.info.time?.completed
       const error = isComplete ? answer.info.error : turn.error
       if (!isComplete && !error) return // opencode repeats this event, so it is the previous turn's
-      // A turn ends at a tool call when the user refuses its permission.
-      const isStopped = error ? error.name === "MessageAbortedError" : answer.info.finish === "tool-calls"
+      // A turn ends at a tool call when the user refuses its permission. An interrupt between two tries leaves no error.
+      const finish = answer?.info.finish
+      const isStopped = error ? error.name === "MessageAbortedError" : finish === "tool-calls" || (turn.hasRetried && !finish)
       const event = isStopped ? "session.interrupted" : error ? "session.error" : "session.idle"
       turns.delete(sessionID)
       for (const [id, call] of calls) if (call.turn === turn) calls.delete(id)
       const words = text(answer?.parts, MAX_OUTPUT_CHARS)
-      await tell(event, sessionID, { message: turn.id, words, finish: answer?.info.finish })
+      const failure = event === "session.error" ? describe(error) : undefined
+      await tell(event, sessionID, { message: turn.id, words, finish, error: failure })
       if (!(await parentOf(sessionID))) awaitMessage(sessionID, turn.prompt).catch(() => {})
     },
+    "session.status": async ({ sessionID, status }) => {
+      // This precedes `session.idle`, at which an older copy of the plugin would report the end without its error.
+      if (status?.type === "idle") return happened["session.idle"]({ sessionID })
+      if (status?.type !== "retry" || !turns.has(sessionID)) return
+      turns.get(sessionID).hasRetried = true
+      const error = { message: status.message?.slice(0, MAX_CHARS), next: Math.round(status.next) }
+      await tell("session.retry", sessionID, { error })
+    },
+    // The turn may go on, as it does after a context overflow.
     "session.error": ({ sessionID, error }) => {
       if (turns.has(sessionID)) turns.get(sessionID).error = error ?? {}
     },
@@ -135,7 +146,10 @@ export const Fleettrio = async ({ client, serverUrl }) => {
     },
     "tool.execute.after": async ({ tool, sessionID, callID }) => {
       calls.delete(callID)
-      if (tool.startsWith("fleet_")) await inOrder(() => tell("tool.execute.after", sessionID, { tool_use_id: callID }))
+      const turn = turns.get(sessionID)
+      if (!tool.startsWith("fleet_") && !turn?.hasRetried) return
+      if (turn) turn.hasRetried = false // the daemon learns that the model responds again
+      await inOrder(() => tell("tool.execute.after", sessionID, { tool_use_id: callID }))
     },
   }
 }
@@ -154,6 +168,8 @@ const behind = (output, sessionID, context) => {
     synthetic: true,
   }
 }
+
+const describe = ({ name, data }) => ({ name, message: data?.message?.slice(0, MAX_CHARS), status: data?.statusCode })
 
 const text = (parts, limit = MAX_CHARS) =>
   (parts ?? [])

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
+from fleettrio.integrations.harnesses.outages import classify
 
 __all__ = ("Pi",)
 
@@ -35,20 +38,27 @@ class Pi(Dialect):
 
     def event_of(self, fields: Fields) -> HookEvent:
         name = fields.text("event")
+        kind = _kind_of(name, fields)
+        error = fields.text("error") if kind is EventType.FAILED else ""
+        status = re.match(r"[45][0-9][0-9]\b", error)
         return HookEvent(
-            kind=_kind_of(name, fields),
+            kind=kind,
             name=name,
             session=fields.text("session"),
             turn=fields.text("turn"),
             prompt=fields.text("prompt"),
             final_output=fields.text_or_none("output"),
-            problem=OUTPUT_LIMIT if fields.text("stop_reason") == "length" else "",
+            problem=OUTPUT_LIMIT if fields.text("stop_reason") == "length" else error,
+            outage=classify(error, status=int(status[0]) if status else 0) if error else None,
             is_new=fields.text("history") == "none",
             is_clear=name == "session_shutdown" and fields.text("reason") != "quit",
         )
 
     def accepts_context(self, event: HookEvent) -> bool:
         return event.name in ("prompt", "tool_results") or (event.name, event.kind) == ("settled", EventType.TURN_ENDED)
+
+    def shows_response(self, event: HookEvent) -> bool:
+        return event.name == "tool_results"
 
     def context(self, event: HookEvent, text: str) -> bytes:
         return text.encode()

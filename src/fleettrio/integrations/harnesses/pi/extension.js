@@ -30,7 +30,12 @@ export default function (pi) {
   }
 
   const reportEnd = (event, { id, answer, isAborted }) =>
-    report(event, { turn: id, stop_reason: isAborted ? "aborted" : answer?.stopReason, output: text(answer, MAX_OUTPUT_CHARS) })
+    report(event, {
+      turn: id,
+      stop_reason: isAborted ? "aborted" : answer?.stopReason,
+      error: answer?.errorMessage?.slice(0, MAX_CHARS),
+      output: text(answer, MAX_OUTPUT_CHARS),
+    })
 
   // The previous turn's end comes second, so that the daemon does not see the agent idle and deliver another task.
   const begin = async (event, prompt) => {
