@@ -26,6 +26,14 @@ groups:
           summary: "{{ $labels.instance }} cannot use the {{ $labels.broker }} broker."
           runbook: docs/operations.md#fleettriobrokerdisconnected
 
+      - alert: FleettrioAgentUnavailable
+        expr: fleettrio_agents_unavailable{reason=~"login|credit"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "An agent at {{ $labels.instance }} cannot use its model ({{ $labels.reason }})."
+          runbook: docs/operations.md#fleettrioagentunavailable
+
       - alert: FleettrioInboxFull
         expr: fleettrio_agent_inbox_full == 1
         for: 15m

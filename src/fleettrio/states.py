@@ -1,11 +1,21 @@
-"""The word that people read for each state of a message.
+"""The word that people read for each state of a message, and the words for an unavailable agent.
 
 JSON, the socket API, the wire format and the store have finer states, whose names never change. All text for people
 takes its word from here; the dashboard's page gets these tables as `/states.js`. `send` imports this module, so it
 imports nothing.
 """
 
-__all__ = ("WORDS", "WORDS_BY_REASON", "event_word", "is_worth_a_peek", "state_label", "state_word")
+__all__ = (
+    "OUTAGE_FIXES",
+    "WORDS",
+    "WORDS_BY_REASON",
+    "event_word",
+    "is_worth_a_peek",
+    "outage_advice",
+    "outage_text",
+    "state_label",
+    "state_word",
+)
 
 WORDS = {
     "deferred": "sending",
@@ -29,6 +39,9 @@ WORDS_BY_REASON = {
     "expired": {"cancelled": "expired"},
 }
 """The reasons that replace a word. `held` always means that only an operator can release the message."""
+
+OUTAGE_FIXES = {"login": "log in to its client", "credit": "add credit to its account"}
+"""What a person must do for an unavailable agent. The other reasons end by themselves."""
 
 _BROKER_EVENTS = ("accepted", "written", "confirmed")
 _LONG_TURN_MS = 5 * 60_000
@@ -54,3 +67,16 @@ def event_word(event: str, reason: str = "") -> str:
 def is_worth_a_peek(status: str, duration_ms: float) -> bool:
     """Return whether to suggest `peek` for an agent that has had this status for so long."""
     return status == "blocked" or (status == "working" and duration_ms >= _LONG_TURN_MS)
+
+
+def outage_text(agent: str, reason: str, text: str = "", until: str = "") -> str:
+    """Say why an agent is unavailable. `until` is the formatted reset time, and `text` the client's own message."""
+    return f"{agent} is unavailable{until and f' until {until}'} ({reason}{text and f': {text}'})"
+
+
+def outage_advice(agent: str, reason: str, *, tools: bool = False) -> str:
+    """Say what to do about an unavailable agent. With `tools` the reader is a model, which can do neither."""
+    fix, resume = OUTAGE_FIXES.get(reason), f"run `fleettrio resume {agent}`"
+    if tools:
+        return f"its operator must {fix}" if fix else "it is tried again automatically"
+    return f"{fix}, then {resume}" if fix else f"it is tried again automatically; to try now, {resume}"

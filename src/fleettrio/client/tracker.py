@@ -192,6 +192,8 @@ class Tracker:
 def _reason_of(view: MessageView, with_queued: bool) -> tuple[str, str]:
     """Return what a message waits for, as a code and a text. A longer elapsed time is not a new reason."""
     code = view.wait_reason or (view.reason if view.state == "held" else "")  # an earlier release reports only holds
+    if code in ("unavailable", "no-member"):  # the detail has a reset time, but no elapsed time
+        return code, view.detail
     text = view.sentence if with_queued and is_queued(view) else view.detail if code else ""
     return code, view.waits_for or "".join(char for char in text if not char.isdigit())
 

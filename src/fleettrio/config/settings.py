@@ -68,7 +68,7 @@ class NotifySection(msgspec.Struct, frozen=True):
     on: tuple[NotificationType, ...] = ("blocked", "loop", "failed", "reply", "host")
     """The events to notify about.
 
-    `blocked`: an agent is waiting at a dialog. `loop`: a message loop was detected. `failed`: a message failed.
+    `blocked`: an agent is at a dialog or unavailable. `loop`: a message loop was detected. `failed`: a message failed.
     `reply`: a message arrived for the operator. `host`: a host went offline.
     """
     command: tuple[str, ...] = ()

@@ -71,6 +71,7 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.nudges import NUDGE, Nudges
 from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
+from fleettrio.core.notify.outages import OutageAlerts
 from fleettrio.core.notify.outcomes import OutcomeNotices
 from fleettrio.core.notify.rights import RightsNotices
 from fleettrio.core.outbound.backlog import Backlog
@@ -248,6 +249,7 @@ class Components:
             kinds=_announced_kinds(settings),
             profiles=tuple(profile.name for profile in settings.profiles),
             pauses=lambda: self.pauses.announced(),  # noqa: PLW0108 (built later)
+            quotes_clients=not settings.requires_encryption,
         )
 
     def _build_control(self, settings: Settings, restored: RestoredState) -> None:
@@ -568,8 +570,9 @@ class Components:
         )
 
     def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
+        outages = OutageAlerts(self.roster, self.outbox, self.tasks)
         self.alerts = OperatorAlerts(
-            settings.me, self.roster, self.link, self.file_receiver, self.timers, settings.notify_on
+            settings.me, self.roster, self.link, self.file_receiver, self.timers, outages, settings.notify_on
         )
         self.failures = Failures(settings.me.gid, self.outbox, restored.unreported)
         self.outcome_notices = OutcomeNotices(

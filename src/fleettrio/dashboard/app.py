@@ -22,7 +22,7 @@ from fleettrio.dashboard.events import EventStream
 from fleettrio.dashboard.guard import Guard, json_response
 from fleettrio.dashboard.topics import topics_of
 from fleettrio.errors import FleetTrioError
-from fleettrio.states import WORDS, WORDS_BY_REASON
+from fleettrio.states import OUTAGE_FIXES, WORDS, WORDS_BY_REASON
 
 __all__ = ("make_app",)
 
@@ -78,8 +78,9 @@ def _failure(error: FleetTrioError) -> Response:
 
 
 async def _state_words(_request: Request) -> Response:
-    tables = msgspec.json.encode([WORDS, WORDS_BY_REASON])
-    return Response(b"export const [WORDS, WORDS_BY_REASON] = %b;\n" % tables, media_type="text/javascript")
+    tables = msgspec.json.encode([WORDS, WORDS_BY_REASON, OUTAGE_FIXES])
+    script = b"export const [WORDS, WORDS_BY_REASON, OUTAGE_FIXES] = %b;\n" % tables
+    return Response(script, media_type="text/javascript")
 
 
 async def _read_action(request: Request) -> Action | Response:

@@ -94,14 +94,14 @@ class Token(msgspec.Struct, forbid_unknown_fields=True):
     """The agent's name. If there is no such agent, it is attached."""
 
 
-class Unavailable(msgspec.Struct, frozen=True):
+class Unavailable(msgspec.Struct):
     """Why an agent's model cannot be used. Its messages stay queued, and pools pass it over."""
 
     reason: str
     """`usage-limit` or `overloaded`, which end by themselves, or `login` or `credit`, which need a person."""
     text: str
     """The client's own message, sanitised. Empty if it gave none, or its host does not announce it."""
-    until: int | None
+    until: int | None = None
     """The reset time; null if it is unknown."""
 
 
@@ -152,7 +152,7 @@ class AgentView(msgspec.Struct, kw_only=True):
     has_tools: bool = False
     """Whether a local ACP agent is connected to the MCP tools."""
     unavailable: Unavailable | None = None
-    """Set while the agent's model cannot be used. Its `status` is then `blocked`, unless it is away."""
+    """Set while the agent's model cannot be used. Its `status` is then `blocked`."""
 
 
 METHODS: Methods = {

@@ -187,6 +187,8 @@ class Check(msgspec.Struct):
     """The command or action that fixes the problem."""
     reason: str = ""
     """A code for the cause, such as `daemon-outdated`. Empty for a check that has none."""
+    warning: bool = False
+    """Whether a check that is `ok` has found something that delays work, but needs nobody on this host."""
 
 
 class DoctorReport(msgspec.Struct):

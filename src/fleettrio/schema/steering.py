@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
+from fleettrio.schema.agents import Unavailable
 from fleettrio.schema.base import Line, Methods
 
 __all__ = ("Decide", "Decided", "DialogView", "Interrupt", "Interrupted", "Peek", "Peeked", "TaskView")
@@ -82,6 +83,8 @@ class Peeked(msgspec.Struct, kw_only=True):
     """The shell command that opens the agent's pane on its host, if there is one."""
     may: list[str] = []
     """Which of `interrupt`, `approve` and `stop` this host's operator may do to the agent."""
+    unavailable: Unavailable | None = None
+    """Set while the agent's model cannot be used."""
 
 
 class Interrupt(msgspec.Struct, forbid_unknown_fields=True):

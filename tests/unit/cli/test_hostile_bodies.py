@@ -39,6 +39,7 @@ def answers(body: bytes) -> dict[str, Any]:
     )  # fmt: skip
     hostile_fleet = fleet()
     hostile_fleet.agents.append(agent(text, "beta", role=text, groups=[text], paused=text))
+    hostile_fleet.agents.append(agent(text, "beta", unavailable=schema.Unavailable(text, text, 1)))
     hostile_fleet.hosts.append(host(text, refuses_us=text, we_refuse=text, version=text, paused=text))
     return {
         "inbox": schema.InboxRows(text, [seen, view(kind="ASK", direction="in", state="waiting", preview=text)], 9),

@@ -57,7 +57,8 @@ _NAME_LIMIT = 40
 def doctor(as_json: bool, fix: str | None, harness: str | None, limit: float) -> int:
     """Diagnose problems and suggest fixes.
 
-    Runs fewer checks if the daemon is not running. Exits with 3 if a check fails.
+    Runs fewer checks if the daemon is not running. Exits with 3 if a check fails. A warning, such as an agent at its
+    usage limit, does not change the exit code.
 
     With --probe, exits with 0 if the agent received the message, 3 if it was not delivered, and 5 if delivery could not
     be confirmed.
@@ -128,9 +129,11 @@ def _print_checks(checks: list[Check]) -> None:
     names = [one_line(check.name, _NAME_LIMIT) for check in checks]
     width = max(map(len, names))
     for name, check in zip(names, checks, strict=True):
-        mark = "ok" if check.ok else "problem"
+        mark = "problem" if not check.ok else "warning" if check.warning else "ok"
         echo(f"{name:<{width}}  {mark:<7}  {one_line(check.detail, 400)}", indent=" " * (width + 11))
-        if not check.ok and check.fix:
+        if mark != "ok" and check.fix:
             echo(f"{'':<{width}}  → {one_line(check.fix, 400)}", indent=" " * (width + 4))
-    failures = sum(not check.ok for check in checks)
-    print(f"{failures} of {len(checks)} checks failed" if failures else "all checks passed")
+    failures, warnings = sum(not check.ok for check in checks), sum(check.warning for check in checks)
+    summary = [f"{failures} of {len(checks)} checks failed"] * bool(failures)
+    summary += [f"{warnings} warning{'s' * (warnings != 1)}"] * bool(warnings)
+    print(", ".join(summary) or "all checks passed")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.fleet_view import format_broker, print_header, print_peek_hints, print_problems
+from fleettrio.cli.common.fleet_view import format_broker, print_agent_hints, print_header, print_problems
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_json
@@ -49,5 +49,5 @@ def _print_status(found: Status) -> None:
     ]
     for name, value in fields:
         echo(f"  {name:<8} {value}", indent=" " * 11)
-    print_peek_hints(found.fleet.agents)
+    print_agent_hints(found.fleet.agents, found)
     print_problems(found)

@@ -58,6 +58,9 @@ def pause(target: str, all_hosts: bool, as_json: bool) -> int:
 def resume(target: str, all_hosts: bool, budget: int | None, as_json: bool) -> int:
     """Resume delivery after a pause or a detected loop.
 
+    Resuming an agent, its host or everything also makes an unavailable agent available at once, as after you have
+    logged in or added credit. If its model still cannot be used, its next task may fail.
+
     Only the operator can resume delivery; agents cannot. Other hosts require the `pause` grant. If one refuses, the
     others still resume, and the exit code is 3. For a conversation it is 0 if something was resumed and the refusing
     host holds no message from this one.

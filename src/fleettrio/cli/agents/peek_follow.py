@@ -22,6 +22,7 @@ from fleettrio.schema.steering import Peek, Peeked
 
 __all__ = ("follow_agent",)
 
+_STATE_FIELDS = ("status", "paused", "turn", "unavailable")
 _POLL_S = 1.0
 
 
@@ -104,7 +105,7 @@ def _changed_lines(old: Peeked, new: Peeked) -> list[str]:
     old, new = _without_times(old), _without_times(new)
     edits = difflib.SequenceMatcher(a=before.output, b=after.output, autojunk=False).get_opcodes()
     return [
-        *after.state * ((old.status, old.paused, old.turn) != (new.status, new.paused, new.turn)),
+        *after.state * any(getattr(old, name) != getattr(new, name) for name in _STATE_FIELDS),
         *after.task * ((old.task, old.waiting) != (new.task, new.waiting)),
         *(after.queue or ["queued: 0"]) * ((old.queued, old.queue) != (new.queued, new.queue)),
         *(line for edit, _, _, start, end in edits if edit != "equal" for line in after.output[start:end]),

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from fleettrio._util.durations import format_duration
 from fleettrio.cli.common.body import quote_body
 from fleettrio.cli.common.display import one_line
+from fleettrio.cli.common.fleet_view import format_outage
 from fleettrio.cli.common.output import width
 from fleettrio.schema.steering import DialogView, Peeked, TaskView
 
@@ -36,7 +37,9 @@ def format_peeked(peeked: Peeked) -> Sections:
     """Format the agent's state, task, queue, output and dialog."""
     paused = f", paused by {peeked.paused}" if peeked.paused else ""
     state = [one_line(f"{peeked.agent}: {peeked.status} for {_age(peeked.since)}{paused}", 200)]
-    if peeked.turn and "interrupt" in peeked.may:
+    if peeked.unavailable:
+        state += [f"  {line}" for line in format_outage(peeked.agent, peeked.unavailable)]
+    elif peeked.turn and "interrupt" in peeked.may:
         state.append(f"  to interrupt: {command_line('interrupt', peeked.agent, '--turn', peeked.turn)}")
     tasks = [line for task in (peeked.task, *peeked.waiting) for line in _task(task)]
     return Sections(state, tasks, _queue(peeked), quote(peeked.output), _dialog(peeked))

@@ -5,7 +5,13 @@ from __future__ import annotations
 import click
 
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.fleet_view import format_host_status, format_lead, format_trust, print_peek_hints
+from fleettrio.cli.common.fleet_view import (
+    format_host_status,
+    format_lead,
+    format_state,
+    format_trust,
+    print_agent_hints,
+)
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, format_time, print_json, print_table
 from fleettrio.schema import AgentView, Empty, Fleet, HostView, Ping, Pong
@@ -29,7 +35,7 @@ def list_agents(as_json: bool) -> int:
     if fleet.coordination:
         echo("\n" + format_lead(fleet.coordination), indent="  ")
     _print_profiles_and_panes(fleet)
-    print_peek_hints(fleet.agents)
+    print_agent_hints(fleet.agents)
     return 0
 
 
@@ -54,7 +60,7 @@ def _print_agents(agents: list[AgentView]) -> None:
         (
             (
                 agent.address,
-                agent.status + (", paused" if agent.paused else ""),
+                format_state(agent),
                 format_time(agent.since),
                 f"{agent.takes} ({agent.path})" if agent.path and agent.path != agent.takes else agent.takes,
                 "yes" if agent.wakes else "no",

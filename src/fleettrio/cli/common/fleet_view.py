@@ -8,18 +8,20 @@ from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_table
-from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, Fleet, HostView, LeadView, Status
+from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, Fleet, HostView, LeadView, Status, Unavailable
 from fleettrio.schema.operator import ActivitySummary
-from fleettrio.states import is_worth_a_peek
+from fleettrio.states import is_worth_a_peek, outage_advice, outage_text
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = (
     "format_broker",
     "format_host_status",
     "format_lead",
+    "format_outage",
+    "format_state",
     "format_trust",
+    "print_agent_hints",
     "print_header",
-    "print_peek_hints",
     "print_problems",
     "show_fleet",
 )
@@ -39,7 +41,7 @@ def show_fleet() -> int:
     for host in sorted(fleet.hosts, key=lambda host: (not host.is_self, host.host)):
         print()
         _print_host(host, [agent for agent in fleet.agents if agent.host == host.host])
-    print_peek_hints(fleet.agents)
+    print_agent_hints(fleet.agents, status)
     print_problems(status)
     return 0
 
@@ -118,7 +120,7 @@ def _print_host(host: HostView, agents: list[AgentView]) -> None:
         (
             (
                 agent.name,
-                agent.status + (", paused" if agent.paused else ""),
+                format_state(agent),
                 format_time(agent.since),
                 agent.harness or "-",
                 agent.takes + (" (full)" if agent.full else "") + ("" if agent.wakes else ", no wake-up"),
@@ -129,6 +131,18 @@ def _print_host(host: HostView, agents: list[AgentView]) -> None:
         indent="  ",
         keep_whole=("AGENT", "SINCE"),
     )
+
+
+def format_state(agent: AgentView) -> str:
+    """Describe an agent's state for a table: `idle, paused`, `blocked (login)`."""
+    cause = f" ({one_line(agent.unavailable.reason, 40)})" if agent.unavailable else ""
+    return agent.status + cause + (", paused" if agent.paused else "")
+
+
+def format_outage(address: str, outage: Unavailable) -> tuple[str, str]:
+    """Return why an agent is unavailable, and what to do."""
+    why = outage_text(address, outage.reason, outage.text, format_time(outage.until) if outage.until else "")
+    return one_line(why, 600), one_line(outage_advice(address, outage.reason), 300)
 
 
 def format_host_status(host: HostView) -> str:
@@ -160,7 +174,19 @@ def format_trust(host: HostView) -> str:
     return "; ".join(problems) or (_MUTUAL if host.heard_at else _NOT_SEEN)
 
 
-def print_peek_hints(agents: list[AgentView]) -> None:
+def print_agent_hints(agents: list[AgentView], status: Status | None = None) -> None:
+    """Explain the agents that get no work, except those among the problems of `status`."""
+    reported = {check.name for check in status.checks} if status else set()
+    for agent in agents:
+        if agent.unavailable and f"agent {agent.address}" not in reported:
+            why, advice = format_outage(agent.address, agent.unavailable)
+            print()
+            echo(why, indent="  ")
+            echo(f"  {advice}", indent="  ")
+    _print_peek_hints([agent for agent in agents if not agent.unavailable])
+
+
+def _print_peek_hints(agents: list[AgentView]) -> None:
     """Point to `peek` for the agents that are blocked or, if none is, for the one that has been working longest."""
     now_ms = time.time() * 1000
     found = [agent for agent in agents if is_worth_a_peek(agent.status, now_ms - agent.since)]

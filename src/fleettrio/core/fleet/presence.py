@@ -53,7 +53,9 @@ class HeartbeatSender:
         kinds: tuple[str, ...],
         profiles: tuple[str, ...],
         pauses: Callable[[], tuple[PauseEntry, ...]],
+        quotes_clients: bool,
     ) -> None:
+        self._quotes_clients = quotes_clients
         self._me = me
         self._roster = roster
         self._link = link
@@ -190,15 +192,21 @@ class HeartbeatSender:
         if not self._link.is_open or entity is None:
             return []
         envelope = presence(self._me, gid, trace_id=self._trace_id, now=now)
-        return self._publish(envelope, entry_of(entity), now)
+        return self._publish(envelope, self._entry(entity), now)
 
     def announce_removal(self, entity: Entity, now: Now) -> list[Action]:
         if not self._link.is_open:
             return []
         envelope = presence(self._me, entity.gid, trace_id=self._trace_id, now=now)
         return self._publish(
-            envelope, entry_of(msgspec.structs.replace(entity, status="gone", rev=self._roster.rev)), now
+            envelope, self._entry(msgspec.structs.replace(entity, status="gone", rev=self._roster.rev)), now
         )
+
+    def _entry(self, entity: Entity) -> EntityPresence:
+        """Presence is never encrypted, so a host that requires encryption leaves out a client's error text."""
+        if entity.unavailable and not self._quotes_clients:
+            entity = msgspec.structs.replace(entity, unavailable=msgspec.structs.replace(entity.unavailable, text=""))
+        return entry_of(entity)
 
     def _publish(self, envelope: Envelope, body: GatewayPresence | EntityPresence, now: Now) -> list[Action]:
         """Publish a presence message. An unencodable one is journalled and skipped, so it cannot block the others."""
@@ -211,7 +219,7 @@ class HeartbeatSender:
         return [self._link.publish(ForHeartbeat(), envelope, data)]
 
     def on_roster_ask(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        entities = [entry for e in self._roster.entities.values() if is_encodable(entry := entry_of(e))]
+        entities = [entry for e in self._roster.entities.values() if is_encodable(entry := self._entry(e))]
         parts = max(1, -(-len(entities) // ENTITIES_PER_PART))
         actions: list[Action] = []
         for part in range(parts):

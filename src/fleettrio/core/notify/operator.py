@@ -17,6 +17,7 @@ from fleettrio.core.model.actions import (
     Notify,
     RecordEntity,
     RecordInbox,
+    RecordPeerEntities,
     RecordSent,
     RecordSetting,
     Resolve,
@@ -29,8 +30,9 @@ from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
-from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, SentRow
+from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, PeerEntity, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
+from fleettrio.core.notify.outages import OutageAlerts
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.wire.envelope import Kind
 
@@ -40,7 +42,7 @@ HOST = "host"
 """Notification kind and journal step (`AppendJournal.what`) for a peer that leaves, stops responding or returns."""
 MIN_INTERVAL_S = 600.0
 MAX_SUBJECTS = 1_024
-_WATCHED_ACTIONS = frozenset({RecordEntity, AppendJournal})
+_WATCHED_ACTIONS = frozenset({RecordEntity, RecordPeerEntities, AppendJournal})
 _VERBS = {
     Kind.REPLY: "replied",
     Kind.ASK: "asked a question",
@@ -90,6 +92,7 @@ class OperatorAlerts:
     4. A host is offline after 3 missed heartbeats while the broker is connected. If the broker is unreachable, that is
        reported instead of the individual hosts. Changes in a host's availability are also journalled.
     5. A message is announced only once its files are complete.
+    6. An unavailable agent counts as blocked (`core.notify.outages`). The interval does not apply if it needs a person.
     """
 
     def __init__(
@@ -99,8 +102,10 @@ class OperatorAlerts:
         link: BrokerLink,
         files: FileReceiver,
         timers: Timers,
+        outages: OutageAlerts,
         wanted: Iterable[str],
     ) -> None:
+        self._outages = outages
         self._me = me
         self._roster = roster
         self._link = link
@@ -147,6 +152,9 @@ class OperatorAlerts:
         match action:
             case RecordEntity(entity):
                 yield from self._agent_changed(entity, now)
+            case RecordPeerEntities(entities=agents):
+                for agent in filter(self._outages.concerns, agents):
+                    yield from self._outage_changed(agent, now)
             case AppendJournal(what="loop", reason="held") as note:
                 yield from self._notify(
                     LOOP, note.trace_id or "", f"{note.detail}; held until you resume delivery", now
@@ -163,12 +171,22 @@ class OperatorAlerts:
     # --- agents and messages
 
     def _agent_changed(self, entity: Entity, now: Now) -> Iterator[Action]:
+        if self._outages.concerns(entity):
+            yield from self._outage_changed(entity, now)
         if entity.status != "blocked":
             self._blocked.discard(entity.gid)
         elif entity.gid not in self._blocked:
             self._blocked.add(entity.gid)
             command = f"fleettrio peek {entity.name}@{self._me.host}"
             yield from self._notify("blocked", entity.gid, f"{entity.name} is blocked at a dialog: {command}", now)
+
+    def _outage_changed(self, agent: Entity | PeerEntity, now: Now) -> Iterator[Action]:
+        yield from self._outages.journal(agent)
+        if news := self._outages.news(agent, now):
+            (text, needs_person), subject = news, f"outage {agent.gid}"
+            if needs_person:
+                self._notified_at.pop(("blocked", subject), None)
+            yield from self._notify("blocked", subject, text, now)
 
     def _announce(self, row: InboxRow, now: Now) -> Iterator[Action]:
         if not self._files.hold_reason(row):

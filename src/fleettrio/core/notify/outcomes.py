@@ -39,7 +39,7 @@ from fleettrio.core.outbound.scheduler import Scheduler
 from fleettrio.core.state.recent import Recent
 from fleettrio.core.tasks.open_tasks import OpenTasks
 from fleettrio.core.tasks.requests import name_of
-from fleettrio.core.tasks.states import END_DETAILS
+from fleettrio.core.tasks.states import INTERRUPTED, end_reason
 from fleettrio.ids import Gid, MsgId, Now, WallMs, short_id
 from fleettrio.wire.envelope import Kind, decode_envelope
 
@@ -220,7 +220,7 @@ class OutcomeNotices:
         wait, actions = self._calls.answer_wait(row.sender, row.msg_id, row.gid), list[Action]()
         if sender.is_model or (sender.gid == self._me.human and not (is_failure and self._calls.pulls_of(sender.gid))):
             actions = self._queue(row, sender, now)
-        elif row.detail == END_DETAILS["interrupt"]:
+        elif end_reason(row.reason, row.detail) == INTERRUPTED:
             recipient = self._roster.address(row.gid, row.to_host)
             text = (
                 f"{recipient} was interrupted while working on your task {short_id(row.msg_id)}; do not expect a reply"

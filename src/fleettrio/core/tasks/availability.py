@@ -33,7 +33,16 @@ from fleettrio.core.tasks.states import Trigger
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.ids import Gid, Now, Seconds, WallMs
 
-__all__ = ("FIRST_WAIT_S", "MAX_TRIES", "MAX_WAIT_S", "MIN_OUTAGE_S", "RESET_MARGIN_S", "RESUME_S", "Availability")
+__all__ = (
+    "FIRST_WAIT_S",
+    "MAX_TRIES",
+    "MAX_WAIT_S",
+    "MIN_OUTAGE_S",
+    "RESET_MARGIN_S",
+    "RESUME_S",
+    "Availability",
+    "needs_person",
+)
 
 FIRST_WAIT_S, MAX_WAIT_S = 30.0, 1_800.0
 """The bounds of the wait before a try. Each is four times as long as the last."""
@@ -106,7 +115,7 @@ class Availability:
             return False, []
         outage = _checked(outage, now)
         actions = self._set(entity, outage, entity.outage_tries, now)
-        if outage.is_transient and (outage.until or entity.outage_tries < MAX_TRIES):
+        if not needs_person(outage, entity.outage_tries):
             return True, actions
         for task in self._stalled(gid):
             actions += self._tasks.fail(task, Trigger.ABORT, outage.reason, outage.text, now)
@@ -169,6 +178,11 @@ class Availability:
             reset = at_wall(outage.until, now) + (RESUME_S if outage.resumes else RESET_MARGIN_S)
             due = reset if entity.outage_tries < MAX_TRIES else max(reset, due)
         self._timers.set((_TIMER, entity.gid), Seconds(due))
+
+
+def needs_person(outage: Outage, tries: int) -> bool:
+    """Return whether an outage is not expected to end by itself."""
+    return not outage.is_transient or (not outage.until and tries >= MAX_TRIES)
 
 
 def _checked(outage: Outage, now: Now) -> Outage:

@@ -27,6 +27,7 @@ __all__ = (
     "WORKER_FAILED",
     "TaskState",
     "Trigger",
+    "end_reason",
 )
 
 
@@ -117,3 +118,9 @@ END_DETAILS = {
     NOT_FRESH: "the client showed a new conversation, but gave the task to its previous one",
 }
 """Status text for a task that got no answer, keyed by how it ended."""
+_REASONS_BY_DETAIL = {END_DETAILS[how]: reason for how, reason in END_REASONS.items()}
+
+
+def end_reason(reason: str, detail: str) -> str:
+    """Return the reason code of a task that has ended, if any. A host of an earlier release sends only the detail."""
+    return reason or _REASONS_BY_DETAIL.get(detail, "")

@@ -34,6 +34,7 @@ from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.requests import Requests, request_for
 from fleettrio.core.tasks.states import STILL_RUNNING, TaskState, Trigger
 from fleettrio.ids import Gid, MsgId, Now, Seconds, short_id
+from fleettrio.states import outage_text
 
 __all__ = ("MAX_REMINDERS", "REMIND_S", "RESUME_S", "WaitingTasks")
 
@@ -151,9 +152,12 @@ class WaitingTasks:
             self._presence.changed(gid, now)
 
     def _advice(self, pending: Pending) -> str:
-        agents = ((one.to, self._roster.find(one.gid)) for one in pending.awaited if one.gid)
-        if blocked := ", ".join(dict.fromkeys(to for to, agent in agents if agent and agent.status == "blocked")):
+        agents = {one.to: agent for one in pending.awaited if one.gid and (agent := self._roster.find(one.gid))}
+        if blocked := ", ".join(to for to, one in agents.items() if one.status == "blocked" and not one.unavailable):
             return f"{blocked} is blocked: answer its question if it asked you one, or else say so and end your turn"
+        outages = (outage_text(to, one.unavailable.reason) for to, one in agents.items() if one.unavailable)
+        if unavailable := ", ".join(outages):
+            return f"{unavailable}: if you can do without that, reply to the task now; otherwise end your turn"
         example = ", as with a server that keeps running" if COMMAND in pending.work.values() else ""
         return f"if that is not needed for the answer{example}, reply to the task now; otherwise end your turn"
 

@@ -25,8 +25,10 @@ from fleettrio._util.observe import COUNTERS
 from fleettrio.core.fleet.epochs import STALE_EPOCH
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Backlog
+from fleettrio.core.model.outage import REASONS
 from fleettrio.daemon.api.admin.doctor import broker_status
 from fleettrio.daemon.api.admin.hosts import TrustReloader
+from fleettrio.daemon.api.views.outages import unavailable_view
 from fleettrio.daemon.api.views.reasons import REFUSALS
 from fleettrio.daemon.metrics.model import Histogram, Metric
 from fleettrio.daemon.runtime.executor import Executor
@@ -129,6 +131,9 @@ def _inboxes(gateway: Gateway, wall: WallMs) -> _Metrics:
     roster, ledger = gateway.roster, gateway.ledger
     statuses = Counter(entity.listed_status for entity in (*roster.entities.values(), *roster.starting.values()))
     yield Metric("agents", "Local agents, scripts and the operator.", _bounded(statuses, _AGENT_STATUSES), "status")
+    outages = (unavailable_view(entity, gateway, wall) for entity in roster.entities.values() if entity.unavailable)
+    reasons = _bounded(Counter(outage.reason for outage in outages if outage), REASONS)
+    yield Metric("agents_unavailable", "Local agents whose model cannot be used.", reasons, "reason")
     queues = {entity.name: ledger.queue(gid) for gid, entity in roster.entities.items()}
     full = {entity.name for gid, entity in roster.entities.items() if ledger.is_full(gid)}
     oldest = {name: queue.oldest() for name, queue in queues.items()}

@@ -58,6 +58,7 @@ _SENT_SINCE = (
 _RECEIVED_SINCE = f"SELECT count(*) FROM ledger WHERE {OF_AGENT} AND arrived_at > ?2"
 _JOURNAL_FROM = "SELECT coalesce(max(id), 0) FROM journal WHERE at <= ?"
 _BLOCKED_AGENTS = "SELECT DISTINCT detail FROM journal WHERE id > ? AND what = 'agent blocked' ORDER BY detail"
+_OUTAGES = "SELECT detail, reason FROM journal WHERE id > ? AND what = 'unavailable' ORDER BY id"
 _LOOPS = "SELECT count(*) FROM journal WHERE id > ? AND what = 'loop'"
 _UNANSWERED = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE {OF_AGENT} AND state IN ('injected','unconfirmed','drained')"
@@ -301,6 +302,8 @@ class ActivitySummary(msgspec.Struct, frozen=True, kw_only=True):
     """Number of messages received for the operator."""
     blocked: tuple[str, ...]
     """Names of agents that were blocked at a dialog at any point."""
+    unavailable: dict[str, str]
+    """The latest reason of each agent that became unavailable, by its address."""
     loops: int
     hosts: dict[str, str]
     """The latest presence change of each peer: `silent`, `left` or `back`."""
@@ -314,6 +317,7 @@ def activity_since(connection: sqlite3.Connection, start: WallMs, operator: str)
         sent=Counter(dict(run(_SENT_SINCE, (start - _MAX_LIFETIME_MS, start)))),
         received=run(_RECEIVED_SINCE, (operator, start)).fetchone()[0],
         blocked=tuple(name for (name,) in run(_BLOCKED_AGENTS, (first,))),
+        unavailable=dict(run(_OUTAGES, (first,))),
         loops=run(_LOOPS, (first,)).fetchone()[0],
         hosts=dict(run(_HOSTS, (first,))),
     )

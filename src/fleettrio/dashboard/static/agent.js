@@ -7,7 +7,7 @@ import { historyItem } from "./history_item.js";
 import { output } from "./output.js";
 import { pauseOf, state } from "./state.js";
 import { decisionButtons, interruptButton } from "./steering.js";
-import { age, agentLink, badge, button, conversationUrl, count, empty, name, pauseButton, problemText, withCode } from "./widgets.js";
+import { age, agentLink, badge, button, conversationUrl, count, empty, name, outageText, pauseButton, problemText, withCode } from "./widgets.js";
 
 const STALE_MS = 8000;
 
@@ -21,7 +21,7 @@ const missingGrant = (grant, purpose) =>
   explanation(`no-${grant}-grant`, withCode(`To ${purpose}, this host needs a grant. ${grantHint(grant)}`));
 
 function summary(agent, peek, isLive) {
-  const { status, since, paused } = isLive ? peek : agent;
+  const { status, since, paused, unavailable } = isLive ? peek : agent;
   const host = state.hosts.find((one) => one.host === agent.host);
   const mayStop = !peek || peek.may.includes("stop");
   const stop = Object.assign(button("Stop…", "confirm-stop", agent.gid), { disabled: !mayStop });
@@ -32,8 +32,9 @@ function summary(agent, peek, isLive) {
       host && host.status !== "up" && badge(host.status, `host ${host.status === "left" ? "shut down" : host.status}`),
       h("span", { class: "hint" }, since > 0 && `for ${age(since)}`, about && [since > 0 && " · ", name(about)]),
       h("div", { class: "actions" },
-        button("Send message", "compose", agent.address), pauseButton(pauseOf("agent", agent.address), agent.address, agent.address), stop),
+        button("Send message", "compose", agent.address), pauseButton(pauseOf("agent", agent.address) || unavailable, agent.address, agent.address), stop),
     ],
+    unavailable && h("div", { class: "explanation", "data-key": "unavailable" }, "It", outageText(unavailable)),
     agent.problem && explanation("unrecognised", name(agent.problem)),
     !mayStop && missingGrant("stop", "stop this agent"));
 }
@@ -50,7 +51,7 @@ function peekProblem(peek, problem) {
 }
 
 function dialog(agent, peek, isLive) {
-  if (peek ? !peek.dialog : agent.status !== "blocked") return null;
+  if (peek ? !peek.dialog : agent.status !== "blocked" || agent.unavailable) return null;
   const { request = "", text = "", incomplete = false } = peek?.dialog ?? {};
   const attach = peek?.attach || agent.attach;
   const mayDecide = request && peek.may.includes("approve");

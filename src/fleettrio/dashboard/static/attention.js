@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { allPauses, state } from "./state.js";
-import { age, agentLink, agentUrl, badge, button, conversationUrl, count, name, shorten, withCode } from "./widgets.js";
+import { age, agentLink, agentUrl, badge, button, conversationUrl, count, name, outageText, shorten, withCode } from "./widgets.js";
 
 const item = (key, label, content, ...buttons) =>
   h("li", { "data-key": key }, label, h("div", { class: "content" }, content), h("div", { class: "actions" }, buttons));
@@ -16,6 +16,10 @@ const blocked = (agent) =>
     h("strong", {}, agentLink(agent.address)), ` has been waiting at a dialog for ${age(agent.since)}`,
     agent.attach && h("div", { class: "hint" }, h("code", {}, agent.attach)),
   ], h("a", { class: "button", href: agentUrl(agent.address), "aria-label": `Review the dialog of ${agent.address}` }, "Review"));
+
+const unavailable = (agent) =>
+  item(`unavailable ${agent.gid}`, badge("blocked", "unavailable"), [h("strong", {}, agentLink(agent.address)), outageText(agent.unavailable)],
+    button("Resume", "resume", agent.address, agent.address));
 
 const loop = (id) =>
   item(`loop ${id}`, badge("loop"), ["Messages are held in ", conversationLink(id)], button("Resume", "resume", id));
@@ -57,9 +61,9 @@ function pausesByTarget() {
 export function attention() {
   const agents = state.agents.filter((agent) => agent.status === "blocked");
   const local = agents.filter((agent) => agent.host === state.daemon.host);
-  const listedAbove = new Set(["paused", "loop", ...local.map((agent) => `agent ${agent.name}`)]);
+  const listedAbove = new Set(["paused", "loop", ...local.map((agent) => `agent ${agent.unavailable ? agent.address : agent.name}`)]);
   const items = [
-    ...agents.map((agent) => () => blocked(agent)),
+    ...agents.map((agent) => () => (agent.unavailable ? unavailable : blocked)(agent)),
     ...state.loops.map((id) => () => loop(id)),
     ...state.unread.messages.map((message) => () => unread(message)),
     ...pausesByTarget().map((pauses) => () => paused(pauses)),

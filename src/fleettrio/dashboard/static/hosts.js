@@ -31,7 +31,7 @@ function agentRow({ agent, queue, rank }, host) {
   return h("tr", { "data-key": agent.gid, "data-agent": agent.address, class: !queue && "unqueued" },
     h("th", { scope: "row" }, agentLink(agent.address, agent.name), about && h("div", { class: "hint" }, name(about))),
     h("td", { class: "state" },
-      !isOperator && badge(agent.status), pauseBadge(agent, pause), agent.full && badge("full"),
+      !isOperator && badge(agent.status, agent.unavailable?.reason), pauseBadge(agent, pause), agent.full && badge("full"),
       !isOperator && agent.since > 0 && h("span", { class: "hint since" }, age(agent.since))),
     h("td", { class: "number depth" }, queue ? queue.count.toLocaleString("en") : "–"),
     h("td", { class: `number age${rank < NORMAL ? " old" : ""}` }, queue ? age(queue.oldest_at) : "–"),

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { state } from "./state.js";
-import { WORDS, WORDS_BY_REASON } from "./states.js";
+import { OUTAGE_FIXES, WORDS, WORDS_BY_REASON } from "./states.js";
 
 const TONES = {
   good: "up idle connected standalone injected drained answered done ready",
@@ -89,6 +89,15 @@ export const empty = (text) => h("p", { class: "empty" }, text);
 export const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 
 const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** Say why an agent is unavailable, until when, and what to do. It follows the agent's name. */
+export function outageText({ reason, text, until }) {
+  const fix = lookUp(OUTAGE_FIXES, reason, "");
+  return [
+    " is unavailable", until && [" until ", time(until)], " (", name(reason), ")", text && [": ", name(text)],
+    h("div", { class: "hint" }, fix ? `${sentence(fix)}, then resume it.` : "It is tried again automatically. Resume it to try now."),
+  ];
+}
 
 export const problemText = (problem) =>
   h("div", { class: "problem", "data-reason": problem.reason },

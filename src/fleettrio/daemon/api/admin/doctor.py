@@ -25,6 +25,7 @@ from fleettrio.daemon.api.admin.environment_checks import environment_problems
 from fleettrio.daemon.api.admin.fleet_checks import fleet_file_problems, replaced_key_problems
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.link_checks import QUEUE_FIXES, link_problem
+from fleettrio.daemon.api.admin.outage_checks import outage_problems
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.admin.store_checks import disk_problems, incident_problems, store_problem
 from fleettrio.daemon.api.views.reasons import REVOKED
@@ -140,6 +141,7 @@ class Diagnostics:
             *(check for check in encryption_checks(self._gateway) if not check.ok),
             *fleet_file_problems(self._gateway, is_owner=self._config.paths.owner_key_file.exists()),
             *self._held_problems(),
+            *outage_problems(self._gateway, self._executor.clock.now().wall),
             *self._agent_problems(),
             *self._notify_problems(),
         ]
@@ -357,7 +359,7 @@ class Diagnostics:
             return [Check(f"agent {name}", False, f"{name} is away, {backlog}", fix)]
         why, since = self._gateway.why_queued(entity.gid)
         since = max(since, head.arrived_at)
-        if why and now - since > STUCK_MS and not self._is_delivery_suspended():
+        if why and now - since > STUCK_MS and not (entity.unavailable or self._is_delivery_suspended()):
             fix = f"check its pane {entity.target}" if entity.transport == "tmux" else f"check what {name} is doing"
             detail = f"{name} has accepted no messages for {ago(since, now)} ({why}), {backlog}"
             return [Check(f"agent {name}", False, detail, fix)]

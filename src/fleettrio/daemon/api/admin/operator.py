@@ -103,6 +103,9 @@ def _summarise(activity: ActivitySummary) -> list[str]:
         lines.append(f"{_plural(activity.received, 'message')} received (fleettrio inbox --all)")
     if activity.blocked:
         lines.append(f"blocked by a dialog: {', '.join(activity.blocked)} (fleettrio peek AGENT)")
+    if activity.unavailable:
+        agents = ", ".join(f"{address} ({reason})" for address, reason in activity.unavailable.items())
+        lines.append(f"became unavailable: {agents} (fleettrio list shows who still is)")
     if activity.loops:
         lines.append(f"{_plural(activity.loops, 'loop')} held (fleettrio doctor)")
     if activity.hosts:

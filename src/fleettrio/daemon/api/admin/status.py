@@ -21,6 +21,7 @@ from fleettrio.core.model.rows import Entity, Peer, PeerEntity
 from fleettrio.daemon.api.admin.bridge import bridge_view
 from fleettrio.daemon.api.admin.doctor import Diagnostics, agent_checks, broker_status
 from fleettrio.daemon.api.admin.hosts import TrustReloader
+from fleettrio.daemon.api.admin.outage_checks import outage_warnings
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
@@ -333,6 +334,7 @@ class StatusMethods:
     async def doctor(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.DoctorReport:
         agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._executor.clock.now().wall)
         stalled = stalled_transfers(self._gateway, self._executor.clock.now().wall)  # reads all queued messages
+        agents += outage_warnings(self._gateway, self._executor.clock.now().wall)
         return schema.DoctorReport([*self._diagnostics.passing(), *agents, *self._diagnostics.failing(), *stalled])
 
     async def reload(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Reloaded:

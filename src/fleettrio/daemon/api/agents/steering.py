@@ -82,6 +82,8 @@ class SteeringMethods:
         peeked.since -= offset_ms
         for task in filter(None, (peeked.task, *peeked.waiting, *peeked.queue)):
             task.since -= offset_ms
+        if peeked.unavailable and peeked.unavailable.until:
+            peeked.unavailable.until -= offset_ms
         if peeked.dialog and not connection.is_background:
             self._seen.record(gid, await _viewer(connection), peeked.dialog.request, is_displayed=params.displayed)
         return peeked

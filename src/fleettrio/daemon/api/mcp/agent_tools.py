@@ -8,6 +8,8 @@ from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import all_failed, report, sent_entries
 from fleettrio.daemon.api.mcp.waiting import wait_for
+from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause
+from fleettrio.ids import WallMs
 from fleettrio.schema import AgentView, ControlResult, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed
 from fleettrio.schema.fleet import CANNOT_DECRYPT
@@ -20,7 +22,8 @@ MAX_TRACED = 50
 
 async def list_fleet(call: Call, _params: args.ListArgs) -> ToolResult:
     fleet: Fleet = await call.request("list")
-    agents = [_agent(view) for view in fleet.agents]
+    now = call.context.executor.clock.now().wall
+    agents = [_agent(view, now) for view in fleet.agents]
     hosts = [_host(view) for view in fleet.hosts]
     data: dict[str, Any] = {"you": f"{call.caller.name}@{fleet.host}", "agents": agents, "hosts": hosts}
     if fleet.coordination is not None:
@@ -29,8 +32,10 @@ async def list_fleet(call: Call, _params: args.ListArgs) -> ToolResult:
     return ToolResult(data, "\n".join(lines))
 
 
-def _agent(view: AgentView) -> dict[str, Any]:
+def _agent(view: AgentView, now: WallMs) -> dict[str, Any]:
     data: dict[str, Any] = {"name": view.address, "status": view.status}
+    if view.unavailable:
+        data[UNAVAILABLE] = outage_cause(view.unavailable, now)
     more = {"role": view.role, "groups": view.groups, "waiting": view.waiting, "paused": view.paused}
     return {**data, **{key: value for key, value in more.items() if value}}
 
@@ -45,7 +50,7 @@ def _host(view: HostView) -> dict[str, Any]:
 
 
 def _line(entry: dict[str, Any]) -> str:
-    first, *rest = (f"{key} {value}" if key == "encryption" else value for key, value in entry.items())
+    first, *rest = (f"{key} {value}" if key in ("encryption", UNAVAILABLE) else value for key, value in entry.items())
     columns = (", ".join(str(item) for item in value) if isinstance(value, list) else str(value) for value in rest)
     return f"{first}: {' · '.join(columns)}"
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Key, SentRow, SentState
-from fleettrio.daemon.api.views.holds import hold_of, with_hold
+from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR, hold_of, with_hold
+from fleettrio.daemon.api.views.members import PoolState, pool_state
+from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause, unavailable_view
 from fleettrio.daemon.api.views.status_text import NO_BROKER, why_unreachable
 from fleettrio.ids import Now
 from fleettrio.schema import MessageView
@@ -20,6 +22,7 @@ Status = tuple[str, ...]
 """All that a waiter is told about a message. Compare two to find a change."""
 ORDINARY: Status = ("", "", "", "")
 _KINDS = (Kind.SEND, Kind.BROADCAST, Kind.REPLY)
+_NO_MEMBER = "no-member"
 
 
 class Awaited:
@@ -28,14 +31,15 @@ class Awaited:
     def __init__(self, gateway: Gateway, now: Now) -> None:
         self._gateway = gateway
         self._now = now
-        self._is_online: dict[tuple[str, str], bool] = {}
-        """Whether any member of a pool is online, by address and sender."""
+        self._pools: dict[tuple[str, str], PoolState] = {}
+        """By address and sender."""
 
     def status(self, row: SentRow) -> Status:
         if row.is_head or not may_get_reply(row):
             return ORDINARY
-        held = hold_of(row, self._gateway, self._now)
-        why = (held.reason, held.detail) if held else (self._reason(row), "")
+        held, why = hold_of(row, self._gateway, self._now), self._reason(row)
+        if held and (why[0] != UNAVAILABLE or held.reason in NEEDS_OPERATOR or held.is_on_reply(row)):
+            why = held.reason, held.detail
         return *why, row.waits_for, row.progress
 
     def statuses(self, rows: list[SentRow]) -> dict[Key, Status]:
@@ -44,31 +48,39 @@ class Awaited:
 
     def view(self, view: MessageView, row: SentRow, *, tools: bool) -> MessageView:
         """Complete the view of an awaited message. It also shows a hold on the reply."""
-        view.wait_reason = self.status(row)[0]
-        return with_hold(view, row, self._gateway, self._now, tools=tools) if view.wait_reason else view
+        status = self.status(row)
+        view.wait_reason = status[0]
+        if not view.wait_reason:
+            return view
+        if view.wait_reason in (UNAVAILABLE, _NO_MEMBER):
+            view.detail = status[1]
+            return view
+        return with_hold(view, row, self._gateway, self._now, tools=tools)
 
-    def _reason(self, row: SentRow) -> str:
-        roster, outcome = self._gateway.roster, outcome_of(row)
+    def _reason(self, row: SentRow) -> tuple[str, str]:
+        """Return the reason code and its detail."""
+        roster, outcome, now = self._gateway.roster, outcome_of(row), self._now.wall
         if row.kind not in _KINDS or row.state in (SentState.SCHEDULED, SentState.DEFERRED):
-            return ""
+            return "", ""
         if row.is_queued:
             return self._why_not_sent(row)
-        if reason := why_unreachable(row.to_host, self._gateway, self._now.wall):
-            return reason
+        if reason := why_unreachable(row.to_host, self._gateway, now):
+            return reason, ""
         agent = roster.find(row.gid)
         if outcome in (Outcome.UNKNOWN, Outcome.UNCONFIRMED):
-            return str(outcome)
+            return str(outcome), ""
+        if agent and agent.unavailable and (outage := unavailable_view(agent, self._gateway, now)):
+            return UNAVAILABLE, outage_cause(outage, now)
         if agent and agent.takes == "push" and agent.status == "blocked":
-            return "blocked"
+            return "blocked", ""
         if agent and agent.takes == "push" and agent.status == "away" and outcome is Outcome.PENDING:
-            return "away"
-        return "pending-work" if row.waits_for else ""
+            return "away", ""
+        return "pending-work" if row.waits_for else "", ""
 
-    def _why_not_sent(self, row: SentRow) -> str:
+    def _why_not_sent(self, row: SentRow) -> tuple[str, str]:
         gateway, pool = self._gateway, (row.pool, row.sender)
         if not row.pool:
-            return NO_BROKER if gateway.links.link_for(row.to_host, row.kind).send_error() else ""
-        if pool not in self._is_online:
-            hosts = {member.host for member in gateway.pools.members.of(row.pool.split(","), row.sender)}
-            self._is_online[pool] = not all(gateway.roster.is_offline(host, self._now.wall) for host in hosts)
-        return "" if self._is_online[pool] else "no-member"
+            return NO_BROKER if gateway.links.link_for(row.to_host, row.kind).send_error() else "", ""
+        if pool not in self._pools:
+            self._pools[pool] = pool_state(row, gateway, self._now.wall)
+        return ("", "") if self._pools[pool].able else (_NO_MEMBER, self._pools[pool].summary)

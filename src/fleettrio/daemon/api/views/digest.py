@@ -11,11 +11,12 @@ from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.model.rows import AUTO, CALL, Entity, PeerEntity, SentRow
 from fleettrio.core.notify.failures import FailuresReported
 from fleettrio.daemon.api.views.messages import sent_view
+from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause, unavailable_view
 from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.daemon.api.views.times import ago
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import interface_of
-from fleettrio.ids import Gid, HostId, short_id
+from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.transports.text.digest import DigestInfo, digest, failures
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
@@ -107,7 +108,7 @@ class Digests:
         return lines
 
     def _other_agents(self, gid: Gid) -> list[tuple[str, str]]:
-        """Return the address and status of each other available agent, local agents first."""
+        """Return the address and status of each other running agent, local agents first."""
         roster, now = self._gateway.roster, self._executor.clock.now().wall
         local: list[Entity] = [
             e for e in roster.entities.values() if e.gid not in (gid, self._gateway.settings.me.human)
@@ -115,8 +116,13 @@ class Digests:
         remote: list[PeerEntity] = [
             e for e in roster.remote_entities.values() if e.host in roster.bridged or not roster.is_offline(e.host, now)
         ]
-        listed = [(roster.address(e.gid, HostId("")), e.listed_status) for e in local if e.status not in _ABSENT]
-        return [*listed, *((roster.address(e.gid, e.host), e.status) for e in remote if e.status not in _ABSENT)]
+        agents: list[Entity | PeerEntity] = [*local, *remote]
+        return [(roster.address(e.gid, HostId("")), self._state(e, now)) for e in agents if e.status not in _ABSENT]
+
+    def _state(self, agent: Entity | PeerEntity, now: WallMs) -> str:
+        if outage := unavailable_view(agent, self._gateway, now):
+            return f"{UNAVAILABLE} ({outage_cause(outage, now)})"
+        return agent.listed_status if isinstance(agent, Entity) else agent.status
 
 
 def waiting_by_sender(executor: Executor, gid: Gid) -> list[tuple[str, int]]:

@@ -31,6 +31,9 @@ class Held(msgspec.Struct, frozen=True):
     queued: InboxRow | None = None
     """The message or reply, if this host holds it."""
 
+    def is_on_reply(self, row: SentRow) -> bool:
+        return self.queued is not None and self.queued.key != row.key
+
 
 def hold_of(row: SentRow, gateway: Gateway, now: Now) -> Held | None:
     """Return the hold that keeps the sender of `row` waiting, if any. This reads only memory, in constant time."""
@@ -54,7 +57,7 @@ def with_hold(view: MessageView, row: SentRow, gateway: Gateway, now: Now, *, to
     held = hold_of(row, gateway, now)
     if held is None:
         return view
-    is_reply = held.queued is not None and held.queued.key != row.key
+    is_reply = held.is_on_reply(row)
     host = gateway.settings.me.host if is_reply else row.to_host
     lacks_files = held.detail == WAITING_FOR_FILES
     if held.queued is not None and (held.reason != NOT_READY or lacks_files):

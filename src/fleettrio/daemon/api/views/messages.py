@@ -14,11 +14,13 @@ from fleettrio.core.model.rows import Answer, InboxRow, InboxState, JournalRow, 
 from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.receipt_queue import progress_of
 from fleettrio.core.tasks.pending import MAX_SUMMARY
+from fleettrio.core.tasks.states import end_reason
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
 from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
 from fleettrio.daemon.api.views.files import file_views, hold_text
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.lookup import Lookup
+from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause, unavailable_view
 from fleettrio.daemon.api.views.reasons import HELD
 from fleettrio.daemon.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.daemon.api.views.times import dated
@@ -48,6 +50,7 @@ _STATE = {state: str(state) for state in SentState} | {SentState.CONFIRMED: "wai
 PREVIEW = 60
 """Maximum length of a preview, in characters."""
 _NO_ANSWER = {Answer.ENDED: "no answer", Answer.AUTO: "auto"}
+_QUEUED_KINDS = (Kind.SEND, Kind.BROADCAST, Kind.REPLY)
 _NO_BROKER = ("broker-unreachable", "broker-blocked", "host-silent", "queue-unavailable")
 
 MAX_JOURNAL_LINES = 200
@@ -66,7 +69,7 @@ def sent_view(
     state, exit_code = _state_and_exit_code(row)
     if row.is_head and members and row.state is not SentState.FAILED:
         exit_code = 0
-    reason, detail = _progress(row, gateway) or (_reason(row), row.detail)
+    reason, detail = _progress(row, gateway, now) or (_reason(row), row.detail)
     preview, size = row.preview_and_size
     is_encrypted, is_scheduled = was_encrypted(row, members), row.state is SentState.SCHEDULED
     return MessageView(
@@ -130,18 +133,23 @@ def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
 
 
 def _reason(row: SentRow) -> str:
+    if row.answer is Answer.ENDED and (reason := end_reason(row.reason, row.detail)):
+        return reason
     return "expired" if row.expired_in_transit else row.reason or _NO_ANSWER.get(row.answer, "")
 
 
-def _progress(row: SentRow, gateway: Gateway) -> tuple[str, str] | None:
+def _progress(row: SentRow, gateway: Gateway, now: WallMs) -> tuple[str, str] | None:
     """Return the reason and detail that the recipient's host last gave for a message that is still waiting."""
-    note = gateway.outbox.progress_note(row.key)
-    if row.state is SentState.CONFIRMED and (note in HELD or gateway.outbox.is_absent(row)):
-        return note, gateway.outbox.progress_detail(row.key)
     local = gateway.ledger.get(row.key) if row.to_host == gateway.settings.me.host else None
     if local and local.state is InboxState.WAITING and (reason := gateway.pauses.hold_reason(local)) in NEEDS_OPERATOR:
         return reason, local.detail
-    return None
+    if row.state is not SentState.CONFIRMED:
+        return None
+    note, agent = gateway.outbox.progress_note(row.key), gateway.roster.find(row.gid)
+    is_stalled = agent and agent.unavailable and row.kind in _QUEUED_KINDS and note in ("", "waiting", NOT_READY)
+    if is_stalled and (outage := unavailable_view(agent, gateway, now)):
+        return UNAVAILABLE, outage_cause(outage, now)
+    return (note, gateway.outbox.progress_detail(row.key)) if note in HELD or gateway.outbox.is_absent(row) else None
 
 
 def inbox_view(

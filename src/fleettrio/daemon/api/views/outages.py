@@ -5,16 +5,23 @@ from __future__ import annotations
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.outage import MAX_TEXT
 from fleettrio.core.model.rows import Entity, PeerEntity
+from fleettrio.daemon.api.views.times import dated
 from fleettrio.ids import WallMs
 from fleettrio.schema import CLOCK_WARN_MS, Unavailable
+from fleettrio.states import outage_advice, outage_text
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("unavailable_view",)
+__all__ = ("UNAVAILABLE", "outage_cause", "outage_sentence", "unavailable_view", "until_text")
+
+UNAVAILABLE = "unavailable"
+"""Reason code: the message waits until its recipient's model can be used."""
+_SHORT_TEXT = 160
+"""How much of the client's text a sentence quotes, so that the advice after it is never cut."""
 
 
 def unavailable_view(agent: Entity | PeerEntity | None, gateway: Gateway, now: WallMs) -> Unavailable | None:
-    """Return an agent's outage, by this host's clock. What an offline host last announced may no longer be true."""
-    if agent is None or (outage := agent.unavailable) is None:
+    """Return an agent's outage, by this host's clock. If the agent is away or its host offline, it may have ended."""
+    if agent is None or (outage := agent.unavailable) is None or agent.status in ("away", "stopping"):
         return None
     until: int = outage.until
     if isinstance(agent, PeerEntity):
@@ -22,5 +29,21 @@ def unavailable_view(agent: Entity | PeerEntity | None, gateway: Gateway, now: W
             return None
         offset_ms = gateway.roster.peers[agent.host].offset_ms
         if until and abs(offset_ms) > CLOCK_WARN_MS:  # a smaller one varies with each heartbeat's delay
-            until -= offset_ms
+            until -= round(offset_ms, -3)
     return Unavailable(outage.reason, one_line(outage.text, MAX_TEXT), until or None)
+
+
+def until_text(outage: Unavailable, now: WallMs) -> str:
+    """Format the reset time. Return an empty string if it is unknown."""
+    return dated(outage.until, now) if outage.until else ""
+
+
+def outage_cause(outage: Unavailable, now: WallMs) -> str:
+    """Return the reason and the reset time. Unlike the client's text, they stay the same from one try to the next."""
+    return outage.reason + (f" until {until_text(outage, now)}" if outage.until else "")
+
+
+def outage_sentence(address: str, outage: Unavailable, now: WallMs, *, tools: bool = False) -> str:
+    """Say why an agent is unavailable, until when, and what to do."""
+    why = outage_text(address, outage.reason, one_line(outage.text, _SHORT_TEXT), until_text(outage, now))
+    return f"{why}; {outage_advice(address, outage.reason, tools=tools)}"

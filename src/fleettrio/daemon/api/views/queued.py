@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import SentRow, SentState
+from fleettrio.daemon.api.views.members import pool_state
 from fleettrio.daemon.api.views.times import dated
 from fleettrio.ids import WallMs, short_id
 
@@ -25,10 +26,8 @@ def queued_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> 
         return ""
     expiry = f"expires {dated(row.expires_at, now)}"
     if row.pool:
-        members = gateway.pools.members.of(row.pool.split(","), row.sender)
-        online = sum(not gateway.roster.is_offline(member.host, now) for member in members)
         ahead = f", behind {count} more" if (count := gateway.pools.position(row)) else ""
-        return f"queued for the first free member{ahead}: {online} of {len(members)} online ({expiry})"
+        return f"queued for the first free member{ahead}: {pool_state(row, gateway, now).summary} ({expiry})"
     if problem := gateway.links.link_for(row.to_host, row.kind).send_error():
         return f"queued on this host for {recipient}: {problem[1]}; it will be sent after reconnecting ({expiry})"
     return f"queued on this host for {recipient}; it will be sent until the broker accepts it ({expiry})"

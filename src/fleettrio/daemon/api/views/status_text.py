@@ -30,12 +30,14 @@ from fleettrio.core.model.rows import (
     SentRow,
     SentState,
 )
+from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import NO_REPLY_DETAILS, OTHER_COPY, REFUSED, REPLY_FAILED, WAITING_STATES
 from fleettrio.core.tasks.pending import MAX_SUMMARY
-from fleettrio.core.tasks.states import END_DETAILS, WORKER_FAILED
+from fleettrio.core.tasks.states import FAILURES, INTERRUPTED, WORKER_FAILED, end_reason
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
 from fleettrio.daemon.api.views.files import progress_text
+from fleettrio.daemon.api.views.outages import outage_sentence, unavailable_view
 from fleettrio.daemon.api.views.queued import queued_text
 from fleettrio.daemon.api.views.reasons import (
     ENDED,
@@ -52,7 +54,7 @@ from fleettrio.daemon.api.views.reasons import (
 from fleettrio.daemon.api.views.times import ago, clock, dated, via_label
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.integrations.acp.command import ACP
-from fleettrio.states import is_worth_a_peek, state_word
+from fleettrio.states import is_worth_a_peek, outage_advice, outage_text, state_word
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_trace_id
@@ -177,11 +179,11 @@ def _sent_ask(row: SentRow, recipient: str) -> str:
 def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     """Describe a delivered message, including whether the agent is still working on it."""
     if row.answer is Answer.ENDED:
-        is_over = row.detail in (END_DETAILS["interrupt"], END_DETAILS["session"])
-        later = "" if is_over else "; a later reply will still be delivered"
-        return f"{recipient} ended its turn without answering ({row.detail}){later}"
+        return _unanswered(row, recipient, gateway, now, tools)
     agent = gateway.roster.find(row.gid)
     is_known = row.wants_reply and not why_unreachable(row.to_host, gateway, now)
+    if is_known and agent and agent.unavailable and (why := _outage(agent, recipient, gateway, now, tools)):
+        return f"the task stays open, but {why}"
     if is_known and agent and agent.status == "blocked" and (question := _open_question(row, gateway)):
         short = short_id(question.msg_id)
         commands = f"`fleettrio show {short}`, then `fleettrio answer {short} TEXT`"
@@ -192,6 +194,17 @@ def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools
         since = max(agent.since, row.at)
         return f"{recipient} is {doing} ({ago(since, now)}){_peek_hint(recipient, agent, since, now, tools)}"
     return _unfinished(row, recipient) if row.waits_for else _delivered(row, recipient)
+
+
+def _unanswered(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
+    """Describe a task that has ended. A failed or interrupted one is withdrawn, so no reply follows."""
+    text, reason = f"{recipient} ended its turn without answering ({row.detail})", end_reason(row.reason, row.detail)
+    if reason not in FAILURES and reason != INTERRUPTED:
+        return f"{text}; a later reply will still be delivered"
+    outage = unavailable_view(gateway.roster.find(row.gid), gateway, now)
+    if outage is None or outage.reason != reason:
+        return text
+    return f"{text}; {outage_text('it', reason)}: {outage_advice(recipient, reason, tools=tools)}"
 
 
 def _open_question(task: SentRow, gateway: Gateway) -> InboxRow | None:
@@ -306,7 +319,7 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
     note = gateway.outbox.progress_note(row.key)
     if note == "absent":
         return f"not received by {row.to_host} yet: still at the broker, or lost (the outcome will be reported)"
-    if note in HELD:
+    if note in HELD and not _is_held_by_outage(note, row.gid, gateway, now):
         detail = gateway.outbox.progress_detail(row.key)
         held = reason_text(HELD, note, detail, who=recipient, host=row.to_host, short=short_id(row.msg_id))
         return f"{state_word(row.state, note)} at {row.to_host} for {recipient}: {held}"
@@ -323,7 +336,19 @@ def _busy(gid: Gid, name: str, gateway: Gateway, now: WallMs, tools: bool) -> st
     other = gateway.roster.remote_entities.get(gid)
     if other is None or other.status not in _BUSY:
         return ""
+    if other.unavailable and (why := _outage(other, name, gateway, now, tools)):
+        return why
     return f"{name} is {other.status}, {ago(other.since, now)}{_peek_hint(name, other, other.since, now, tools)}"
+
+
+def _is_held_by_outage(hold: str, gid: Gid, gateway: Gateway, now: WallMs) -> bool:
+    """Return whether presence explains another host's hold. Only that has the reset time."""
+    return hold == NOT_READY and unavailable_view(gateway.roster.find(gid), gateway, now) is not None
+
+
+def _outage(agent: Entity | PeerEntity, name: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
+    outage = unavailable_view(agent, gateway, now)
+    return outage_sentence(name, outage, now, tools=tools) if outage else ""
 
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
@@ -382,7 +407,7 @@ def remote_inbox_status_text(
     """Describe a message that another host received. This host's pauses and queues say nothing about it."""
     if row.state is not InboxState.WAITING or row.kind in LIVE_KINDS:
         return inbox_status_text(row, name, gateway, now, tools=tools)
-    if row.held:
+    if row.held and not _is_held_by_outage(row.held, row.gid, gateway, now):
         why = reason_text(HELD, row.held, row.detail, who=name, host=host, short=short_id(row.msg_id))
     else:
         why = _busy(row.gid, name, gateway, now, tools)
@@ -427,6 +452,8 @@ def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, too
         return f"queued for {name}{again}: {why}"
     why, since = gateway.why_queued(row.gid)
     entity = gateway.roster.entities.get(row.gid)
+    if entity and entity.unavailable and (outage := _outage(entity, name, gateway, now, tools)):
+        return f"queued for {name}{again}: {outage}"
     if why and since:
         hint = _peek_hint(name, entity, entity.since, now, tools) if entity else ""
         return f"queued for {name}{again}: {why}, {ago(since, now)}{hint}"

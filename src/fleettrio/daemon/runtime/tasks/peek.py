@@ -17,6 +17,7 @@ from fleettrio.daemon.launch.launcher import attach_command
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport
 from fleettrio.ids import Gid, HostId, WallMs, short_id
+from fleettrio.schema import Unavailable
 from fleettrio.schema.steering import DialogView, Peeked, TaskView
 from fleettrio.transports.steering import Observable, SteeringError
 from fleettrio.transports.text.sanitise import clean
@@ -51,9 +52,9 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
         dialog = DialogView(request="", text="")
     may = [grant for grant in ("interrupt", "approve") if gateway.trust.may_steer(host, grant)]
     # A command runs before its delivery is reported.
-    status, since = (
-        ("working", turn.since) if turn and entity.status == "idle" else (entity.listed_status, entity.since)
-    )
+    outage = entity.unavailable if entity.listed_status == "blocked" else None
+    is_starting = entity.status == "idle" and outage is None
+    status, since = ("working", turn.since) if turn and is_starting else (entity.listed_status, entity.since)
     peeked = Peeked(
         agent=f"{entity.name}@{me}",
         status=status,
@@ -65,6 +66,7 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
         output=output,
         attach=attach_command(paths, entity),
         may=[*may, "stop"] if gateway.may_stop(host, gid) else may,
+        unavailable=Unavailable(outage.reason, outage.text, outage.until or None) if outage else None,
     )
     queued = [(row, row.arrived_at) for row in itertools.islice(queue.in_order(), MAX_QUEUE)]
     peeked.queue = await _views(queued, QUEUED_CHARS, executor)
@@ -72,7 +74,13 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     if task is not None:
         task = gateway.ledger.get(task.key) or task
         [peeked.task] = await _views([(task, task.at)], TASK_CHARS, executor)
-    return {name: value for name, value in msgspec.to_builtins(peeked).items() if value is not None}
+    return _without_nulls(msgspec.to_builtins(peeked))
+
+
+def _without_nulls(fields: dict[str, Any]) -> dict[str, Any]:
+    """The wire format has no null."""
+    present = ((name, value) for name, value in fields.items() if value is not None)
+    return {name: _without_nulls(value) if isinstance(value, dict) else value for name, value in present}
 
 
 async def _output(gid: Gid, lines: int, executor: Executor) -> str:

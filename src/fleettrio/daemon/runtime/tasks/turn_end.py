@@ -8,6 +8,7 @@ from fleettrio.core.model.events import Event, OutageSeen, TurnEnded
 from fleettrio.core.model.outage import MAX_TEXT, Outage
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.ids import Gid
+from fleettrio.transports.text.credentials import mask_credentials
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("end_turn", "outage_seen", "turn_ended")
@@ -41,7 +42,7 @@ def turn_ended(
     """Return a `TurnEnded` with a new message id for each automatic reply that the final output may become."""
     count = executor.gateway.open_task_count(gid)
     ids = tuple(executor.new_msg_id() for _ in range(count))
-    return TurnEnded(gid, output, how, ids, turn, one_line(problem, MAX_TEXT), outage and _sanitised(outage))
+    return TurnEnded(gid, output, how, ids, turn, problem and _line(problem), outage and _sanitised(outage))
 
 
 def outage_seen(gid: Gid, outage: Outage) -> OutageSeen:
@@ -50,4 +51,9 @@ def outage_seen(gid: Gid, outage: Outage) -> OutageSeen:
 
 
 def _sanitised(outage: Outage) -> Outage:
-    return msgspec.structs.replace(outage, text=one_line(outage.text, MAX_TEXT))
+    return msgspec.structs.replace(outage, text=_line(outage.text))
+
+
+def _line(text: str) -> str:
+    """Mask before the final cut, which could leave the start of a key that no longer looks like one."""
+    return one_line(mask_credentials(one_line(text, 2 * MAX_TEXT)), MAX_TEXT)

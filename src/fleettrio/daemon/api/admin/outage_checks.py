@@ -1,0 +1,34 @@
+"""The checks of agents that get no work. Only a local agent that needs a person fails one; the others are warnings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.rows import Entity, PeerEntity
+from fleettrio.core.tasks.availability import needs_person
+from fleettrio.daemon.api.views.outages import unavailable_view, until_text
+from fleettrio.ids import HostId, WallMs
+from fleettrio.schema import Check
+from fleettrio.states import outage_advice, outage_text
+
+__all__ = ("outage_problems", "outage_warnings")
+
+
+def outage_problems(gateway: Gateway, now: WallMs) -> list[Check]:
+    return [check for check in _checks(gateway.roster.entities.values(), gateway, now) if not check.ok]
+
+
+def outage_warnings(gateway: Gateway, now: WallMs) -> list[Check]:
+    agents: list[Entity | PeerEntity] = [*gateway.roster.entities.values(), *gateway.roster.remote_entities.values()]
+    return [check for check in _checks(agents, gateway, now) if check.ok]
+
+
+def _checks(agents: Iterable[Entity | PeerEntity], gateway: Gateway, now: WallMs) -> Iterable[Check]:
+    for agent in agents:
+        if agent.unavailable and (outage := unavailable_view(agent, gateway, now)):
+            address = gateway.roster.address(agent.gid, HostId(""))
+            is_ok = isinstance(agent, PeerEntity) or not needs_person(agent.unavailable, agent.outage_tries)
+            detail = outage_text(address, outage.reason, outage.text, until_text(outage, now))
+            fix = outage_advice(address, outage.reason)
+            yield Check(f"agent {address}", is_ok, detail, fix, outage.reason, warning=is_ok)

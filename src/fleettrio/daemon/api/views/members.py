@@ -1,0 +1,62 @@
+"""Explain which members of a pool can take no task, however long it waits for its turn."""
+
+from __future__ import annotations
+
+import msgspec
+
+from fleettrio.core.fleet.roster import Target
+from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.rows import SentRow
+from fleettrio.daemon.api.views.outages import unavailable_view, until_text
+from fleettrio.daemon.api.views.times import dated
+from fleettrio.ids import WallMs
+from fleettrio.states import outage_text
+
+__all__ = ("PoolState", "pool_state")
+
+_MAX_CAUSES = 3
+
+
+class PoolState(msgspec.Struct, frozen=True):
+    """The members of a queued task's pool."""
+
+    members: int
+    able: int
+    """Those that are free, or will be when they have finished their work."""
+    causes: str
+    """Why the others are not."""
+    until: str
+    """The earliest reset time among them, if any is known."""
+
+    @property
+    def summary(self) -> str:
+        if self.able or not self.members:
+            return f"{self.able} of {self.members} can work" + (self.causes and f"; {self.causes}")
+        return f"none can work{self.until and f' until {self.until}'}; {self.causes}"
+
+
+def pool_state(row: SentRow, gateway: Gateway, now: WallMs) -> PoolState:
+    members = gateway.pools.members.of(row.pool.split(","), row.sender)
+    obstacles = sorted(filter(None, (_obstacle(member, gateway, now) for member in members)), key=_earliest_first)
+    causes = [*dict.fromkeys(cause for cause, _ in obstacles)]
+    more = f" and {len(causes) - _MAX_CAUSES} more" if len(causes) > _MAX_CAUSES else ""
+    until = dated(obstacles[0][1], now) if obstacles and obstacles[0][1] else ""
+    return PoolState(len(members), len(members) - len(obstacles), ", ".join(causes[:_MAX_CAUSES]) + more, until)
+
+
+def _earliest_first(obstacle: tuple[str, int]) -> tuple[bool, int, str]:
+    cause, until = obstacle
+    return not until, until, cause
+
+
+def _obstacle(member: Target, gateway: Gateway, now: WallMs) -> tuple[str, int] | None:
+    """Return why a member can take no task, and until when, or 0 if that is unknown."""
+    if gateway.roster.is_offline(member.host, now):
+        return f"host {member.host} is offline" if gateway.link.is_open else "this host has no broker connection", 0
+    agent = gateway.roster.find(member.gid)
+    if outage := unavailable_view(agent, gateway, now):
+        address = f"{member.name}@{member.host}"
+        return outage_text(address, outage.reason, until=until_text(outage, now)), outage.until or 0
+    if agent and agent.status in ("away", "blocked"):
+        return f"{member.name}@{member.host} is {agent.status}", 0
+    return None

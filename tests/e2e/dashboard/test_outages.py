@@ -1,0 +1,79 @@
+"""An unavailable agent, as the commands and the dashboard of its own host and of another one show it."""
+
+import json
+import sys
+import time
+
+import pytest
+from playwright.sync_api import expect
+
+from fleettrio.errors import FAILED
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.calls import attach, call, send, wait_state
+from tests.support.metrics import Exposition
+
+pytestmark = pytest.mark.slow
+
+WORDS, KEY = "<b>No luck</b>", "sk-ant-api03-Secret"
+CLIENT = """
+import json, pathlib, sys
+for line in sys.stdin:
+    outage = json.loads(pathlib.Path(sys.argv[1]).read_text())
+    result = {"problem": outage["text"], "outage": outage} if outage else {"text": "done"}
+    print(json.dumps({"type": "result", **result}), flush=True)
+"""
+
+
+@pytest.fixture(scope="module")
+def fleet(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        for grant in ("pause", "peek"):
+            fleet["alpha"].ok("host", "grant", "alpha", grant)
+        yield fleet
+
+
+def checks(host, address):
+    report = host.cli("doctor", "--json").json()["checks"]
+    return [(check["reason"], check["ok"], check["warning"]) for check in report if address in check["name"]]
+
+
+@pytest.mark.parametrize("reason", ["usage-limit", "login"])
+def test_the_cause_is_shown_everywhere_until_the_agent_is_resumed(fleet, page, tmp_path, reason):
+    alpha, beta, address, is_limit = fleet["alpha"], fleet["beta"], f"{reason}@beta", reason == "usage-limit"
+    until, file = (int(time.time()) + 3_600) * 1_000 if is_limit else None, tmp_path / "outage.json"
+    file.write_text(json.dumps({"reason": reason, "text": f"{WORDS} {KEY}", "until": until or 0}))
+    attach(beta, reason, command=[sys.executable, "-c", CLIENT, str(file)], stream=True, harness="pi")
+    send(alpha, address)
+    wait_until("alpha knows", lambda: any(agent.unavailable for agent in call(alpha, "list").agents))
+    queued = send(alpha, address)
+    assert queued.reason == "unavailable"
+
+    for host in (alpha, beta):
+        (listed,) = (one for one in host.ok("list", "--json").json()["agents"] if one["address"] == address)
+        assert listed["status"] == "blocked"
+        assert listed["unavailable"] == {"reason": reason, "text": f"{WORDS} [masked]", "until": until}
+        for command in ((), ("list",), ("peek", address)):
+            text = " ".join(host.ok(*command).text.split())
+            assert (text.count(WORDS), "fleettrio peek" in text) == (1, False)
+            assert f"fleettrio resume {address}" in text
+    assert checks(alpha, address) == [(reason, True, True)]
+    assert checks(beta, address) == [(reason, is_limit, is_limit)]
+    assert beta.cli("status", "--check").code == (0 if is_limit else FAILED)
+    metrics = Exposition(beta.ok("metrics").text)
+    assert metrics("agents_unavailable", reason=reason) == metrics("agents_unavailable") == 1
+
+    item = page.locator("#attention li[data-key^=unavailable]")
+    expect(item).to_contain_text(WORDS)
+    expect(item.locator("time")).to_have_count(int(is_limit))
+    item.get_by_role("link").click()
+    summary = page.locator("#detail article[data-key=summary]")
+    expect(page.locator("#detail article[data-key=task]")).to_be_visible()
+    expect(summary).to_contain_text(WORDS)
+    expect(page.locator("#detail article[data-key=dialog]")).to_have_count(0)
+    file.write_text("null")
+    summary.locator("[data-action=resume]").click()
+    expect(summary).not_to_contain_text(WORDS)
+    wait_state(alpha, queued.msg_id, "answered")
+    wait_until("alpha knows", lambda: not any(agent.unavailable for agent in call(alpha, "list").agents))
+    assert checks(alpha, address) == checks(beta, address) == []
