@@ -157,6 +157,10 @@ class Arrival:
     """When it left the inbox without a confirmed delivery."""
     loss: str = ""
     """The state in which it did so."""
+    taken_at: list[float] = dataclasses.field(default_factory=list)
+    """When its host decided to write it. A write of which nothing arrives is tried again."""
+    ended_at: float = math.inf
+    """When its host decided that it gets no answer."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -345,11 +349,16 @@ class History:
     def record_arrival(self, row: InboxRow, body: bytes) -> None:
         self.arrivals[row.key] = Arrival(self._world.now, row, body.decode(errors="replace"))
 
-    def record_departure(self, row: InboxRow) -> None:
-        """Record the first outcome of a message at its recipient, if that is not a confirmed delivery."""
-        arrival = self.arrivals.get(row.key)
-        if arrival and not (arrival.loss or row.state.is_open or row.state in ("injected", "drained")):
+    def record_departure(self, row: InboxRow, before: InboxRow | None) -> None:
+        """Record what becomes of a message at its recipient."""
+        if (arrival := self.arrivals.get(row.key)) is None:
+            return
+        if not (arrival.loss or row.state.is_open or row.state in ("injected", "drained")):
             arrival.lost_at, arrival.loss = self._world.now, str(row.state)
+        if row.state == "injecting" and before and before.state == "waiting":
+            arrival.taken_at.append(self._world.now)
+        if row.answer == "ended":
+            arrival.ended_at = min(arrival.ended_at, self._world.now)
 
     def move_task(self, task: Message, gid: Gid) -> None:
         """Address a task to a member or, while it is queued, to its sender's gateway."""

@@ -60,6 +60,7 @@ class Host:
 
     def __init__(self, world: World, name: str, fleet: Fleet, coordinator: CoordinatorSettings | None = None) -> None:
         self.world, self.name, self.fleet = world, HostId(name), fleet
+        self.gateway_gid = derive_gid(FLEET, self.name, GATEWAY_SALT)
         self.coordinator = coordinator
         self.broker = world.broker
         self.clock = Clock(world)
@@ -123,7 +124,7 @@ class Host:
         elif isinstance(action, StoreMessage):
             self.world.history.record_arrival(action.row, action.body)
         elif isinstance(action, RecordInbox):
-            self.world.history.record_departure(action.row)
+            self.world.history.record_departure(action.row, action.before)
 
     @property
     def lead(self) -> Party:
@@ -193,9 +194,7 @@ class Host:
         contents = load_contents(self.disk, now)
         known = {e.gid: e for e in (*self.entities, *contents.entities)}
         settings = Settings(
-            me=GatewayIdentity(
-                self.name, FLEET, derive_gid(FLEET, self.name, GATEWAY_SALT), human_of(FLEET, self.name), key_gen=1
-            ),
+            me=GatewayIdentity(self.name, FLEET, self.gateway_gid, human_of(FLEET, self.name), key_gen=1),
             fleet=self.fleet,
             version="1",
             standalone=False,

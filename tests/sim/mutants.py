@@ -21,6 +21,7 @@ from fleettrio.core import coordinator
 from fleettrio.core.agents.steering import Steering
 from fleettrio.core.control.cancels import Cancels
 from fleettrio.core.control.claims import Claims
+from fleettrio.core.control.pause import Pauses
 from fleettrio.core.coordinator import CoordinatorReceiptQueue
 from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.files.sending import FileSender
@@ -29,11 +30,15 @@ from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.peer_records import PeerRecords
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound import intake
+from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.hook_delivery import HookDelivery
 from fleettrio.core.inbound.intake import Intake
 from fleettrio.core.inbound.pull import PullDelivery
 from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.model import actions as do
+from fleettrio.core.model.notices import PROBE
+from fleettrio.core.model.outage import Outage
 from fleettrio.core.model.rows import Entity, InboxState, SentRow, SentState, Source
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.notify.outcomes import OutcomeNotices
@@ -46,11 +51,13 @@ from fleettrio.core.state import outbox
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.core.tasks.availability import Availability
 from fleettrio.core.tasks.open_tasks import OpenTasks
 from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.requests import Requests
 from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.waiting import WaitingTasks
+from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.daemon.runtime import distribution
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.consume import Consumer
@@ -65,7 +72,7 @@ from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
 from tests.sim.run import Run, run_seed
 from tests.sim.steering.run import run_steering
-from tests.sim.tasks.run import run_tasks
+from tests.sim.tasks.run import run_outages, run_tasks
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
 
@@ -114,6 +121,11 @@ def _with_faults(*faults: str) -> Callable[[int], Run]:
 def _tasks_with(*faults: str) -> Callable[[int], Run]:
     """Return the simulation of tasks with only these faults."""
     return functools.partial(run_tasks, faults=faults)
+
+
+def _outages_with(*faults: str) -> Callable[[int], Run]:
+    """Return the simulation of outages with only these other faults."""
+    return functools.partial(run_outages, faults=faults)
 
 
 # --- patches
@@ -429,6 +441,18 @@ def _count_scripts_as_models(_: Any) -> Any:
     return property(lambda entity: entity.takes == "push")
 
 
+def _count_no_tries(set_: Any) -> Any:
+    return lambda self, entity, outage, _, now: set_(self, entity, outage, 0, now)
+
+
+def _let_probes_pass(check: Any) -> Any:
+    return lambda self, row, now: None if row.subject == PROBE else check(self, row, now)
+
+
+def _withhold_at_every_hold(_: Any) -> Any:
+    return lambda decision: isinstance(decision, Hold)
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=60),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=22),
@@ -568,6 +592,21 @@ MUTANTS = (
         "tasks: waiting agent announced as idle", ((Entity, "listed_status", _list_own_status),), _tasks_with(), seed=2
     ),
     Mutant("tasks: scripts are woken", ((Entity, "is_model", _count_scripts_as_models),), _tasks_with()),
+    Mutant("outages: tasks not held", ((Availability, "check", _returning(None)),), _outages_with(), seed=1),
+    Mutant("outages: a limit fails the task", ((Outage, "is_transient", _constant(False)),), _outages_with()),
+    Mutant("outages: never tried again", ((Availability, "_on_due", _returning([])),), _outages_with(), seed=2),
+    Mutant("outages: probes do not back off", ((Availability, "_set", _count_no_tries),), _outages_with()),
+    Mutant("outages: probed during a pause", ((Pauses, "check", _let_probes_pass),), _outages_with(), seed=6),
+    Mutant("outages: failed task not withdrawn", ((Withdrawals, "add", _returning(None)),), _outages_with()),
+    Mutant(
+        "outages: held reply is no answer", ((intake, "is_withheld", _withhold_at_every_hold),), _outages_with(), seed=2
+    ),
+    Mutant(
+        "outages: resumed turn answers any task",
+        ((TaskTracker, "_set_aside", _returning([])),),
+        _outages_with(),
+        seed=15,
+    ),
 )
 
 

@@ -1,13 +1,14 @@
 """Operators pause delivery to agents and resume it, on their own hosts and on others.
 
 Invariant: a message that is sent after a pause was reported as done is not delivered until someone asks to resume.
-`tests.sim.checker` checks that it is delivered afterwards.
+Neither is a notice or a probe of the gateway. `tests.sim.checker` checks that the message is delivered afterwards.
 """
 
 import dataclasses
 import math
 
 from fleettrio.core.control.pause import ALL
+from fleettrio.core.model.notices import PROBE
 from fleettrio.core.model.requests import PauseRequested
 from tests.sim.feature import Feature
 from tests.sim.history import Party
@@ -73,16 +74,24 @@ class Pauses(Feature):
 
     def _held_by(self, message):
         """Return the pause that was known to be in force when the message was sent, if any."""
-        for pause in (one for one in self._pauses if one.agent == message.to and message.sent_at < one.resumed_at):
+        return self._in_force(message.to.gid, message.sent_at)
+
+    def _in_force(self, gid, at):
+        for pause in (one for one in self._pauses if one.agent.gid == gid and at < one.resumed_at):
             done = (one.at for one in self.world.history.statuses if (one.msg_id, one.state) == (pause.msg_id, "done"))
             is_kept = self.stage.hosts[pause.agent.host].store_number == pause.store
-            if is_kept and min(done, default=math.inf) < message.sent_at:
+            if is_kept and min(done, default=math.inf) < at:
                 return pause
         return None
 
     def check_expired(self):
-        history = self.world.history
-        return [
+        history, violations = self.world.history, []
+        for notice in (one for one in history.arrivals.values() if one.row.subject):
+            if pause := self._in_force(notice.row.gid, notice.at):
+                self.world.faults.fault_counts["probe-paused"] += notice.row.subject == PROBE
+                if any(at < pause.resumed_at for at in notice.taken_at):
+                    violations.append(f"pause: {notice.text!r} was delivered while {pause.agent.address} was paused")
+        return violations + [
             f"pause: {message.name} was delivered while its recipient was paused"
             for message in history.messages.values()
             if (pause := self._held_by(message))

@@ -2,7 +2,8 @@
 
 Invariants, besides T0 in `tests.sim.silent_waits`:
 T1. An automatic reply is the final message of a completed turn of that task, after which nothing was pending.
-T2. A task that no failure, interrupt or operator has ended is answered, and so is one with an explicit reply.
+T2. A task that no failure, interrupt or operator has ended is answered, and so is one with an explicit reply. A usage
+    limit or an overload is a failure only if it has no reset time and has outlasted every try.
 T3. The reason why a task has ended is true.
 T4. A model reads a task once, even if a store is restored or replaced.
 T5. A model is told the outcome of each of its requests, unless it has ended that itself.
@@ -18,13 +19,16 @@ import math
 
 from fleettrio.core.fleet.links import HOST_REVOKED
 from fleettrio.core.model.events import COMMAND
+from fleettrio.core.model.notices import PROBE
+from fleettrio.core.model.outage import REASONS
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.state.outcomes import REPLY_FAILED
+from fleettrio.core.tasks.availability import MAX_TRIES
 from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING
 from fleettrio.ids import short_id
 from tests.sim.checker import LEDGER_LOST, NOT_DELIVERED
 from tests.sim.silent_waits import TASK_S, requests_of
-from tests.sim.tasks.records import DONE, ERROR, INTERRUPT, SCREEN
+from tests.sim.tasks.records import DONE, ERROR, INTERRUPT, SCREEN, TRANSIENT
 
 DOUBT_S = 15.0
 """For how long a lost report can leave the daemon in doubt about which turn is running."""
@@ -70,6 +74,7 @@ class Checker:
         name = next(line for line in arrival.text.split("\n") if line.startswith(prefix)).removeprefix(prefix)
         turn = next(turn for turn in model.turns if turn.name == name)
         self._counts["task-answered-later"] += bool(task) and turn is not task.turns[0]
+        self._counts["stalled-task-answered"] += bool(task) and any(one.is_stalled for one in task.turns)
         if task is None or not self._is_turn_of(model, task, turn):
             problem = "which was not for it"
         elif turn.how != DONE or (turn.is_typed and not _has_gap(model, turn)):
@@ -111,6 +116,8 @@ class Checker:
             self.violations.append(f"T4 {task.name} was read {task.reads} times")
         if sent is None or sent.answered_by or self._is_cut_off(task) or self._has_lost_store(model, task.at):
             return
+        if sent.reason == REPLY_FAILED and self._history.has_large_skew:  # refused for its time, as T3 has checked
+            return
         if task.is_replied:
             self.violations.append(f"T2 the reply to {task.name} never reached its sender")
         elif not any(self._causes(model, task, math.inf).values()):
@@ -135,13 +142,37 @@ class Checker:
         return {
             "done": model.style == SCREEN and bool(ends),
             "interrupt": is_interrupted,
-            "error": ERROR in ends,
+            "error": any(turn.how == ERROR and not turn.outage for turn in turns if turn.ended_at <= at),
+            **dict.fromkeys(self._outages(model, turns, at), True),
             "typed": any(turn.is_typed for turn in turns),
             "joined": (first.arrivals[0].row is not task.row and bool(hosts)) or has_gap,
             "unreported": is_interrupted or has_gap,
             "unproven": has_gap,
             STILL_RUNNING: any(work.ended_at > min(at, self._history.settled_at) for work in commands),
         }
+
+    def _outages(self, model, turns, at):
+        """Return the reasons of the outages that may have ended the task of these turns."""
+        stalled_at = min((turn.ended_at for turn in turns if turn.outage), default=math.inf)
+        failed = (turn for turn in model.turns if turn.outage and stalled_at <= turn.ended_at <= at)
+        return {
+            turn.outage.reason
+            for turn in failed
+            if turn.outage.reason not in TRANSIENT
+            or (turn.is_typed and turn in turns)
+            or self._was_last_try(model, turn)
+        }
+
+    def _was_last_try(self, model, turn):
+        """Return whether the daemon may have tried the model often enough, and knows no time at which to try again."""
+        client, until = model.client, self._world.seconds(turn.outage.until)
+        if turn.outage.until and self._has_true_clocks and until > turn.ended_at + client.lag_s(turn):
+            return False
+        done = (one.ended_at for one in model.turns if one.how == DONE and one.ended_at < turn.ended_at)
+        since = max((at for at in done if not client.has_gap(at, at)), default=0.0)
+        arrivals = (one for one in self._history.arrivals.values() if one.row.gid == model.party.gid)
+        tries = [*(one.at for one in client.outages), *(one.at for one in arrivals if one.row.subject == PROBE)]
+        return sum(since < at < turn.ended_at for at in tries) >= MAX_TRIES
 
     def interrupted_at(self, msg_id, sender):
         """Return when an interrupt was requested for a message, or for a task that it may have been sent for."""
@@ -154,6 +185,8 @@ class Checker:
     def _check_reason(self, model, status):
         task = model.tasks.get(status.msg_id)
         how = _HOWS.get(status.detail.partition(":")[0][:_DETAIL_CHARS], status.reason)
+        how = status.reason if status.reason in REASONS else how
+        self._counts["task-given-up"] += how in TRANSIENT
         self._counts[f"task-ended-{'unconfirmed' if status.state == 'unconfirmed' else how}"] += 1
         if status.state == "unconfirmed":  # it says no more than that, and T2 demands the answer if there is one
             return
@@ -225,7 +258,7 @@ class Checker:
             for viewer in (host for host in self._world.hosts if host.name not in (model.host.name, *history.cut_off)):
                 listed = viewer.process.executor.gateway.roster.remote_entities.get(model.party.gid)
                 self._counts["announcement-checked"] += 1
-                if listed and listed.status == "idle":
+                if listed and listed.status == "idle" and not viewer.sees_offline(model.host.name):
                     self.violations.append(f"T7 {viewer.name} lists {model.party.address} as idle during {task.name}")
 
 

@@ -12,7 +12,15 @@ import math
 from fleettrio.core.inbound.hook_delivery import REWAKE as VIA_REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events import AgentSeen, HookDeliveryObserved, WorkEnded, WorkStarted
+from fleettrio.core.model.events import (
+    AgentSeen,
+    HookDeliveryObserved,
+    OutageSeen,
+    TurnResumed,
+    WithdrawalsRead,
+    WorkEnded,
+    WorkStarted,
+)
 from fleettrio.core.model.requests import HookDeliveryRequested
 from fleettrio.daemon.api.hooks.turn_tracker import ENDS
 from fleettrio.daemon.runtime.tasks.framing import framed
@@ -21,10 +29,11 @@ from fleettrio.ids import short_id
 from fleettrio.integrations.harnesses.dialect import EventType, HookEvent
 from fleettrio.integrations.harnesses.work import WorkReport
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved
-from fleettrio.transports.nonces import nonces_in, short_ids_in
+from fleettrio.transports.nonces import carries_frame, nonces_in, short_ids_in
 from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.text.frame import withdrawal
 from tests.sim.agent import AgentTransport
-from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, REWAKE, SCREEN, STREAM
+from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, REWAKE, SCREEN, STREAM, OutageReport
 
 SESSION, TYPED = "s", "mine"
 _ENDS = {how: kind for kind, how in ENDS.items()}
@@ -39,6 +48,8 @@ class _Report:
     """The daemon that was running at the time, if any."""
     prompt: str = ""
     work: WorkReport | None = None
+    event: object = None
+    """What it says about an outage."""
     applied_by: object = None
 
 
@@ -52,6 +63,7 @@ class Client:
         self._unsaved = []
         self.gaps = []
         """The periods of which the daemon has lost reports."""
+        self.outages = []
         self.is_receiving = False
         self.unreported = ()
         """The messages that a stream has received, until its transport has said so."""
@@ -82,6 +94,13 @@ class Client:
 
     def notified(self, turn, finished):
         self._report(EventType.PROMPT, turn, prompt="<task-notification>", work=WorkReport(ended=_ids(finished)))
+
+    def resumed(self, turn):
+        event = TurnResumed(self._gid, self._name(turn))
+        self._report(EventType.PROMPT, turn, prompt="<system_notification>", work=WorkReport(), event=event)
+
+    def report_event(self, event):
+        self._report(None, None, work=WorkReport(), event=event)
 
     def work_ended(self, finished):
         self._report(None, None, work=WorkReport(ended=_ids(finished)))
@@ -119,6 +138,7 @@ class Client:
             if report.applied_by is not process:
                 report.applied_by = process
                 await (self._apply_hook if self._has_hooks else self._apply_event)(process, report)
+                await self._apply_outage(process, report)
             if gateway.store_error and not self._has_hooks:
                 self._world.after(1.0, self._flush_later)
                 return
@@ -129,6 +149,13 @@ class Client:
             self._reports.popleft()
         if self._model.style == REWAKE and self._listening_at is not process and not self._model.running:
             await self._listen(process)
+
+    async def _apply_outage(self, process, report):
+        if report.event:
+            await process.executor.handle(report.event)
+        seen = report.event.outage if isinstance(report.event, OutageSeen) else None
+        if outage := (report.turn.outage if report.kind in ENDS else seen):
+            self.outages.append(OutageReport(outage, report.at, self._world.now))
 
     async def on_started(self, process):
         """Catch up, as a daemon does before it serves anyone."""
@@ -151,10 +178,19 @@ class Client:
         if not (step.is_late or report.kind in ENDS):
             await executor.handle(AgentSeen(gid, "working", observed=True))
         await executor.handle(*step.events)
+        if report.kind is EventType.PROMPT and report.process is process and not carries_frame(report.prompt):
+            await self._add_withdrawals(executor)
         if step.end:
             untold = [] if step.is_late else background.missing(event, executor.gateway.background_work(gid))
             await executor.handle(self._turn_ended(turn, executor))
             await executor.handle(*untold, *([] if step.is_late else [AgentSeen(gid, "idle", observed=True)]))
+
+    async def _add_withdrawals(self, executor):
+        """Add context to a prompt that is not a frame."""
+        ids = executor.gateway.roster.entities[self._gid].withdrawn
+        self._model.texts.append((self._world.now, withdrawal([*map(short_id, ids)]) if ids else ""))
+        if ids:
+            await executor.handle(WithdrawalsRead(self._gid, ids))
 
     def _note_work(self, process, report):
         for work in self._model.work if report.work else ():
@@ -181,8 +217,8 @@ class Client:
 
     def _turn_ended(self, turn, executor):
         output = None if turn.how == INTERRUPT else f"{self._model.party.address} {turn.name}".encode()
-        problem = "the model is overloaded" if turn.how == ERROR else ""
-        return turn_ended(self._gid, output, turn.how, executor, self._name(turn), problem)
+        problem = "the request was invalid" if turn.how == ERROR and not turn.outage else ""
+        return turn_ended(self._gid, output, turn.how, executor, self._name(turn), problem, turn.outage)
 
     # --- receiving
 
@@ -204,6 +240,7 @@ class Client:
                 prompt = "\n\n".join([(await framed(row, process.executor)).framed for row in rows])
                 process.step()
                 self._world.faults.fault_counts["woken-by-a-hook"] += 1
+                self._model.texts.append((self._world.now, prompt))
                 self._model.queue(self.record_delivery(row.msg_id for row in rows), prompt)
 
         self._listening_at, call = process, process.calls.new()
@@ -254,12 +291,13 @@ class ModelTransport(AgentTransport):
         if not self._is_ready(world.history.arrivals[ids[0], model.party.gid].row.when) or world.rng.random() < 0.05:
             return Delivery.nothing("it is not ready")
         arrivals, is_in_doubt = client.record_delivery(ids), not is_stream and world.rng.random() < 0.08
-        client.is_receiving = True
+        client.is_receiving, composed_at = True, world.now
         try:
             await world.pass_time(world.rng.uniform(0.02, 0.3))
             process.step()
             if not is_in_doubt or world.rng.random() < 0.6:
                 client.unreported = ids if is_stream else ()
+                model.texts.append((composed_at, text.framed))
                 model.read(arrivals, text.framed)
             await world.pass_time(world.rng.uniform(0.01, 0.2))
             process.step()

@@ -16,6 +16,7 @@ from tests.sim.agent import Agent
 from tests.sim.checker import NOT_DELIVERED
 from tests.sim.files.workload import fail_store
 from tests.sim.tasks.client import TYPED, Client, ModelTransport
+from tests.sim.tasks.provider import Provider
 from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, REWAKE, SCREEN, Request, Task, Turn, Work
 
 STEP_S = (0.1, 0.3, 1.2)
@@ -32,6 +33,9 @@ class Model(Agent):
         self.host, self.style, self.reports_turns = host, style, style != SCREEN
         self.client, self._rng, self._counts = Client(self), world.rng, world.faults.fault_counts
         self.turns, self.running, self.tasks, self.work, self.requests = [], None, {}, [], {}
+        self.provider = Provider(self, world)
+        self.texts = []
+        """What the daemon has added to its conversation, each with the time at which that was composed."""
         self.heard = {}
         """When it first read a result of each message that it has sent."""
         self.load = None
@@ -80,6 +84,7 @@ class Model(Agent):
         self.heard.setdefault(msg_id, self._world.now)
         if request and request.is_acknowledged and request.is_needed and is_first:
             self._resume(turn, request.tasks)
+            turn.concerns += request.turn.tasks  # one may have joined that turn before the call returned
         else:
             turn.concerns += self.tasks_around(msg_id)
 
@@ -129,7 +134,10 @@ class Model(Agent):
         for request in self.requests.values():
             request.is_acknowledged |= request.turn is turn and bool(request.message.send_state)
         self._inject_faults()
-        if turn.steps:
+        if (retry_s := self.provider.request(turn)) is not None:
+            if retry_s < math.inf:
+                self._world.after(retry_s, functools.partial(self._step, turn))
+        elif turn.steps:
             turn.steps -= 1
             self._step_later(turn)
             await self._use_tool(turn)
@@ -152,7 +160,7 @@ class Model(Agent):
         turn.how, turn.ended_at = how, self._world.now
         self._counts[f"turn-{how}"] += 1
         self._world.history.note("ended", self.party.address, turn.name, how)
-        for task in turn.tasks:
+        for task in () if turn.is_stalled else turn.tasks:
             task.is_over |= how != DONE or turn.is_typed or not (self.running_work(task) or self.open_requests(task))
         self.client.ended(turn)
         self._world.after(self._rng.choice((0.01, 0.5)), self._continue_later)
@@ -176,6 +184,14 @@ class Model(Agent):
             self.client.notified(turn, finished)
         else:
             self.client.work_ended(self._take_finished())
+
+    def resume_by_itself(self, tasks, concerns):
+        """Start a turn without a message, because a usage limit has been reset."""
+        turn = self._begin()
+        self._counts["resumed-itself"] += 1
+        turn.concerns += concerns
+        self._resume(turn, tasks)
+        self.client.resumed(turn)
 
     async def change_state(self):
         """Let the operator type a prompt, or press Escape, now and then."""

@@ -6,6 +6,8 @@ import math
 HOOKS, REWAKE, STREAM, SCREEN = "hooked", "rewake", "stream", "terminal"
 """How a client reports: by hooks, by hooks that also fetch messages, by a stream of events, or not at all."""
 DONE, ERROR, INTERRUPT = "done", "error", "interrupt"
+TRANSIENT = ("usage-limit", "overloaded")
+"""The outages that a task must outlive."""
 
 
 @dataclasses.dataclass(eq=False)
@@ -43,6 +45,13 @@ class Turn:
     ended_at: float = math.inf
     how: str = ""
     is_typed: bool = False
+    outage: object = None
+    """The provider's error that ended it."""
+
+    @property
+    def is_stalled(self):
+        """Whether an outage has ended it that passes by itself."""
+        return bool(self.outage and self.outage.reason in TRANSIENT and not self.is_typed)
 
     @property
     def related(self):
@@ -89,3 +98,12 @@ class Request:
     """Whether the tasks cannot be finished without its result."""
     is_acknowledged: bool = False
     """Whether the call returned within its turn."""
+
+
+@dataclasses.dataclass(eq=False)
+class OutageReport:
+    """An outage of which a daemon has been told."""
+
+    outage: object
+    at: float
+    applied_at: float

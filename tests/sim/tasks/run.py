@@ -1,10 +1,11 @@
 """Operators, scripts and agents give tasks to models, which work on them over several turns and pass some on.
 
-`tests.sim.tasks.checker` lists the invariants.
+`tests.sim.tasks.checker` and `tests.sim.tasks.outages` list the invariants.
 """
 
 import functools
 import math
+import random
 from unittest import mock
 
 from fleettrio.core.model.events import COMMAND, SUBAGENT
@@ -14,10 +15,12 @@ from fleettrio.wire.bodies import SteerBody
 from tests.sim.faults import TASK_CHANCES
 from tests.sim.feature import Feature
 from tests.sim.history import Party
+from tests.sim.pausing import Pauses
 from tests.sim.run import run_features
 from tests.sim.tasks.checker import Checker
 from tests.sim.tasks.host import BATCH, ModelHost
 from tests.sim.tasks.losses import REBUILD, RESTORE, Losses
+from tests.sim.tasks.outages import OUTAGE, Outages
 from tests.sim.tasks.records import HOOKS, REWAKE, SCREEN, STREAM
 from tests.sim.world import QUIET_S, World
 from tests.support.core.builders import TRACE, gid_of
@@ -60,6 +63,17 @@ def run_tasks(seed, faults=None):
     return run_features(World(seed, has_files=False), (Preset,), hosts=2)
 
 
+def run_outages(seed, faults=None):
+    """Run the preset with outages, and in every third seed with pauses."""
+
+    class Preset(Tasks):
+        def __init__(self, stage):
+            super().__init__(stage)
+            stage.world.faults.enabled = {OUTAGE, *(stage.world.faults.enabled if faults is None else faults)}
+
+    return run_features(World(seed, has_files=False), (Preset, Pauses) if seed % 3 == 0 else (Preset,), hosts=2)
+
+
 class Tasks(Feature):
     name = "tasks"
     excluded_faults = frozenset({"cloned-state"})  # a clone has agents of its own under the same gids
@@ -68,6 +82,8 @@ class Tasks(Feature):
         super().__init__(stage)
         rng = self.world.rng
         self.world.faults.enabled |= {kind for kind in (*TASK_CHANCES, RESTORE, REBUILD) if rng.random() < 0.35}
+        if random.Random(f"outages {self.world.seed}").random() < 0.35:
+            self.world.faults.enabled.add(OUTAGE)
         stage.cleanup.enter_context(mock.patch.object(waiting, "REMIND_S", REMIND_S))
         self.notes = set()
         self._requests = 0
@@ -81,6 +97,7 @@ class Tasks(Feature):
     def prepare(self):
         self._models = [model for host in self.world.hosts for model in host.models]
         self._checker, self._losses = Checker(self.world, self._models), Losses(self.stage)
+        self._outages = Outages(self.stage, self._models)
         for model in self._models:
             model.load = self
         if "relays" in self.stage.features:  # there are several brokers, and the links' queues are on them
@@ -88,6 +105,7 @@ class Tasks(Feature):
 
     def schedule(self):
         self._losses.schedule()
+        self._outages.schedule()
         for _ in range(12 if len(self.stage.features) == 1 else 4):
             self.stage.at_random(self._give_task)
         self.stage.at_random(self._run_batch, self.world.rng.choice(self.world.hosts))
@@ -95,10 +113,16 @@ class Tasks(Feature):
     async def heal(self):
         self.world.after(QUIET_S + 5.0, self._watch_announcement)
 
+    async def recover(self):
+        await self._outages.recover()
+
+    async def check_settled(self):
+        return self._outages.check_settled()
+
     def check_expired(self):
         self._losses.exempt_forgotten()
         self._mark_abandoned()
-        return self._checker.check()
+        return [*self._checker.check(), *self._outages.check_expired()]
 
     def touches(self, message):
         model = next((model for model in self._models if model.party == message.to), None)

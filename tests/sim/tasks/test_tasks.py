@@ -1,18 +1,28 @@
 """Each task ends with its answer or its true reason (`tests.sim.tasks.run`). `make sim` runs more seeds."""
 
-from collections import Counter
-
 import pytest
 
-from tests.sim.tasks.run import CASES, run_tasks
+from tests.sim.tasks import outages
+from tests.sim.tasks.run import CASES, run_outages, run_tasks
+
+MAX_SEEDS = 200
 
 
 @pytest.mark.slow
-def test_guarantees_hold_for_tasks_under_every_kind_of_fault():
-    runs = [run_tasks(seed) for seed in range(30)]
-    assert [run for run in runs if run.violations] == []
-    counts = sum((Counter(run.fault_counts) for run in runs), Counter())
-    assert [case for case in CASES if not counts[case]] == []
+@pytest.mark.parametrize(
+    ("simulate", "cases", "min_seeds"),
+    [pytest.param(run_tasks, CASES, 30, id="tasks"), pytest.param(run_outages, outages.CASES, 15, id="outages")],
+)
+def test_guarantees_hold_under_every_kind_of_fault(simulate, cases, min_seeds):
+    """A change to the product alters every schedule, so the test goes on until it has met every case."""
+    missing = set(cases)
+    for seed in range(MAX_SEEDS):
+        run = simulate(seed)
+        assert run.violations == [], seed
+        missing = {case for case in missing if not run.fault_counts.get(case)}
+        if not missing and seed + 1 >= min_seeds:
+            break
+    assert missing == set()
 
 
 def test_a_run_is_deterministic():
