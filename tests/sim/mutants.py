@@ -593,7 +593,7 @@ MUTANTS = (
     ),
     Mutant("tasks: scripts are woken", ((Entity, "is_model", _count_scripts_as_models),), _tasks_with()),
     Mutant("outages: tasks not held", ((Availability, "check", _returning(None)),), _outages_with(), seed=1),
-    Mutant("outages: a limit fails the task", ((Outage, "is_transient", _constant(False)),), _outages_with()),
+    Mutant("outages: a limit fails the task", ((Outage, "is_transient", _constant(False)),), _outages_with(), seed=1),
     Mutant("outages: never tried again", ((Availability, "_on_due", _returning([])),), _outages_with(), seed=2),
     Mutant("outages: probes do not back off", ((Availability, "_set", _count_no_tries),), _outages_with()),
     Mutant("outages: probed during a pause", ((Pauses, "check", _let_probes_pass),), _outages_with(), seed=6),

@@ -8,13 +8,8 @@ from tests.sim.tasks.run import CASES, run_outages, run_tasks
 MAX_SEEDS = 200
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("simulate", "cases", "min_seeds"),
-    [pytest.param(run_tasks, CASES, 30, id="tasks"), pytest.param(run_outages, outages.CASES, 15, id="outages")],
-)
-def test_guarantees_hold_under_every_kind_of_fault(simulate, cases, min_seeds):
-    """A change to the product alters every schedule, so the test goes on until it has met every case."""
+def check_seeds(simulate, cases, min_seeds):
+    """Run seeds until every case has occurred, since a change to the product alters every schedule."""
     missing = set(cases)
     for seed in range(MAX_SEEDS):
         run = simulate(seed)
@@ -23,6 +18,16 @@ def test_guarantees_hold_under_every_kind_of_fault(simulate, cases, min_seeds):
         if not missing and seed + 1 >= min_seeds:
             break
     assert missing == set()
+
+
+@pytest.mark.slow
+def test_guarantees_hold_for_tasks_under_every_kind_of_fault():
+    check_seeds(run_tasks, CASES, 30)
+
+
+@pytest.mark.slow
+def test_guarantees_hold_through_every_kind_of_outage():
+    check_seeds(run_outages, outages.CASES, 15)
 
 
 def test_a_run_is_deterministic():
