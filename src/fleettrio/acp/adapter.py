@@ -29,6 +29,8 @@ MAX_CALLS = 64
 MAX_CALL_IDS = 1_024
 QUIET_S = 0.25
 """How long the text must pause after the end of a turn. Some programs send its last chunks after their response."""
+RETRYING_S = 60.0
+"""How long a program may retry within a turn before that counts as an outage."""
 _STOP_PROBLEMS = {"end_turn": "", "max_tokens": OUTPUT_LIMIT}
 _MAX_PROBLEM = 10_000
 _EXIT_S = 1.0
@@ -76,7 +78,7 @@ class _Adapter:
         self._in_turn = self._is_cancelled = False
         self._answer, self._side = Answer(), SideChannel()
         self._sdk = SdkRecords()
-        self._chunks = self._quota_reset_ms = 0
+        self._chunks = self._responses = self._quota_reset_ms = 0
         self._refused = ""
         """The title of the last call that was refused."""
         self._last_key = ""
@@ -167,7 +169,10 @@ class _Adapter:
         """Act on a request or notification from the program."""
         params, session = as_object(message.get("params")), self.session
         if self._is_own(params):
+            was_retrying = self._side.retrying
             self._side.observe(message["method"], params)
+            if self._side.retrying and not was_retrying:
+                self._nursery.start_soon(self._watch_retries, self._side, self._responses)
         match message["method"]:
             case "session/request_permission" if "id" in message:
                 self._on_permission_request(message["id"], params)
@@ -183,6 +188,17 @@ class _Adapter:
             case "$/cancel_request" if request := self._requests.get(json.dumps(params.get("requestId"))):
                 request.withdraw()
 
+    async def _watch_retries(self, side: SideChannel, responses: int) -> None:
+        await trio.sleep(RETRYING_S)
+        if self._in_turn and side is self._side and side.retrying and responses == self._responses:
+            emit("retrying", outage=side.retrying)
+
+    def _on_response(self) -> None:
+        """Tell the daemon that the model works."""
+        if self._in_turn:
+            self._responses, self._side.retrying = self._responses + 1, None
+            emit("responded")
+
     def _on_update(self, session: Session, params: Json) -> None:
         update, is_own = as_object(params.get("update")), self._is_own(params)
         match update:
@@ -192,6 +208,10 @@ class _Adapter:
                 if is_answer and (self._in_turn or not self._sdk.is_in_next_turn):
                     self._answer.add(text, update.get("messageId"))
                 record(text, is_fragment=is_answer)
+                if is_answer and self._side.retrying:  # otherwise it may be the text of an error
+                    self._on_response()
+            case {"sessionUpdate": "agent_thought_chunk"} if is_own and self._side.retrying:
+                self._on_response()
             case {"sessionUpdate": "notice", "title": title}:
                 record(f"[{update.get('severity')}] {title} {update.get('description') or ''}".rstrip())
             case {"sessionUpdate": "tool_call" | "tool_call_update"}:
@@ -213,8 +233,7 @@ class _Adapter:
         if len(self._calls) > MAX_CALLS:  # an open call may yet need permission, so a finished one goes first
             del self._calls[max(self._calls, key=lambda name: "is_over" in self._calls[name])]
         if self._starts_call(key, update, known) and self._is_own(params) and not is_subagent(call):
-            if self._in_turn:
-                emit("responded")
+            self._on_response()
             self._answer.on_call()
             self._last_key = key
         if key == self._last_key:

@@ -9,7 +9,8 @@ It extends the `lines` dialect:
                                                        one that could not be continued
             {"type": "blocked", "request": ID, "text": TEXT, "approvable": true}
             {"type": "unblocked", "request": ID, "allowed": true}
-            {"type": "responded"}                      the model has called a tool in this turn
+            {"type": "retrying", "outage": OBJECT}     the program has been trying its model again for some time
+            {"type": "responded"}                      the model has called a tool, or ended such retries
             {"type": "sdk", "record": OBJECT}          a `stream-json` record (`acp.sdk_records`)
             {"type": "note" or "text", "text": TEXT}   for `peek`: whole lines, or a fragment of the answer
 
@@ -74,7 +75,7 @@ class AcpTransport(StreamTransport):
         self.problem = ""
         """Why the program last failed, until it is ready again."""
         self.outage: Outage | None = None
-        """The same, if the cause is an outage."""
+        """The outage for which the program cannot start, or is retrying within its turn."""
         self._has_stale_login = False
 
     def on_outage(self, outage: Outage | None) -> None:
@@ -162,6 +163,7 @@ class AcpTransport(StreamTransport):
 
     def _end_turn(self, turn: Turn) -> None:
         self.on_outage(turn.outage)
+        self.outage = None
         super()._end_turn(turn)
 
     def _on_line(self, line: bytes, event: Mapping[str, Any]) -> None:
@@ -172,9 +174,9 @@ class AcpTransport(StreamTransport):
                     self._child.save_note(one_line(about, MAX_NOTE) or "unnamed")
             case {"type": "failed", "problem": str(problem)}:
                 self._has_failed, self.problem = True, one_line(problem, MAX_PROBLEM)
-                self.outage = outage_in(event)
                 if self._child.in_turn:
                     self._end_turn(Turn(None, "error", self.problem))
+                self.outage = outage_in(event)
             case {"type": "session", "id": str(session)} if "\0" not in session:
                 self.session, self.lost_session = session, str(event.get("replaces", self.lost_session))
             case {"type": "blocked", "request": str(named), "text": str(text), "approvable": bool(is_approvable)}:
@@ -185,8 +187,10 @@ class AcpTransport(StreamTransport):
                 self._follow_work(record)
                 if self._is_unprompted and isinstance(turn := STREAM_JSON.decode(record), Turn):
                     self._end_turn(self._classified(turn, record))
+            case {"type": "retrying"}:
+                self.outage, self._has_responded = outage_in(event), False
             case {"type": "responded"}:
-                self._has_responded = True
+                self.outage, self._has_responded = None, True
             case _:
                 super()._on_line(line, event)
 

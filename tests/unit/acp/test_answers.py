@@ -103,6 +103,22 @@ def result(*turns):
     return results[-1]
 
 
+RETRY = {"method": "_session/retrying", "params": {"sessionId": OWN, "category": "rate_limited", "detail": "429"}}
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ([RETRY, 40.0, RETRY, 40.0, say("ok")], ["retrying", "responded"]),
+        ([RETRY, 40.0, start("call"), RETRY, 40.0, say("ok"), 100.0], ["responded", "responded"]),
+        ([RETRY], []),
+    ],
+)
+def test_only_lasting_retries_are_an_outage(steps, expected):
+    lines = run([*steps, end(), 100.0])
+    assert [line["type"] for line in lines if line["type"] in ("retrying", "responded")] == expected
+
+
 OTHER_UPDATES = [
     update("user_message_chunk", content=TEXT),
     update("agent_thought_chunk", content=TEXT, messageId="thought"),

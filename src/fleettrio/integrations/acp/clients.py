@@ -11,7 +11,7 @@ from typing import Any
 
 from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio.core.model.outage import Outage
-from fleettrio.integrations.acp.errors import outage_in_codex_text
+from fleettrio.integrations.acp.errors import outage_in_codex_text, outage_in_retry
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.stream_work import SUBTYPES
@@ -55,6 +55,8 @@ class SideChannel:
     problem: str = ""
     """Why the turn has failed, whatever its stop reason."""
     outage: Outage | None = None
+    retrying: Outage | None = None
+    """The error after which the program is trying its model again, until that responds."""
     _is_reporting: bool = False
     _echo: str = ""
     """The text that the program is about to repeat as a chunk."""
@@ -66,6 +68,8 @@ class SideChannel:
                 if status in ("systemError", "active"):
                     self._is_reporting = status == "systemError"
                     self.problem, self.outage = _FAILED if self._is_reporting else "", None
+            case ("_session/retrying", error) | ("session/update", {"update": {"_meta": {"codex": {"error": error}}}}):
+                self.retrying = outage_in_retry(error)
             case "github.com/copilot/sessionEvent", {"type": str(kind), "data": dict(data)}:
                 self._on_copilot_event(kind, data, is_own=not params.get("agentId"))
 

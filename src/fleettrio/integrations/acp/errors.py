@@ -12,7 +12,7 @@ from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.stream_errors import rejected_until_ms
 
-__all__ = ("AUTH_REQUIRED", "outage_in_codex_text", "outage_of", "quota_reset_ms")
+__all__ = ("AUTH_REQUIRED", "outage_in_codex_text", "outage_in_retry", "outage_of", "quota_reset_ms")
 
 AUTH_REQUIRED = -32000
 _STATUSES = {
@@ -55,6 +55,17 @@ def outage_in_codex_text(text: str) -> Outage | None:
     """Return the outage in an error that `codex-acp` has passed on without its code."""
     status = int(found[1]) if (found := _CODEX_STATUS.search(text)) else 0
     return classify(text.strip(), code="overloaded" if _CODEX_OVERLOAD.search(text) else "", status=status)
+
+
+def outage_in_retry(notice: object) -> Outage | None:
+    """Return the outage for which Vibe or `codex-acp` says that it is trying again."""
+    match notice:
+        case {"category": str(code)}:
+            return classify(str(notice.get("detail") or ""), code=code)
+        case {"willRetry": True}:
+            text = str(notice.get("additionalDetails") or notice.get("message") or "")
+            return classify(text, code=str(notice.get("codexErrorInfo"))) or outage_in_codex_text(text)
+    return None
 
 
 def _iso_ms(value: object) -> int:
