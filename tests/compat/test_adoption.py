@@ -82,7 +82,7 @@ def test_a_host_that_joined_with_the_released_version_is_repaired(fleet, current
             for row in received
         ],
         bodies,
-        [{**row, **LATER_COLUMNS, **TASK_COLUMNS} for row in sent],
+        [{**row, **LATER_COLUMNS, **TASK_COLUMNS, "handoffs": ""} for row in sent],
     ]
     host.up()
 

@@ -129,7 +129,7 @@ class Dispatcher:
 
         def on_loaded(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
             try:
-                known = self._existing_row(owner, message)
+                known = self._existing_row(owner, message, event.known)
                 if known is not None and not is_tombstone(known):
                     return [Ack(event.tag)]
                 return [*self.responses[envelope.kind](message, owner.gid, sent[0], now), Ack(event.tag)]
@@ -138,8 +138,8 @@ class Dispatcher:
 
         return self._loader.look_up((), ((envelope.re or MsgId(""), envelope.sender),), on_loaded, now)
 
-    def _existing_row(self, owner: InboxQueue, message: VerifiedEnvelope) -> InboxRow | None:
-        """Return the in-memory ledger row for a message, if there is one.
+    def _existing_row(self, owner: InboxQueue, message: VerifiedEnvelope, stored: InboxRow | None) -> InboxRow | None:
+        """Return the ledger row for a message, if there is one.
 
         A row exists if the message arrived twice in one batch, was recalled while the store was being read, or has a
         tombstone. Raises `Refused` if the recipient is gone or stopping.
@@ -147,15 +147,14 @@ class Dispatcher:
         entity = self._roster.entities.get(owner.gid)
         if entity is None or entity.status == "stopping":
             raise Refused("recipient-gone", "the recipient no longer exists")
-        return find_existing(self._inbox.ledger, message, owner.gid)
+        return find_existing(self._inbox.ledger, message, owner.gid, stored)
 
     def _message(self, owner: InboxQueue, message: VerifiedEnvelope, stored: InboxRow | None, now: Now) -> list[Action]:
-        envelope, known = message.envelope, self._existing_row(owner, message)
+        envelope, known = message.envelope, self._existing_row(owner, message, stored)
         if known is not None and not is_tombstone(known):
             return []
-        tombstone = known or stored
-        if tombstone is not None and is_tombstone(tombstone):
-            ended = self._inbox.intake.apply_tombstone(message, owner.gid, tombstone, now)
+        if known is not None:
+            ended = self._inbox.intake.apply_tombstone(message, owner.gid, known, now)
             if ended is not None:
                 return ended
         return self.messages[envelope.kind](message, owner.gid, now)

@@ -221,6 +221,7 @@ class Gateway:
         me = self.settings.me.host
         fields = {(row.from_host, row.files) for row in self.ledger.rows.values()}
         fields |= {(me, row.files) for row in self.outbox.rows.values()}
+        fields |= {(me, files) for files in self.pools.files_in_use()}
         return {(host, content) for host, field in fields for content in contents_of(field)}
 
     def being_injected(self, gid: Gid) -> InboxRow | None:

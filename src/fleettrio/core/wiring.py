@@ -74,11 +74,13 @@ from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
 from fleettrio.core.notify.outages import OutageAlerts
 from fleettrio.core.notify.outcomes import OutcomeNotices
 from fleettrio.core.notify.rights import RightsNotices
+from fleettrio.core.outbound.attempts import TAKES_ATTEMPTS
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
 from fleettrio.core.outbound.pool import TASK, Pools
 from fleettrio.core.outbound.pool_members import Members
 from fleettrio.core.outbound.resend import Resender
+from fleettrio.core.outbound.resting import Rests
 from fleettrio.core.outbound.scheduler import REMIND, SEND, Scheduler
 from fleettrio.core.outbound.send import TAKES_FRESH, Sender
 from fleettrio.core.receipts.abandoned import AbandonNotifier
@@ -113,7 +115,7 @@ __all__ = ("Components",)
 
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    return *SUPPORTED_KINDS, ANNOUNCED, TAKES_COPIES, TAKES_FRESH, announced_limit(settings.body_limit)
+    return *SUPPORTED_KINDS, ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, announced_limit(settings.body_limit)
 
 
 class Components:
@@ -142,6 +144,7 @@ class Components:
         self.policies: Sequence[Policy] = (
             check_expiry,
             self.trust.check,
+            self.late_replies.check,
             self.pauses.check,
             self.steering.check,
             self.cascade.check,
@@ -261,6 +264,7 @@ class Components:
         self.rpc = Rpc(me, self.links, self.immediate, self.timers, self.control_server, self.loader, self.cancels)
         self.claims = Claims(me, self.roster, self.rpc, restored.claims)
         self.claim_gate = ClaimGate(me, self.roster, self.inbox, self.claims, self.rpc, self.timers)
+        self.rests = Rests(self.roster, settings.pool_standings)
         self.pauses = Pauses(
             me,
             self.roster,
@@ -271,6 +275,7 @@ class Components:
             self.control_client,
             settings.paused,
             on_resume=self._agent_resumed,
+            on_resume_sent=self.rests.clear,
         )
         self.traces = Traces(me, self.roster, self.links, self.timers)
 
@@ -426,7 +431,7 @@ class Components:
         self.pools = Pools(
             me,
             self.roster,
-            Members(self.roster, self.links),
+            Members(self.roster, self.links, self.rests),
             self.outbound,
             self.outbox,
             self.ledger,
@@ -434,7 +439,9 @@ class Components:
             self.timers,
             restored.jobs_of(TASK),
             is_for_task=self.task_requests.is_for_task,
+            withdraw=self.steering.withdraw_request,
         )
+        self.late_replies = self.pools.late_replies
         self.scheduler = Scheduler(
             me,
             self.roster,

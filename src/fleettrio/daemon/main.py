@@ -40,6 +40,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, Spawnable
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, LoopLimits
 from fleettrio.core.notify import operator, rights
+from fleettrio.core.outbound import resting
 from fleettrio.core.receipts.refused_copies import stored_copies
 from fleettrio.core.state import clock_guard
 from fleettrio.core.state.receipt_queue import RECEIPT_DELAY_S
@@ -373,6 +374,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             receipt_delay_s=RECEIPT_DELAY_S,
             limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes, config.limits.deliveries),
             refused_copies=stored_copies(contents.settings),
+            pool_standings=contents.settings.get(resting.SETTING, ""),
             budgets=contents.settings.get(budgets.SETTING, ""),
             opens=contents.settings.get(encryption.setting_name(me.fleet_id), ""),
             requires_encryption=config.host.encryption == "required",

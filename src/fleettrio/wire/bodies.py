@@ -236,6 +236,8 @@ class QuestionItem(Record, frozen=True, kw_only=True):
     """In a RECALL: leave the message as it is if a client has ever fetched it."""
     trace_id: Annotated[str, a_word] = ""
     """In a QUERY: the message's trace, if its sender awaits the reply and wants it resent."""
+    replaces: Annotated[Leaf, a_leaf] | None = None
+    """In a RECALL: the field of that name in the message's header."""
 
 
 class Question(Body, frozen=True, kw_only=True):
@@ -351,6 +353,8 @@ class SteerBody(Body, frozen=True, kw_only=True):
     """The permission request to decide."""
     incomplete: Annotated[bool, a_flag] = False
     """Whether to approve it even if its text was cut. Release 0.3.0 neither sends nor checks this."""
+    withdraw: Annotated[bool, a_flag] = False
+    """Interrupt `task` only if the agent is unavailable, and end it with the outage's reason."""
 
 
 class SteeredBody(OpenBody, frozen=True, kw_only=True):

@@ -101,6 +101,8 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
     """If the body is an encrypted message, the leaf of that message."""
     files: bytes | None = None
     """The attachments, as `wire.files` encodes them."""
+    replaces: bytes | None = None
+    """For a pool task that returns to a member, the leaf of its earlier copy."""
     extra: Mapping[str, Value] = msgspec.field(default_factory=dict)
     """Fields of a later minor version: covered by the signature, otherwise ignored."""
 
@@ -159,6 +161,7 @@ _FIELDS = (
     Field("blind", "blind", Form.BYTES, "16 bytes", minimum=16, maximum=16),
     Field("sealed", "sealed", Form.BYTES, "32 bytes", minimum=32, maximum=32),
     Field("files", "files", Form.BYTES, "a list of files", minimum=1, maximum=MAX_HEADER),
+    Field("replaces", "replaces", Form.BYTES, "32 bytes", minimum=32, maximum=32),
 )
 
 _REQUIRED = ("kind", "msgId", "traceId", "from", "fromSalt", "to", "host", "keyGen", "ts", "expiresAt")

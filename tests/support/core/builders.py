@@ -199,6 +199,7 @@ class Host:
             highest_wall=WallMs(int(self.settings.get("highest-wall", "0"))),
             paused=self.settings.get("paused", ""),
             refused_copies=stored_copies(self.settings),
+            pool_standings=self.settings.get("pool-standings", ""),
             budgets=self.settings.get("budgets", ""),
             opens=self.settings.get(setting_name(FLEET), ""),
             requires_encryption=self.requires_encryption,
@@ -565,7 +566,7 @@ class Host:
         gid = owner.gid if isinstance(owner, InboxQueue) else self.gateway.settings.me.gid if is_control else None
         known = self.ledger.get((parsed.envelope.msg_id, gid)) if gid else None
         tag = Tag(BRIDGE_EPOCH if parsed.envelope.host in self.bridged else 1, 1, next(self._tags))
-        leaf = None if known is None else known_leaf(known, parsed.envelope.host)
+        leaf = None if known is None else known_leaf(known, parsed.envelope.host, parsed.message_leaf)
         (verified,) = self.verifier.judge([parsed], [owner], [leaf], self.clock.now.wall)
         if isinstance(verified, Duplicate):
             return ev.DuplicateArrived(tag, (parsed.envelope.msg_id, gid) if gid and is_control else None)

@@ -14,6 +14,8 @@ Rules:
 6. A task that is between two turns ends at once, without the transport, and whatever turn is running. If no turn is,
    the id of the newest such task stands for a turn, which comprises all those that the requester may end.
 7. The requests of a task end with it (`core.agents.cascade`).
+8. A *withdrawal* is an interrupt that applies only to an unavailable agent, and only to the requester's own task. That
+   task ends with the outage's reason, which is stored first (`core.outbound.attempts`).
 """
 
 from __future__ import annotations
@@ -138,10 +140,15 @@ class Steering:
         body = SteerBody(op=INTERRUPT, agent=row.gid, by=row.sender, task=row.msg_id)
         return self._ask(_Request(row.to_host, msg_id, row.trace_id, body, NO_CALL, then), now)
 
+    def withdraw_request(self, row: SentRow, msg_id: MsgId, now: Now) -> list[Action]:
+        """Ask for a task to be withdrawn from an unavailable agent. Only its receipt says whether it was."""
+        body = SteerBody(op=INTERRUPT, agent=row.gid, by=row.sender, task=row.msg_id, withdraw=True)
+        return self._ask(_Request(row.to_host, msg_id, row.trace_id, body, NO_CALL, lambda _, __: []), now)
+
     def _ask(self, request: _Request, now: Now) -> list[Action]:
         host, body = request.host, request.body
         assert request.call is not None
-        if body.op == INTERRUPT:
+        if body.op == INTERRUPT and not body.withdraw:
             self._asked_at.put((MsgId(body.task or body.agent), body.by), now.wall)
         if host == self._me.host:
             return self._serve(request, now)
@@ -183,11 +190,33 @@ class Steering:
         return self._serve(_Request(envelope.host, envelope.msg_id, envelope.trace_id, body), now)
 
     def _serve(self, request: _Request, now: Now) -> list[Action]:
-        body = request.body
         try:
             turn = self._authorise(request, now)
+            marked = self._begin_withdrawal(request.body, turn, now) if request.body.withdraw else []
         except Refused as refused:
             return self._respond(request, SteeredBody(reason=refused.reason, detail=refused.detail), now)
+        return [*marked, *self._carry_out(request, turn, now)]
+
+    def _begin_withdrawal(self, body: SteerBody, turn: Turn | list[Task] | None, now: Now) -> list[Action]:
+        task, outage = self._open_tasks.get(body.agent, body.task), self._roster.entities[body.agent].unavailable
+        if body.op != INTERRUPT or task is None:
+            raise Refused(TURN_OVER, "the task is not open")
+        if outage is None:
+            raise Refused("available", "its model can be used")
+        if isinstance(turn, Turn) and any(row.key != task.row.key for row in self._tasks.in_progress(body.agent)):
+            raise Refused("busy", "it is working on another task in the same turn")
+        task.pending.withdrawal = outage
+        return self._open_tasks.save(task, now)
+
+    def _end_withdrawal(self, body: SteerBody, now: Now) -> list[Action]:
+        """Let a later interrupt be an ordinary one, if the task has outlived this one."""
+        if not body.withdraw or (task := self._open_tasks.get(body.agent, body.task)) is None:
+            return []
+        task.pending.withdrawal = None
+        return self._open_tasks.save(task, now)
+
+    def _carry_out(self, request: _Request, turn: Turn | list[Task] | None, now: Now) -> list[Action]:
+        body = request.body
         if isinstance(turn, list):
             if body.op == TURN:
                 return self._respond(request, SteeredBody(result={"turn": turn[-1].row.msg_id}), now)
@@ -212,7 +241,7 @@ class Steering:
         if len(self._jobs) >= MAX_JOBS:
             raise Refused("busy", "too many requests are being carried out")
         grant, is_operator = STEER_GRANTS[body.op], body.by == human_of(self._me.fleet_id, host)
-        is_granted = is_operator and self._trust.may_steer(host, grant)
+        is_granted = is_operator and not body.withdraw and self._trust.may_steer(host, grant)
         if grant == "interrupt":
             waiting = self._waiting_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)
             return waiting or self._turn_to_interrupt(request, now, is_operator=is_operator, is_granted=is_granted)
@@ -314,6 +343,7 @@ class Steering:
             actions = [*self._end_waiting(request, suspended, now), *self._end_requests(suspended, now)]
         elif response.reason == TURN_OVER and writing and writing.msg_id in turn.messages:
             response = SteeredBody(reason=NOT_STARTED, detail="the message is still being delivered")
+        actions += self._end_withdrawal(body, now)
         return [*actions, *self._respond(request, response, now), *self._inbox.intake.release([body.agent], now)]
 
     def _end_waiting(self, request: _Request, tasks: Iterable[Task], now: Now) -> list[Action]:

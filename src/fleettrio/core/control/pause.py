@@ -74,7 +74,9 @@ class Pauses:
         stored: str,
         *,
         on_resume: Callable[[Gid, Now], list[Action]],
+        on_resume_sent: Callable[[Gid], list[Action]],
     ) -> None:
+        self._on_resume_sent = on_resume_sent
         self._on_resume = on_resume
         self._me = me
         self._roster = roster
@@ -140,7 +142,9 @@ class Pauses:
             trace_id=event.trace_id,
             is_live=False,
         )
-        return self._control_client.send(event.call, request, now)
+        is_resume = not event.on and event.sender == self._me.human
+        noted = self._on_resume_sent(Gid(event.target)) if is_resume else []
+        return [*noted, *self._control_client.send(event.call, request, now)]
 
     def _on_request(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
         body = PauseBody.from_bytes(message.body)

@@ -32,7 +32,7 @@ import msgspec
 from fleettrio.core.inbound.pull import PullDelivery
 from fleettrio.core.inbound.rate_limit import Rate
 from fleettrio.core.model.actions import Action, RecordInbox
-from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
+from fleettrio.core.model.rows import Answer, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
@@ -47,6 +47,7 @@ __all__ = (
     "SupersedeHandler",
     "abandoned_tombstone",
     "is_recall_marker",
+    "is_replaceable",
     "is_tombstone",
     "leaf_for",
     "marker_for_host",
@@ -121,6 +122,14 @@ def is_recall_marker(row: InboxRow) -> bool:
 def leaf_for(row: InboxRow, host: HostId) -> Leaf | None:
     """Return the leaf that `row` records for a message from `host`, or None if only other hosts recalled it."""
     return _recalled_leaves(row).get(host) if is_recall_marker(row) else row.leaf
+
+
+def is_replaceable(row: InboxRow, host: HostId) -> bool:
+    """Return whether `host` may send another copy of a task under this id: this one has ended without an answer."""
+    if is_recall_marker(row):
+        return host in _recalled_leaves(row)
+    has_ended = row.state is InboxState.RECALLED or (row.answer is Answer.ENDED and not row.state.is_open)
+    return has_ended and row.kind == Kind.SEND and row.from_host == host and not row.pending
 
 
 def marker_for_host(row: InboxRow, host: HostId) -> InboxRow:

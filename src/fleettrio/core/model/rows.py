@@ -337,6 +337,8 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     waits_for: str = ""
     progress: str = ""
     """The last two are those of the recipient's `InboxRow`, as last reported. Long progress is cut, with a mark."""
+    handoffs: str = ""
+    """For a pool task, the members that it has left (`core.outbound.handoffs`)."""
 
     if TYPE_CHECKING:
 

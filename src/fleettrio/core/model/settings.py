@@ -76,6 +76,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The highest wall time seen by earlier processes (`core.state.clock_guard`)."""
     paused: str = ""
     """The pauses in force when the previous process ended (`core.control.pause`)."""
+    pool_standings: str = ""
+    """The pool members' results when the previous process ended (`core.outbound.resting`)."""
     budgets: str = ""
     """The budgets of single traces when the previous process ended (`core.inbound.budgets`)."""
     opens: str = ""

@@ -2,17 +2,18 @@
 
     queued ──a member is free──► sent to that member, like any message ──► its outcome
       ▲ └──► expired, recalled           │
-      └──it provably did not arrive──────┘   (it was never published, the member is gone, or it was withdrawn)
+      └──it provably did not arrive, or──┘
+         its attempt failed and it has more (`core.outbound.attempts`)
 
 A task has one id and one outbox row. The row is addressed to this gateway while the task is queued, and moves to the
 member that gets it. A job holds the request for as long as the task may be handed out again.
 
 Invariants:
-1. A task returns to the queue only if no copy of it can be delivered: a timeout never suffices.
+1. A task returns to the queue only if no copy of it can be delivered any more: a timeout never suffices.
 2. A task that has waited in a member's inbox for `OVERDUE_S` is withdrawn with a recall, if a member that is known to
    be running has nothing to do. One that a client has ever fetched stays, so that it is still redelivered there. So
-   does one whose files are on their way.
-3. A task never goes again to a member whose host has recorded an outcome for it, since that host would refuse the id.
+   does one whose files are on their way. It waits longer each time before it goes back to an earlier member.
+3. A task that has left a member ends as soon as no other can take it (`core.outbound.takers`).
 4. A task whose publish has no result, or that the broker lost, is resent to the same member.
 5. The wait for the reply to an `unconfirmed` task ends when its member is seen not to work on it, so that a batch
    ends.
@@ -22,6 +23,7 @@ Invariants:
 from __future__ import annotations
 
 import bisect
+import hashlib
 from collections.abc import Callable, Iterable
 
 import msgspec
@@ -32,29 +34,44 @@ from fleettrio.core.inbound.intake import DEFAULT_PRIORITY
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.actions import Action, DropJob, Fail, RecordJob, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, CallRegistry, SendCall
+from fleettrio.core.model.endings import SESSION_ENDED, SESSION_ENDED_DETAIL
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.handlers import TimerHandlers
+from fleettrio.core.model.outcome import has_failed
 from fleettrio.core.model.requests import CancelRequested, RetryRequested, SendRequested
-from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState, Source
+from fleettrio.core.model.rows import NOT_FRESH, ScheduledJob, SentRow, SentState, Source
 from fleettrio.core.model.timers import Timers
+from fleettrio.core.outbound.attempts import ended_as_last_attempt, has_attempts_left, is_failed_attempt
+from fleettrio.core.outbound.handoffs import attempts_of, handoffs_of, leaving
+from fleettrio.core.outbound.late_replies import LateReplies
 from fleettrio.core.outbound.pool_members import HOLD_S, Members
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.outbound.stored_send import load_request, restore_send, store_send
+from fleettrio.core.outbound.takers import Needs, Takers, replaced_leaf
 from fleettrio.core.state.ledger import Ledger
+from fleettrio.core.state.open_requests import awaits_reply
 from fleettrio.core.state.outbox import SLOW_LINK, Outbox
 from fleettrio.core.state.outcomes import is_open, refusal_reason
-from fleettrio.errors import FAILED, MalformedEnvelope
+from fleettrio.errors import FAILED, USAGE, MalformedEnvelope
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
+from fleettrio.wire.files import FILES_QUOTA
+from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("MAX_BYTES", "MAX_TASKS", "OVERDUE_S", "TASK", "Pools")
+__all__ = ("MAX_BYTES", "MAX_TASKS", "NO_MEMBER", "OVERDUE_S", "TASK", "Pools")
 
 TASK = "task"
 MAX_TASKS, MAX_BYTES = 10_000, 256 * 1024 * 1024
 TICK_S = 1.0
-OVERDUE_S = 2.0
+OVERDUE_S, MAX_OVERDUE_S = 2.0, 3_600.0
+WITHDRAW_AGAIN_S = 10.0
+SETTLE_S = 10.0
+"""How long after start-up the members' stored statuses may be out of date."""
+NO_MEMBER = "no-member"
+"""The reason on an undelivered task that no member can take any more."""
 _TIMER = ("pools",)
 _MEMBER_GONE = ("recipient-gone", "stopped")
+_MEMBER_UNFIT = (FILES_QUOTA, NOT_FRESH)
 
 _Pool = tuple[tuple[str, ...], Gid]
 """The addresses of a pool, and the sender, which is never a member."""
@@ -65,14 +82,13 @@ class _Task(msgspec.Struct, frozen=True):
     job: ScheduledJob
     pool: _Pool
     rank: _Rank
-    tried: frozenset[Gid]
-    has_files: bool
+    needs: Needs
     hosts: frozenset[HostId]
     """Where the members were when the task was sent."""
 
 
 class Pools:
-    """Holds the queue of each pool, and follows each task until it is delivered."""
+    """Holds the queue of each pool, and follows each task until it cannot be handed out again."""
 
     def __init__(
         self,
@@ -87,11 +103,17 @@ class Pools:
         jobs: Iterable[ScheduledJob],
         *,
         is_for_task: Callable[[Gid, MsgId], bool],
+        withdraw: Callable[[SentRow, MsgId, Now], list[Action]],
     ) -> None:
+        self._withdraw = withdraw
         self._is_for_task = is_for_task
         self._me = me
         self._roster = roster
         self.members = members
+        self._takers = Takers(roster, members)
+        self.late_replies = LateReplies(
+            roster, outbox, ledger, timers, on_left=members.on_task_left, is_suspended=lambda: self._is_suspended
+        )
         self._outbound = outbound
         self._outbox = outbox
         self._ledger = ledger
@@ -102,7 +124,10 @@ class Pools:
         self.queues: dict[_Pool, list[_Rank]] = {}
         """The queued tasks of each pool, in the order in which they are handed out."""
         self._handed_out: dict[MsgId, Seconds] = {}
-        """When to check each task that is on its way to a member or in its inbox."""
+        """When to check each task that has a member."""
+        self._returned: dict[MsgId, None] = {}
+        """The queued tasks that have left a member."""
+        self._settled_at = Seconds(0.0)
         self._in_doubt: dict[MsgId, SentRow] = {}
         """The `unconfirmed` tasks that await a reply."""
         self._seen: tuple[int, int] | None = None
@@ -114,13 +139,17 @@ class Pools:
 
     def start(self, now: Now, restored: Iterable[SentRow] = ()) -> list[Action]:
         """Rebuild the queues from the jobs and the outbox, at start-up and after a store failure."""
-        for row in restored:
-            if row.pool:
-                self._note_doubt(self._outbox.latest(row), now)
-        self.queues, self._handed_out, self._is_suspended = {}, {}, False
+        for row in (self._outbox.latest(row) for row in restored if row.pool):
+            self._note_doubt(row, now)
+            if awaits_reply(row):
+                self.members.rests.on_task_changed(row, now)
+        self.queues, self._handed_out, self._returned, self._is_suspended = {}, {}, {}, False
+        self._settled_at = Seconds(now.mono + SETTLE_S)
         self.members.clear()
+        self.late_replies.start(now)
         actions = [action for msg_id in list(self._tasks) if not self._row(msg_id) for action in self.release(msg_id)]
-        return [*actions, *(action for row in self._outbox.tasks.values() for action in self.on_changed(row, now))]
+        rows = [row for msg_id in {**self._tasks, **self._outbox.tasks} if (row := self._row(msg_id))]
+        return [*actions, *(action for row in rows for action in self.on_changed(row, now))]
 
     # --- requests
 
@@ -150,6 +179,10 @@ class Pools:
         """Return the error that rejects a task, such as an address that no agent has."""
         if error := self._outbound.recipients.check_request(event):
             return error
+        wants_reply = event.intent != "warning" if event.wants_reply is None else event.wants_reply
+        if event.attempts > 1 and not wants_reply:
+            text = "a task with attempts must want a reply, or its failure would not be reported"
+            return Fail(event.call, USAGE, "usage", text, "ask for a reply, or omit the attempts")
         for address in event.to:
             if not self._roster.matching(address) and isinstance(
                 found := self._roster.resolve(address), UnknownRecipient
@@ -163,6 +196,10 @@ class Pools:
         hosts = sorted({member.host for member in members})
         if problem := self.members.revocation_error(hosts):
             return send_failure(event.call, problem, "")
+        if event.attempts > 1 and not (hosts := [host for host in hosts if self._takers.takes_attempts(host)]):
+            names = ", ".join(sorted({member.host for member in members}))
+            text = f"no member of {', '.join(event.to)} is on a host that supports attempts; nothing was sent"
+            return Fail(event.call, FAILED, "attempts-unsupported", text, f"update fleettrio on {names}")
         for host in hosts:
             if error := self._outbound.recipients.check_host(event, host):
                 return error
@@ -174,6 +211,7 @@ class Pools:
     def release(self, msg_id: MsgId) -> list[Action]:
         """Never hand out a task again, because it has an outcome or its sender has cancelled it."""
         self._handed_out.pop(msg_id, None)
+        self._returned.pop(msg_id, None)
         task = self._forget(msg_id)
         if task is None:
             return []
@@ -184,6 +222,10 @@ class Pools:
         """Return whether `row` is a task that would go to another member if it were recalled."""
         return row.msg_id in self._tasks
 
+    def files_in_use(self) -> list[bytes]:
+        """Return the attachments of the tasks that may be handed out again."""
+        return [row.files for msg_id in self._tasks if (row := self._row(msg_id)) and row.files]
+
     def position(self, row: SentRow) -> int:
         """Return how many tasks of the same sender and pool are ahead of a queued one."""
         task = self._tasks.get(row.msg_id)
@@ -192,41 +234,56 @@ class Pools:
     # --- outcomes
 
     def reclaim(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
-        """Return a task to its queue if `row` proves that it did not reach its member. Otherwise return None."""
+        """Move a task if its member's outcome in `row` is not the task's own. Otherwise return None."""
+        if row.handoffs and (answered := self.late_replies.instead_of_ending(before, row, now)) is not None:
+            return answered
         task = self._tasks.get(row.msg_id)
-        if task is None or row.is_unassigned or not _never_arrived(row):
-            return None
-        if now.wall >= row.expires_at:  # a withdrawal that is confirmed this late would count as a cancellation
-            is_withdrawn = row.state is SentState.RECALLED and row.at < row.expires_at
-            return self._outbox.move(before, msgspec.structs.replace(row, at=now.wall), now) if is_withdrawn else None
-        self.members.on_task_changed(row, now)
-        actions: list[Action] = []
-        if row.said_by is Source.PEER:
-            request = dump_plain({**load_request(task.job.request), "tried": sorted({*task.tried, row.gid})})
-            self._remember(job := msgspec.structs.replace(task.job, request=request))
-            actions.append(RecordJob(job))
-        why = f"{self._roster.address(row.gid, row.to_host)}: {refusal_reason(row.reason) or 'withdrawn'}"
-        queued = msgspec.structs.replace(self._unassigned(row), reason="", detail=why, recalling=False, at=now.wall)
-        return [*actions, *self._outbox.move(before, queued, now, left=row)]
+        if task and not row.is_unassigned and (_never_arrived(row) or _may_repeat(row, task)):
+            member = self._address(row)
+            why = f"{member}: {refusal_reason(row.reason) or 'withdrawn'}"
+            queued = msgspec.structs.replace(self._unassigned(leaving(row, member)), detail=why, at=now.wall)
+            may_end_here = is_failed_attempt(row) or row.reason in _MEMBER_UNFIT
+            if now.wall < row.expires_at and not (may_end_here and self._is_hopeless(queued, now)):
+                self.members.on_task_changed(row, now)
+                return self._outbox.move(before, queued, now, left=row)
+            if row.state is SentState.RECALLED and row.at < row.expires_at:  # it would count as a cancellation
+                row = msgspec.structs.replace(row, at=now.wall)
+                return self._end_as_last_attempt(before, row, now) or self._outbox.move(before, row, now)
+        return self._end_as_last_attempt(before, row, now)
+
+    def _end_as_last_attempt(self, before: SentRow, row: SentRow, now: Now) -> list[Action] | None:
+        ended = ended_as_last_attempt(row, self._address(row), now) if row.handoffs and has_failed(row) else None
+        if ended and not row.is_unassigned:
+            self.members.on_task_changed(row, now)
+        return self._outbox.move(before, ended, now, left=row) if ended else None
+
+    def _is_hopeless(self, queued: SentRow, now: Now) -> bool:
+        task = self._tasks[queued.msg_id]
+        is_settled = now.mono >= self._settled_at
+        return is_settled and self._takers.is_hopeless(self.members.of(*task.pool), task.needs, queued)
 
     def on_changed(self, row: SentRow, now: Now) -> list[Action]:
         """Follow a change to a task's row."""
         self._seen = None
         self._note_doubt(row, now)
+        self.late_replies.on_changed(row, now)
         if self._tasks:
             self._timers.set_if_unset(_TIMER, Seconds(now.mono + TICK_S))
         if not row.is_unassigned:
             self.members.on_task_changed(row, now)
-        task = self._tasks.get(row.msg_id)
-        if task is None or not is_open(row):
-            return self.release(row.msg_id)
+        task, actions = self._tasks.get(row.msg_id), self.members.rests.record()
+        if task is None or not (is_open(row) or (awaits_reply(row) and has_attempts_left(row, task.needs.attempts))):
+            return [*actions, *self.release(row.msg_id)]
         self._dequeue(task)
         if row.state is SentState.QUEUED:
             self._handed_out.pop(row.msg_id, None)
             bisect.insort(self.queues.setdefault(task.pool, []), task.rank)
+            if row.handoffs or task.needs.tried:
+                self._returned[row.msg_id] = None
         else:
+            self._returned.pop(row.msg_id, None)
             self._handed_out.setdefault(row.msg_id, Seconds(now.mono + OVERDUE_S))
-        return []
+        return actions
 
     def _note_doubt(self, row: SentRow, now: Now) -> None:
         if row.state is SentState.UNCONFIRMED and row.wants_reply and not row.answer:
@@ -240,6 +297,8 @@ class Pools:
         if now.wall < row.expires_at and self.members.may_be_working(row, now):
             self._note_doubt(row, now)
             return []
+        if row.msg_id in self._tasks and self.members.has_died(row, now):
+            return self._outbox.give_up_reply(row, now, reason=SESSION_ENDED, detail=SESSION_ENDED_DETAIL)
         return self._outbox.give_up_reply(row, now)
 
     # --- handing out
@@ -257,8 +316,8 @@ class Pools:
             if self._roster.revoked_hosts or self._roster.is_revoked:
                 actions += self._fail_cut_off(pool, now)
             for member in self.members.free(*pool, now) if queue else ():
-                tasks = (self._tasks[msg_id] for _, msg_id in queue)
-                if task := next((task for task in tasks if self._may_take(member, task)), None):
+                tasks, instead = (self._tasks[msg_id] for _, msg_id in queue), self._rests_for(member, pool, now)
+                if task := next((task for task in tasks if self._may_take(member, task, instead)), None):
                     actions += self._send(task, member, now)
         self._seen = changes
         return actions
@@ -271,11 +330,17 @@ class Pools:
                 actions += self._outbox.end_queued(self._outbox.tasks[msg_id], SentState.FAILED, now, problem[0])
         return actions
 
-    def _may_take(self, member: Target, task: _Task) -> bool:
+    def _rests_for(self, member: Target, pool: _Pool, now: Now) -> list[Target]:
+        """Return the members that get a task instead of this one, if they may take it."""
+        is_resting = self.members.rests.before_trial(member.gid, now)
+        return self.members.working(self.members.of(*pool), now) if is_resting else []
+
+    def _may_take(self, member: Target, task: _Task, instead: list[Target]) -> bool:
         if self.members.waits(member) and not self._is_for_task(task.job.sender, task.job.id):
             return False
-        is_unsupported = task.has_files and self._outbound.recipients.check_files(NO_CALL, member.host)
-        return member.gid not in task.tried and not is_unsupported
+        row, allows = self._row(task.job.id), self._takers.allows
+        assert row is not None
+        return not any(allows(other, task.needs, row) for other in instead) and allows(member, task.needs, row)
 
     def _send(self, task: _Task, member: Target, now: Now) -> list[Action]:
         queued = self._outbox.tasks[task.job.id]
@@ -286,39 +351,60 @@ class Pools:
         event = msgspec.structs.replace(event, expires_in_ms=queued.expires_at - now.wall)
         assert event.step is not None
         envelope = self._outbound.envelope(event, queued.msg_id, member, event.step, now)
+        envelope = msgspec.structs.replace(envelope, replaces=replaced_leaf(queued, member))
         return self._outbound.router.release(queued, member, envelope, event.body, now, is_durable=False)
 
     def _on_tick(self, _: tuple[str, ...], now: Now) -> list[Action]:
-        """Notice the changes that have no event, and look after the tasks that have not been delivered in time."""
+        """Notice the changes that have no event, and look after the tasks that are not getting anywhere."""
         self._seen = None
         if self._is_suspended or not self._tasks:
             return []
         self._timers.set(_TIMER, Seconds(now.mono + TICK_S))
-        actions: list[Action] = []
+        actions = self.hand_out(now)
+        for row in [self._outbox.tasks[msg_id] for msg_id in self._returned]:
+            if self._is_hopeless(row, now):
+                actions += self._outbox.end_queued(row, SentState.FAILED, now, NO_MEMBER, row.detail)
         reserved: set[Gid] = set()
         for msg_id, check_at in list(self._handed_out.items()):
-            row = self._row(msg_id)
-            if row is None or (row.expires_at <= now.wall and not row.recalling):
+            held = self._row(msg_id)
+            if held is None or (held.expires_at <= now.wall and not held.recalling):
                 actions += self.release(msg_id)
-                continue
-            is_being_sent = row.state in AWAITING_CONFIRM or row.reason == SLOW_LINK
-            if now.mono < check_at or is_being_sent or row.recalling or not self.members.is_reachable(row, now):
-                continue
-            task, self._handed_out[msg_id] = self._tasks[msg_id], Seconds(now.mono + OVERDUE_S)
-            received = self._ledger.get(row.key)
-            is_transferring = bool(row.files) and not row.files_sent
-            must_stay = row.reason == LOOP or (received.may_be_seen if received else is_transferring)
-            if not must_stay and self._has_taker(task, reserved, now):
-                actions += self._outbound.cancel(CancelRequested(NO_CALL, row), now)
-            elif row.state is SentState.OUTCOME_UNKNOWN or self._outbox.is_absent(row):
-                resend = RetryRequested(NO_CALL, row, load_request(task.job.request)["body"])
-                actions += self._outbound.resend(resend, now)
+            elif now.mono >= check_at and not held.recalling and self.members.is_reachable(held, now):
+                check = self._check_undelivered if is_open(held) else self._check_delivered
+                actions += check(self._tasks[msg_id], held, reserved, now)
         return actions
 
-    def _has_taker(self, task: _Task, reserved: set[Gid], now: Now) -> bool:
-        """Reserve a running member that has nothing to do and may take the task, if there is one."""
-        for member in () if task.pool in self.queues else self.members.free(*task.pool, now):
-            if member.gid not in reserved and self._may_take(member, task) and self.members.is_running(member, now):
+    def _check_undelivered(self, task: _Task, row: SentRow, reserved: set[Gid], now: Now) -> list[Action]:
+        if row.state in AWAITING_CONFIRM or row.reason == SLOW_LINK:
+            return []
+        self._handed_out[row.msg_id] = Seconds(now.mono + OVERDUE_S)
+        received = self._ledger.get(row.key)
+        is_transferring = bool(row.files) and not row.files_sent
+        must_stay = row.reason == LOOP or (received.may_be_seen if received else is_transferring)
+        is_stranded = bool(attempts_of(row)) and not self.members.may_become_free(row)
+        if not must_stay and (is_stranded or self._has_taker(task, row, reserved, now)):
+            return self._outbound.cancel(CancelRequested(NO_CALL, row), now)
+        if row.state is SentState.OUTCOME_UNKNOWN or self._outbox.is_absent(row):
+            return self._outbound.resend(RetryRequested(NO_CALL, row, load_request(task.job.request)["body"]), now)
+        return []
+
+    def _check_delivered(self, task: _Task, row: SentRow, reserved: set[Gid], now: Now) -> list[Action]:
+        member = self._roster.find(row.gid)
+        if member is None or not member.unavailable or not self._has_taker(task, row, reserved, now):
+            return []
+        self._handed_out[row.msg_id] = Seconds(now.mono + WITHDRAW_AGAIN_S)
+        return self._withdraw(row, new_msg_id(now.wall, hashlib.blake2b(row.leaf, digest_size=10).digest()), now)
+
+    def _has_taker(self, task: _Task, row: SentRow, reserved: set[Gid], now: Now) -> bool:
+        """Reserve another running member that has nothing to do and may take the task, if there is one."""
+        earlier, holder = [handoff.gid for handoff in handoffs_of(row)], self._roster.find(row.gid)
+        # Two members that both look free but take nothing would otherwise pass a task back and forth.
+        overdue_s = min(OVERDUE_S * 4 ** min(len(earlier), 8), MAX_OVERDUE_S)
+        is_stuck = holder is None or holder.unavailable or not self.members.may_become_free(row)
+        passed_over = {row.gid, *reserved, *(() if is_stuck or now.wall >= row.at + 1_000 * overdue_s else earlier)}
+        for member in self.members.free(*task.pool, now):
+            is_ready = member.gid not in passed_over and self.members.is_running(member, now)
+            if is_ready and self._may_take(member, task, self._rests_for(member, task.pool, now)):
                 reserved.add(member.gid)
                 return True
         return False
@@ -327,10 +413,13 @@ class Pools:
 
     def _unassigned(self, row: SentRow) -> SentRow:
         place = {"gid": self._me.gid, "to_host": self._me.host, "is_unassigned": True}
-        return msgspec.structs.replace(row, **place, state=SentState.QUEUED, said_by=Source.NONE, has_other_copy=False)
+        return msgspec.structs.replace(row, **place, state=SentState.QUEUED, said_by=Source.NONE)
+
+    def _address(self, row: SentRow) -> str:
+        return self._roster.address(row.gid, row.to_host)
 
     def _row(self, msg_id: MsgId) -> SentRow | None:
-        return self._outbox.tasks.get(msg_id)
+        return self._outbox.task(msg_id)
 
     def _remember(self, job: ScheduledJob) -> None:
         try:
@@ -339,8 +428,8 @@ class Pools:
             return  # its row expires
         self._forget(job.id)
         rank = -request.get("priority", DEFAULT_PRIORITY), job.id
-        pool, tried = (tuple(request["to"]), job.sender), frozenset(request.get("tried", ()))
-        self._tasks[job.id] = _Task(job, pool, rank, tried, "files" in request, frozenset(request.get("hosts", ())))
+        pool, hosts = (tuple(request["to"]), job.sender), frozenset(request.get("hosts", ()))
+        self._tasks[job.id] = _Task(job, pool, rank, Needs.of(request), hosts)
         self._bytes += len(job.request)
 
     def _forget(self, msg_id: MsgId) -> _Task | None:
@@ -364,17 +453,20 @@ class Pools:
 
     def undo_record(self, action: RecordJob, _: Now) -> None:
         """Forget a new task that the store failed to record."""
-        if "tried" not in load_request(action.row.request):
-            self._forget(action.row.id)
+        self._forget(action.row.id)
 
     def undo_drop(self, action: DropJob, _: Now) -> None:
         """Keep a job that the store failed to delete."""
         self._remember(action.row)
 
 
+def _may_repeat(row: SentRow, task: _Task) -> bool:
+    return has_attempts_left(row, task.needs.attempts) and is_failed_attempt(row)
+
+
 def _never_arrived(row: SentRow) -> bool:
     """Return whether the outcome rules out a delivery, for a reason that need not apply to another member."""
     if row.state is SentState.RECALLED:
         return row.said_by is Source.PEER
-    is_gone = row.said_by is Source.PEER and refusal_reason(row.reason) in _MEMBER_GONE
-    return row.state is SentState.FAILED and (row.said_by is Source.OWN or is_gone)
+    is_unfit = row.said_by is Source.PEER and refusal_reason(row.reason) in (*_MEMBER_GONE, *_MEMBER_UNFIT)
+    return row.state is SentState.FAILED and (row.said_by is Source.OWN or is_unfit)

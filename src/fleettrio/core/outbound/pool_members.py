@@ -7,8 +7,8 @@ then decides, and at worst a second task waits in its inbox, from where it can b
 A member with pending work is not free, however long that takes. But one that is idle and waits only for replies can
 take a task that was sent for another task. Otherwise a pool whose members all ask that pool would deadlock.
 
-A member whose tasks fail rests for 1 s, and twice as long after each further failure. Otherwise a broken agent would be
-free more often than the others, and fail most of a batch.
+A member that a task could not be sent to is tried again after 1 s, and twice as long after each further failure.
+`core.outbound.resting` deals with one that fails its tasks.
 """
 
 from __future__ import annotations
@@ -20,9 +20,12 @@ import msgspec
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.presence import DEBOUNCE_S
 from fleettrio.core.fleet.roster import Roster, Target
-from fleettrio.core.model.outcome import Outcome, outcome_of
-from fleettrio.core.model.rows import Entity, PeerEntity, SentRow, Waits
+from fleettrio.core.model import outage
+from fleettrio.core.model.endings import SESSION_ENDED
+from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
+from fleettrio.core.model.rows import Entity, PeerEntity, SentRow, SentState, Source, Waits
 from fleettrio.core.model.timers import EARLIEST, NEVER
+from fleettrio.core.outbound.resting import Rests, Standing
 from fleettrio.core.state.outcomes import is_open
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
@@ -30,9 +33,11 @@ from fleettrio.wire.envelope import Kind
 __all__ = ("HOLD_S", "Members")
 
 HOLD_S = 10.0
-MAX_REST_S = 60.0
+MAX_BACKOFF_S = 60.0
 STATUS_LAG_S = DEBOUNCE_S + 0.5
-"""The time after its turn for which a remote agent may still be announced as working."""
+"""The time after a receipt for which a remote agent's announcement may be out of date."""
+_CHANGES_STATUS = frozenset({SESSION_ENDED, *outage.REASONS})
+_ABSENT = ("away", "stopping", "gone")
 _MAX_RECORDS = 4_096
 
 
@@ -42,7 +47,7 @@ class _Record(msgspec.Struct):
     task: MsgId | None = None
     busy_until: Seconds = EARLIEST
     finished_at: Seconds = EARLIEST
-    rest_s: float = 0.0
+    backoff_s: float = 0.0
     is_between_turns: bool = False
     """Its host has reported that `task` has pending work."""
 
@@ -53,7 +58,8 @@ _NO_RECORD = _Record()
 class Members:
     """Tracks the availability of the agents that may take pool tasks."""
 
-    def __init__(self, roster: Roster, links: Links) -> None:
+    def __init__(self, roster: Roster, links: Links, rests: Rests) -> None:
+        self.rests = rests
         self._roster = roster
         self._links = links
         self._records: dict[Gid, _Record] = {}
@@ -67,11 +73,41 @@ class Members:
         """Return the members that can take a task, including those for which `waits` holds.
 
         First come those known to be running, among them those that wait for nothing, then the longest without a task.
+        Suspects come last.
         """
         free = [target for target in self.of(addresses, sender) if self._is_free(target, now)]
-        return sorted(
-            free, key=lambda one: (not self.is_running(one, now), self.waits(one), self._record(one).busy_until)
-        )
+        free.sort(key=lambda one: (not self.is_running(one, now), self.waits(one), self._record(one).busy_until))
+        return sorted(free, key=lambda one: self.rests.is_suspect(one.gid))
+
+    def may_become_free(self, member: Target | SentRow) -> bool:
+        """Return whether a member needs nobody's help to take a task, however long that may take."""
+        entity = self._roster.find(member.gid)
+        if entity is None or entity.status in _ABSENT or self._roster.is_cut_off(_host(member)):
+            return False
+        return entity.unavailable is None or entity.unavailable.is_transient
+
+    def is_leaving(self, target: Target) -> bool:
+        return self._entity(target).status in ("stopping", "gone")
+
+    def has_died(self, row: SentRow, now: Now) -> bool:
+        """Return whether the host of a task's member, which is online, says that the member's session has ended."""
+        entity = self._roster.find(row.gid)
+        is_absent = entity.status in _ABSENT if entity else self._roster.is_removed(row.gid)
+        return is_absent and self.is_reachable(row, now)
+
+    def working(self, members: Iterable[Target], now: Now) -> list[Target]:
+        """Return the members for which a suspect rests."""
+        return [one for one in members if not self.rests.is_suspect(one.gid) and self._works(one, now)]
+
+    def resting(self, gid: Gid, now: Now) -> Standing | None:
+        """Return the standing of an agent that gets no tasks from this host because it has failed too many."""
+        standing = self.rests.before_trial(gid, now)
+        return standing if standing and self.working(self.of(standing.pool.split(","), gid), now) else None
+
+    def _works(self, target: Target, now: Now) -> bool:
+        is_present = self.is_running(target, now) or not self.is_reachable(target, now)
+        is_succeeding = self.rests.has_answered(target.gid) and is_present
+        return (is_succeeding or self.rests.is_busy(target.gid, now)) and self.may_become_free(target)
 
     def waits(self, target: Target) -> bool:
         """Return whether a member has pending work."""
@@ -84,7 +120,7 @@ class Members:
 
     def is_reachable(self, target: Target | SentRow, now: Now) -> bool:
         """Return whether the host of a member, or of a task that one has, is online."""
-        host = target.host if isinstance(target, Target) else target.to_host
+        host = _host(target)
         if self._roster.is_local(host):
             return True
         return not self._roster.is_offline(host, now.wall) and not self._links.link_for(host, Kind.SEND).send_error()
@@ -105,6 +141,7 @@ class Members:
 
     def on_task_changed(self, row: SentRow, now: Now) -> None:
         """Update the member that has the task of `row`."""
+        self.rests.on_task_changed(row, now)
         record = self._records.get(row.gid) or self._new_record(row.gid)
         if is_open(row):
             record.task, record.busy_until, record.is_between_turns = row.msg_id, NEVER, False
@@ -115,15 +152,19 @@ class Members:
         if record.task != row.msg_id:
             return
         outcome = outcome_of(row)
-        if outcome is Outcome.ANSWERED or (outcome is Outcome.DELIVERED and not row.wants_reply):
-            wait_s = record.rest_s = 0.0
-        elif outcome is Outcome.DELIVERED:
-            wait_s = HOLD_S
-        elif outcome in (Outcome.CANCELLED, Outcome.EXPIRED) or row.reason == "stale-dropped":
-            wait_s = 0.0
+        if outcome is Outcome.FAILED and row.said_by is Source.OWN:
+            wait_s = record.backoff_s = min(2 * record.backoff_s or 1.0, MAX_BACKOFF_S)
+        elif outcome in (Outcome.DELIVERED, Outcome.UNCONFIRMED) and row.wants_reply and not is_finished:
+            wait_s, record.backoff_s = HOLD_S, 0.0
         else:
-            wait_s = record.rest_s = min(2 * record.rest_s or 1.0, MAX_REST_S)
+            may_lag = row.reason in _CHANGES_STATUS and not self._roster.is_local(row.to_host)
+            wait_s, record.backoff_s = STATUS_LAG_S if may_lag else 0.0, 0.0
         record.busy_until, record.is_between_turns = Seconds(now.mono + wait_s), bool(row.waits_for)
+
+    def on_task_left(self, row: SentRow, now: Now) -> None:
+        """Update a member whose result no longer matters, whether or not it has one."""
+        is_abandoned = may_get_reply(row)
+        self.on_task_changed(msgspec.structs.replace(row, state=SentState.RECALLED) if is_abandoned else row, now)
 
     def clear(self) -> None:
         self._records.clear()
@@ -148,3 +189,7 @@ class Members:
         if len(self._records) >= _MAX_RECORDS:
             self._records = {known: record for known, record in self._records.items() if self._roster.knows(known)}
         return self._records.setdefault(gid, _Record())
+
+
+def _host(member: Target | SentRow) -> HostId:
+    return member.host if isinstance(member, Target) else member.to_host

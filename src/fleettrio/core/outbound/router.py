@@ -99,7 +99,7 @@ class Router:
         row = sent_row(envelope, encode_envelope(envelope), body, target.gid, target.host)
         if unsent.pool:
             state = SentState.CONFIRMED if target.host == self._me.host else SentState.ACCEPTED
-            row = msgspec.structs.replace(row, state=state, pool=unsent.pool, ts=unsent.ts)
+            row = msgspec.structs.replace(row, state=state, pool=unsent.pool, ts=unsent.ts, handoffs=unsent.handoffs)
         moved = self._outbox.move(unsent, row, now, body=body if unsent.state is SentState.SCHEDULED else b"")
         if is_durable and self._backlog.covers(row):  # stored at once, since no caller would learn of a crash
             sent, actions = self._backlog.add(row, body, now)

@@ -32,6 +32,7 @@ from fleettrio.core.inbound.tombstones import (
     RECALL_LIMIT,
     RECALL_RATE,
     is_recall_marker,
+    is_replaceable,
     leaf_for,
     marker_for_host,
     recall_marker,
@@ -51,7 +52,7 @@ from fleettrio.core.state.outcomes import NOT_KEPT, RECIPIENT_GONE, REPLY_FAILED
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH, outcome_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
-from fleettrio.wire.envelope import Envelope, Kind
+from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 from fleettrio.wire.gids import msg_id_wall_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -197,6 +198,7 @@ class Reconciler:
     def _item(self, kind: Kind, row: SentRow) -> QuestionItem:
         if_unseen = kind == Kind.RECALL and self._is_withdrawal(row)
         trace_id = row.trace_id if row.state in MAY_BE_DELIVERED else ""
+        replaces = decode_envelope(row.header).replaces if row.handoffs and kind == Kind.RECALL else None
         return QuestionItem(
             msg_id=row.msg_id,
             gid=row.gid,
@@ -204,6 +206,7 @@ class Reconciler:
             expires_at=row.expires_at,
             if_unseen=if_unseen,
             trace_id=trace_id,
+            replaces=Leaf(replaces) if replaces else None,
         )
 
     # --- answering requests
@@ -275,7 +278,7 @@ class Reconciler:
             for item, loaded in zip(items, rows, strict=True):
                 found = self._inbox.ledger.get((MsgId(item.msg_id), Gid(item.gid))) or loaded  # a list may repeat an id
                 row = self._visible_row(item, found, host)
-                can_mark = found is None or (row is None and _may_be_marked(found, host))
+                can_mark = found is None or (row is None and _may_be_marked(found, item, host))
                 if can_mark and not self._predates_store(item, host):
                     if not self._recall_limiter.try_consume(host, now.wall):
                         outcomes.append(self._outcome(item, None, host, now, RECALL_LIMIT))
@@ -331,6 +334,11 @@ class Reconciler:
         return [self._links.publish(ForControl(), envelope, Outcome(fates=tuple(outcomes)).to_bytes())]
 
 
-def _may_be_marked(row: InboxRow, host: HostId) -> bool:
-    """Return whether a recall marker may replace `row`: it is a marker already, or a tombstone of the same host."""
+def _may_be_marked(row: InboxRow, item: QuestionItem, host: HostId) -> bool:
+    """Return whether a recall marker may replace `row`: it is a marker already, or a tombstone of the same host.
+
+    The record of a pool task gives way only to that of its next copy, or a delayed recall could unblock a later one.
+    """
+    if (item.if_unseen or item.replaces) and (known := leaf_for(row, host)):
+        return item.replaces == known and is_replaceable(row, host)
     return is_recall_marker(row) or (not row.leaf and row.from_host == host)

@@ -86,6 +86,7 @@ FOLLOW_TIMER, FOLLOW_S = "follow", 600.0
 """The timer of each host that owes a reply, and its longest interval (`core.receipts.follow`)."""
 UNDO_RETRY_S = 5.0
 
+MAX_FOLLOWED = 8_192
 MIN_RESCAN_S = 1.0
 FORGET_MS = 31 * 24 * 60 * 60 * 1000
 PARTIAL_QUERY_DELAY_S = 2.0
@@ -141,6 +142,8 @@ class Outbox:
         """When the broker's database was created, by its own clock, or 0 if it does not say."""
         self.requests = OpenRequests()
         self._recent: Recent[SentRow] = Recent()
+        self._followed: Recent[SentRow] = Recent(MAX_FOLLOWED)
+        """The finished pool tasks that may still move: they await a reply, or an earlier member may send one."""
         self._calls = calls
         self._timers = timers
         self._progress: dict[Key, tuple[str, str]] = {}
@@ -154,6 +157,8 @@ class Outbox:
             self.requests.update(row)
             if roster.is_local(row.to_host) and not is_open(row):
                 self._put(row)  # so that the end of a local task is stored for both parties in one commit
+            elif row.pool and (row.handoffs or awaits_reply(row)):
+                self._put_task(row)
 
     def session_opened(self, broker_created_at: WallMs) -> None:
         self.broker_created_at = broker_created_at
@@ -162,10 +167,14 @@ class Outbox:
         """Return an open or recently finished row, which may be newer than the stored one."""
         return self.rows.get(key) or self._recent.get(key)
 
+    def task(self, msg_id: MsgId) -> SentRow | None:
+        """Return the row of a pool task that is open or may still move."""
+        return self.tasks.get(msg_id) or self._followed.get((msg_id, _ANY))
+
     def latest(self, row: SentRow) -> SentRow:
         """Return the newest version of `row` in memory, or else `row`. It may have moved to another key."""
         if row.pool:
-            return self.tasks.get(row.msg_id) or self._recent.get((row.msg_id, _ANY)) or row
+            return self.task(row.msg_id) or self._recent.get((row.msg_id, _ANY)) or row
         if row.is_unassigned:
             row = self._recent.get((row.msg_id, _ANY)) or row
         return self.get(row.key) or row
@@ -178,11 +187,14 @@ class Outbox:
         A receipt's outcome is kept in memory, so that a duplicate of it is recognised and changes nothing.
         """
         self.forget(before.key)
-        if left is not None and left.said_by is Source.PEER:
+        if left is not None and not left.is_unassigned and left.said_by is not Source.OWN:
+            self.requests.discard(left.to_host, left.key)
             self._recent.put(left.key, msgspec.structs.replace(left, said_by=Source.LEFT))
         if before.is_unassigned and not row.pool:
             self._recent.put((row.msg_id, _ANY), row)
         self.accept(row, now)
+        if row.state in MAY_BE_DELIVERED:
+            self._follow(row, now)
         self._calls.on_moved(before.key, row)
         resolved = self._calls.on_sent_changed(row.key, row)
         return [RecordSent(row, before, body=body), *resolved, *self._callbacks.outcome_recorded(row, now)]
@@ -226,6 +238,8 @@ class Outbox:
         """Drop a row from memory, for example because it could not be stored and was never sent."""
         if self.rows.pop(key, None):
             self.tasks.pop(key[0], None)
+        if (task := self._followed.get((key[0], _ANY))) and task.key == key:
+            self._followed.drop((key[0], _ANY))
         self._recent.drop(key)
         self._drop_open(key)
 
@@ -234,11 +248,11 @@ class Outbox:
         key = row.key
         self.forget(key)
         if before is not None:
-            self._put(before)
-            self._follow(before, now)
             if before.gid != row.gid:
                 self._recent.drop((row.msg_id, _ANY))
                 self._calls.on_moved(key, before)
+            self._put(before)
+            self._follow(before, now)
             self._arm(before, now, not_before=Seconds(now.mono + UNDO_RETRY_S))
 
     def progress_note(self, key: Key) -> str:
@@ -268,8 +282,10 @@ class Outbox:
     def _change(self, row: SentRow, now: Now, may_wait: bool = False, /, **changes: Any) -> list[Action]:
         changes.setdefault("at", now.wall)
         changed = msgspec.structs.replace(row, **changes)
-        if row.pool and (reclaimed := self._callbacks.reclaim_task(row, changed, now)) is not None:
-            return reclaimed
+        if row.pool:
+            reclaimed = [] if row.said_by is Source.LEFT else self._callbacks.reclaim_task(row, changed, now)
+            if reclaimed is not None:
+                return reclaimed
         key = self._put(changed)
         if row.wants_reply and changed.state in MAY_BE_DELIVERED:
             self._follow(changed, now)
@@ -297,11 +313,14 @@ class Outbox:
         return key
 
     def _put_task(self, row: SentRow) -> None:
+        self._followed.drop((row.msg_id, _ANY))
         if is_open(row):
             self.tasks[row.msg_id] = row
         else:
             self.tasks.pop(row.msg_id, None)
             self._recent.put((row.msg_id, _ANY), row)
+            if row.handoffs or awaits_reply(row):
+                self._followed.put((row.msg_id, _ANY), row)
 
     def _drop_open(self, key: Key) -> None:
         self._progress.pop(key, None)

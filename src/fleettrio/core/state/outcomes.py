@@ -206,6 +206,8 @@ def _task_changes(row: SentRow, receipt: Receipt) -> dict[str, Any]:
         "progress": receipt.progress or row.progress,
         "answer": Answer.ENDED if is_ended else row.answer,
     }
+    if is_ended and receipt.reason and not _is_ledger_lost(row):  # how it ended may have replaced the doubt
+        fields |= {"reason": receipt.reason, "detail": receipt.detail}
     changes = {name: value for name, value in fields.items() if value != getattr(row, name)}
     return changes and changes | {"at": row.at}
 

@@ -191,6 +191,8 @@ class OpenTasks:
 
     def end(self, task: Task, trigger: Trigger, how: str, now: Now) -> list[Action]:
         """Tell a task's sender to expect no answer. `how` is a key of `END_DETAILS`, or else the text."""
+        if (outage := task.pending.withdrawal) and how in ("interrupt", "unreported"):
+            return self._end(task, trigger, outage.reason, f"it was withdrawn: {outage.text or outage.reason}", now)
         return self._end(task, trigger, END_REASONS.get(how, ""), END_DETAILS.get(how, how), now)
 
     def fail(self, task: Task, trigger: Trigger, reason: str, problem: str, now: Now) -> list[Action]:
@@ -248,7 +250,7 @@ class OpenTasks:
             return []
         if row.answer:  # its sender knows already
             return self._write(row, now, waits_for="", **changes) if row.pending or row.waits_for else []
-        if row.state is not InboxState.UNCONFIRMED:  # otherwise the doubt is the reason
+        if row.state is not InboxState.UNCONFIRMED or reason in FAILURES:  # otherwise the doubt is the reason
             changes |= {"detail": detail, "reason": reason}
         return self._write(row, now, is_news=True, answer=Answer.ENDED, waits_for="", at=now.wall, **changes)
 

@@ -9,6 +9,7 @@ import msgspec
 
 from fleettrio._util.answers import shorten
 from fleettrio.core.model.events import COMMAND
+from fleettrio.core.model.outage import Outage
 from fleettrio.ids import Gid, MsgId
 
 __all__ = ("Pending", "Request")
@@ -47,6 +48,8 @@ class Pending(msgspec.Struct, omit_defaults=True):
     """How many notices have asked the model to continue since that outage."""
     is_set_aside: bool = False
     """The client was given other work after that outage, and would continue that by itself instead."""
+    withdrawal: Outage | None = None
+    """The outage with which an interrupt ends it, because its sender has withdrawn it (`core.outbound.attempts`)."""
     is_between_turns: bool = False
     went_idle: bool = False
     """In this turn, an agent without hooks was seen working and then idle. Its stored status no longer shows that."""

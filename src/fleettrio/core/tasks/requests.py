@@ -168,7 +168,9 @@ class Requests:
         return changed
 
     def _is_outdated(self, row: InboxRow, request: Request) -> bool:
-        """Return whether `row` is a notice that was withdrawn because a reply has come, or may come after all."""
+        """Return whether `row` is a superseded reply, or a notice that was withdrawn because a reply may come."""
+        if row.state is InboxState.SUPERSEDED:
+            return True
         if row.state is not InboxState.RECALLED or (key := request_of(row, row.sender)) is None:
             return False
         sent = self._outbox.get(key)

@@ -12,7 +12,14 @@ from __future__ import annotations
 
 import enum
 
-from fleettrio.core.model import outage
+from fleettrio.core.model.endings import (
+    ERROR,
+    FAILURES,
+    INTERRUPTED,
+    SESSION_ENDED,
+    SESSION_ENDED_DETAIL,
+    WORKER_FAILED,
+)
 from fleettrio.core.model.rows import NOT_FRESH
 
 __all__ = (
@@ -93,7 +100,6 @@ TRANSITIONS: dict[TaskState, dict[Trigger, TaskState]] = {
 
 STILL_RUNNING = "still-running"
 """The reason on a task that only a background command has kept open, through three reminders."""
-ERROR, SESSION_ENDED, INTERRUPTED = "error", "session-ended", "interrupted"
 END_REASONS = {
     "error": ERROR,
     "session": SESSION_ENDED,
@@ -102,16 +108,13 @@ END_REASONS = {
     NOT_FRESH: NOT_FRESH,
 }
 """The reason codes of the endings that have one, by their keys in `END_DETAILS`."""
-WORKER_FAILED = "worker-failed"
-FAILURES = frozenset({ERROR, SESSION_ENDED, WORKER_FAILED, *outage.REASONS})
-"""The reasons for which the agent failed a task. Unless it said so itself, the task is withdrawn from its model."""
 END_DETAILS = {
     "done": "the turn completed",
     "interrupt": "the turn was interrupted",
     "error": "the turn ended in an error",
     "typed": "the operator typed during the turn",
     "joined": "the message joined another host's turn, whose final message is private; send it again with --when idle",
-    "session": "the agent's session ended",
+    "session": SESSION_ENDED_DETAIL,
     "unreported": "the turn was interrupted, or its end was not reported",
     "unproven": "no turn reported receiving the message",
     STILL_RUNNING: "a background command is still running, and the agent did not reply to three reminders",

@@ -55,6 +55,7 @@ class Withdrawals:
                 carried = self._carried.pop(row.key, ())
                 records += self._forget(row.gid, carried) if row.state is InboxState.INJECTED else []
             elif action.before and action.before.state is InboxState.WAITING:
+                records += self._forget(row.gid, (row.msg_id,))  # a pool task has returned
                 self._carried[row.key] = entities[row.gid].withdrawn
         if not self.agents:
             self._carried.clear()

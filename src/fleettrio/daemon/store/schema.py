@@ -245,6 +245,7 @@ _V9: Migration = (
     "ALTER TABLE ledger ADD COLUMN disconnects INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE outbox ADD COLUMN waits_for TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE outbox ADD COLUMN progress TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE outbox ADD COLUMN handoffs TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE entity ADD COLUMN waits TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE entity ADD COLUMN background TEXT NOT NULL DEFAULT '[]'",
     "ALTER TABLE entity ADD COLUMN turn_owner TEXT NOT NULL DEFAULT ''",

@@ -98,7 +98,8 @@ _SENT_AT_START = (
     f"SELECT {OUTBOX.columns} FROM outbox WHERE {UNFINISHED}"
     " AND (state NOT IN ('injected','unconfirmed') OR expires_at > ?1)"
     f" UNION SELECT {OUTBOX.columns} FROM outbox WHERE (msg_id, gid) IN ({_OPEN_REQUESTS})"
-    f" UNION SELECT {OUTBOX.columns} FROM outbox WHERE owes <> '' ORDER BY ts"
+    f" UNION SELECT {OUTBOX.columns} FROM outbox WHERE owes <> '' OR handoffs <> '' AND ts > ?1 - {FOLLOW_MS}"
+    " ORDER BY ts"
 )
 _UNMARKED_REPLIES = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE kind = 'REPLY' AND (re, sender) IN ("

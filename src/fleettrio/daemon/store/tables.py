@@ -194,6 +194,7 @@ OUTBOX = MessageTable(
         "has_other_copy",
         "waits_for",
         "progress",
+        "handoffs",
     ),
     kept_if_empty=("leaf", "header", "sig", "proof", "wire_leaf"),
 )

@@ -11,6 +11,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import WaitResult
 from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.outbound import pool
+from fleettrio.core.outbound.handoffs import handoffs_of
 from fleettrio.core.outbound.pool_members import HOLD_S
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE, Host, World, agent, fleet_of
@@ -224,15 +225,17 @@ def test_task_that_a_client_has_fetched_stays_with_it_until_it_is_cancelled(host
     assert (fleet.holder(task), fleet.alpha.sent_state(task)) == ("slow", "unconfirmed(offered)")
 
 
-def test_task_never_returns_to_a_member_that_it_was_withdrawn_from() -> None:
+def test_task_that_no_member_takes_moves_ever_more_slowly() -> None:
     fleet = Pool("first@beta")
     (task,) = fleet.send()
     fleet.join("second@beta")
-    fleet.wait(5)
-    fleet.alpha.start()
-    fleet.alpha.open()
-    fleet.wait(10)
-    assert fleet.holder(task) == "second"
+    fleet.wait(120)
+    assert [handoff.member for handoff in handoffs_of(fleet.alpha.sent(task))] == [
+        "first@beta",
+        "second@beta",
+        "first@beta",
+    ]
+    assert (fleet.beta.state(task, "first"), fleet.beta.state(task, "second")) == ("recalled", "waiting")
 
 
 def test_task_whose_withdrawal_is_confirmed_after_its_lifetime_has_expired() -> None:
@@ -272,19 +275,6 @@ def test_member_that_never_replies_is_free_again_later() -> None:
     assert fleet.holder(second) == "queued"
     fleet.wait(4)
     assert fleet.holder(second) == "mute"
-
-
-def test_member_whose_tasks_fail_rests_longer_each_time() -> None:
-    fleet = Pool("broken@alpha")
-    tasks = fleet.send(20)
-    for _ in range(20):
-        for task in tasks:
-            if fleet.holder(task) == "broken" and fleet.alpha.state(task, "broken") == "waiting":
-                fleet.alpha.inject(task, "broken")
-                fleet.alpha.run(ev.TurnEnded(fleet.alpha.gid("broken"), "", "error"))
-                fleet.alpha.run(ev.AgentSeen(fleet.alpha.gid("broken"), "idle"))
-        fleet.wait(1)
-    assert list(map(fleet.holder, tasks)).count("broken") == 5
 
 
 def test_client_is_announced_as_listening_only_while_it_pulls() -> None:

@@ -166,7 +166,7 @@ def test_recall_from_another_host_does_not_block_delivery(has_correct_leaf: bool
     msg_id, gid = parsed.envelope.msg_id, beta.gid("worker")
     beta.receive(signed_query(Kind.RECALL, gamma, beta, (msg_id, gid, parsed.leaf if has_correct_leaf else OTHER_LEAF)))
     assert beta.ledger[msg_id, gid].from_host == "gamma"
-    assert known_leaf(beta.ledger[msg_id, gid], alpha.name) is None
+    assert known_leaf(beta.ledger[msg_id, gid], alpha.name, bytes(32)) is None
     beta.ledger.pop((msg_id, gid))  # the consumer treats such a row as absent
     assert summarise(beta.receive(parsed)) == ["commit waiting", "ack", "reserve"]
     recall = signed_query(Kind.RECALL, alpha, beta, (msg_id, gid, parsed.leaf))

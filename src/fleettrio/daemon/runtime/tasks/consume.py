@@ -244,7 +244,7 @@ class Consumer:
             [item for _, _, item in parsed],
             [owner for _, owner, _ in parsed],
             [
-                None if row is None else known_leaf(row, item.envelope.host)
+                None if row is None else known_leaf(row, item.envelope.host, item.message_leaf)
                 for row, (_, _, item) in zip(known, parsed, strict=True)
             ],
             now.wall,

@@ -1,0 +1,77 @@
+"""Decide which members of its pool a task may go to.
+
+Rules:
+1. A member's host must support all that the task needs.
+2. A task does not go again to a member that has failed or refused it, unless an outage was the cause. It can go again
+   to one that it was withdrawn from.
+3. A host would take the same id for a conflict, so a later copy names the one that it `replaces`. A task never returns
+   to a member whose host does not understand that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from fleettrio.core.fleet.roster import Roster, Target
+from fleettrio.core.model import outage
+from fleettrio.core.model.rows import SentRow, SentState
+from fleettrio.core.outbound.attempts import TAKES_ATTEMPTS
+from fleettrio.core.outbound.handoffs import attempts_of, handoffs_of
+from fleettrio.core.outbound.pool_members import Members
+from fleettrio.ids import Gid, HostId
+from fleettrio.wire.kinds import Kind
+
+__all__ = ("Needs", "Takers", "replaced_leaf")
+
+
+class Needs(msgspec.Struct, frozen=True):
+    """What a task's request demands of a member."""
+
+    attempts: int
+    has_files: bool
+    tried: frozenset[Gid]
+    """The members that it had left when release 0.3.0 stored it."""
+
+    @staticmethod
+    def of(request: Mapping[str, Any]) -> Needs:
+        return Needs(request.get("attempts", 1), "files" in request, frozenset(request.get("tried", ())))
+
+
+class Takers:
+    """Matches members with tasks, whether or not they are free."""
+
+    def __init__(self, roster: Roster, members: Members) -> None:
+        self._roster = roster
+        self._members = members
+
+    def takes_attempts(self, host: HostId) -> bool:
+        peer = self._roster.peers.get(host)
+        return self._roster.is_local(host) or (peer is not None and TAKES_ATTEMPTS in peer.kinds)
+
+    def allows(self, member: Target, needs: Needs, row: SentRow) -> bool:
+        """Return whether a member may get the task of `row`."""
+        if member.gid in needs.tried or (needs.attempts > 1 and not self.takes_attempts(member.host)):
+            return False
+        if needs.has_files and self._roster.unsupported_kind_error(member.host, Kind.CHUNK):
+            return False
+        earlier = [handoff for handoff in handoffs_of(row) if handoff.gid == member.gid]
+        may_return = all(one.state is SentState.RECALLED or one.reason in outage.REASONS for one in earlier)
+        return not earlier or (may_return and self.takes_attempts(member.host))
+
+    def is_hopeless(self, members: list[Target], needs: Needs, row: SentRow) -> bool:
+        """Return whether a task that has left a member should end instead of waiting for one of `members`.
+
+        One that was never delivered waits as a new task does: also for an absent member, or for the pool's first.
+        """
+        allowed = [member for member in members if self.allows(member, needs, row)]
+        if attempts_of(row):
+            return not any(map(self._members.may_become_free, allowed))
+        return not allowed and not all(map(self._members.is_leaving, members))
+
+
+def replaced_leaf(row: SentRow, member: Target) -> bytes | None:
+    """Return the hash of the task's last copy for which a member's host has an outcome, if any."""
+    return next((one.leaf for one in reversed(handoffs_of(row)) if one.gid == member.gid and one.leaf), None)
