@@ -12,6 +12,7 @@ from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.support.e2e.calls import attach, send, take_ids, view, wait_injected
 from tests.support.e2e.following import waited
+from tests.support.e2e.mcp_clients import sdk_client
 
 pytestmark = pytest.mark.slow
 
@@ -86,3 +87,12 @@ def test_the_tasks_behind_a_message_that_crashes_its_worker_are_reached(host):
     assert host.ok("show", poison, "--body", token=token).text == "poison"
     assert subprocess.call([sys.executable, "-c", WORKER], env=env) == 0
     assert [waited(host, task) for task in good] == [(0, "", ["A"]), (0, "", ["B"])]
+
+
+async def test_a_model_reports_a_failure_with_the_reply_tool(host):
+    token = attach(host, "model")
+    task = send(host, "model").msg_id
+    async with sdk_client(host, token) as client:
+        await client.call_tool("fleet_poll", {})
+        assert not (await client.call_tool("fleet_reply", {"id": task, "text": "no", "failed": True})).is_error
+    assert waited(host, task) == (FAILED, "worker-failed", [])

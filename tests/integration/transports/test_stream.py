@@ -388,3 +388,15 @@ async def test_agent_stays_idle_if_its_state_file_cannot_be_written(agent: Strea
     state_file.symlink_to("elsewhere")  # the file is opened with O_NOFOLLOW
     assert (await transport.deliver(reserved, framed())).outcome is DeliveryOutcome.NOTHING_WRITTEN
     assert await transport.state() is AgentState.IDLE
+
+
+@pytest.mark.parametrize(
+    ("kind", "expected"),
+    [("rate_limit", ("usage-limit", 7_000)), ("authentication_failed", ("login", 0)), ("invalid_request", None)],
+)
+async def test_an_error_of_claude_code_has_its_text_and_any_outage(agent, kind, expected):
+    limit = {"type": "rate_limit_event", "rate_limit_info": {"status": "rejected", "resetsAt": 7}}
+    result = {"type": "result", "is_error": True, "result": "the cause"}
+    turn = await turn_of(agent, STREAM_JSON, limit, {"type": "assistant", "error": kind}, result)
+    assert (turn.how, turn.words, turn.detail) == ("error", None, "the cause")
+    assert (turn.outage and (turn.outage.reason, turn.outage.until)) == expected

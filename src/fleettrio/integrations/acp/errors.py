@@ -57,7 +57,7 @@ def outage_in_codex_text(text: str) -> Outage | None:
     return classify(text.strip(), code="overloaded" if _CODEX_OVERLOAD.search(text) else "", status=status)
 
 
-def outage_in_retry(notice: object) -> Outage | None:
+def outage_in_retry(notice: Any) -> Outage | None:
     """Return the outage for which Vibe or `codex-acp` says that it is trying again."""
     match notice:
         case {"category": str(code)}:
