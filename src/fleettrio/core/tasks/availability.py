@@ -80,6 +80,8 @@ class Availability:
         self._tasks = tasks
         self._waiting = waiting
         self._probe = probe
+        self._returned: set[Gid] = set()
+        """The agents whose next probe is queued even while they are starting."""
         self.handlers: Handlers = {
             OutageSeen: self._on_retrying,
             ModelResponded: lambda event, now: self.restore(event.gid, now),
@@ -140,18 +142,21 @@ class Availability:
     def on_returned(self, entity: Entity, now: Now) -> None:
         """Try the model of an agent that was started again, perhaps with a new login."""
         if entity.unavailable:
+            self._returned.add(entity.gid)
             self._timers.set((_TIMER, entity.gid), now.mono)
 
     def _stalled(self, gid: Gid) -> list[Task]:
         return [task for task in self._tasks.of(gid) if task.pending.outage]
 
     def _on_due(self, gid: Gid, now: Now) -> list[Action]:
-        entity = self._roster.entities.get(gid)
+        entity, has_returned = self._roster.entities.get(gid), gid in self._returned
+        self._returned.discard(gid)
         if entity is None or (outage := entity.unavailable) is None:
             return []
         if self._stalled(gid) or 0 < outage.until <= now.wall:
             return self._set(entity, None, entity.outage_tries + 1, now)
-        if entity.status != "idle" or any(row.subject == PROBE for row in self._inbox.ledger.queue(gid)):
+        is_ready = has_returned or entity.status == "idle"
+        if not is_ready or any(row.subject == PROBE for row in self._inbox.ledger.queue(gid)):
             self._timers.set((_TIMER, gid), Seconds(now.mono + FIRST_WAIT_S))
             return []
         return [*self._set(entity, outage, entity.outage_tries + 1, now), *self._probe(gid, _PROBE_TEXT, now)]

@@ -250,3 +250,11 @@ def test_a_task_whose_turn_the_operator_took_over_is_not_withdrawn():
     scene.worker.end(b"private")
     assert (outcome_of(scene.sent), scene.sent.reason) == (Outcome.ENDED, "")
     assert scene.worker.entity.withdrawn == ()
+
+
+def test_an_agent_that_returns_gets_its_probe_while_it_is_still_starting():
+    scene = Scene(has_hooks=True)
+    scene.worker.fail(LOGIN)
+    scene.worker.run(*(ev.AgentSeen(scene.worker.gid, status, True) for status in ("away", "working")))
+    scene.worker.wait(1)
+    assert [row.subject for row in deliverable(scene)] == [PROBE]
