@@ -67,7 +67,7 @@ def _resumes(command: str) -> bool:
 def shows_new(view: View, harness: Harness) -> bool:
     """Return whether the screen is that of an idle client whose conversation has had no prompt."""
     is_idle = view.state is AgentState.IDLE and view.draft == ""
-    return is_idle and harness.new_screen is not None and harness.new_screen.search(view.screen.rstrip()) is not None
+    return is_idle and harness.new_screen is not None and harness.new_screen.search(view.text.rstrip()) is not None
 
 
 async def type_new_command(terminal: TerminalTransport | HerdrTransport, harness: Harness) -> NotReady | None:

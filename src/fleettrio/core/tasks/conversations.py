@@ -108,7 +108,8 @@ class Conversations:
         if entity is None:
             return []
         state, is_other = entity.conversation, event.session not in ("", entity.session)
-        if event.has_prompt and self._left.pop(gid, None) == event.session:  # only its screen had been cleared
+        has_returned = event.has_prompt and self._left.pop(gid, None) == event.session
+        if has_returned and not event.is_new:  # only its screen had been cleared
             tasks = [task for task in self._tasks.of(gid) if _is_fresh(task.row, entity)]
             ended = [action for task in tasks for action in self._tasks.end(task, Trigger.ABORT, NOT_FRESH, now)]
             return [*ended, *self._set(entity, Conversation.UNKNOWN, now)]
