@@ -1,11 +1,13 @@
 """A fresh task reaches the model without any earlier one, and never at the cost of the operator's work."""
 
 import contextlib
+import re
 
 import pytest
 
 from fleettrio.core.model.rows import NOT_FRESH
 from fleettrio.testing.waiting import wait_until
+from fleettrio.transports.harness import load_harness
 from tests.real.acp import PROGRAMS, AcpClient
 from tests.real.clients import Client, as_stream, fleet, word
 from tests.real.harnesses import TERMINALS
@@ -88,7 +90,8 @@ def test_a_client_in_a_terminal(desk, harness):
 
         client.wait_status("idle")
         client.prompt(client.facts.clear)
-        wait_until("the conversation is cleared", lambda: typed not in client.screen())
+        new = load_harness(harness).new_screen or re.compile("")
+        wait_until("it is cleared", lambda: typed not in (screen := client.screen().rstrip()) and new.search(screen))
         run(client, "--fresh", after=[typed])
 
 

@@ -30,7 +30,7 @@ from fleettrio.transports.terminal import TerminalTransport
 
 __all__ = ("renew",)
 
-CONFIRM_S, POLL_S = 30.0, 0.05
+CONFIRM_S, REDRAW_S, POLL_S = 30.0, 2.0, 0.1
 _STARTING = NotReady(AgentState.IDLE, "a new conversation is starting")
 _Terminal = TerminalTransport | HerdrTransport
 
@@ -83,37 +83,37 @@ async def _clear(row: InboxRow, terminal: _Terminal, executor: Executor) -> NotR
     view = await terminal.view() if harness.new_screen else None
     if (entity := _entity_for(row, executor)) is None or awaits_tools(gid, executor):
         return NotReady(AgentState.IDLE, "the agent's client is not ready for a new conversation")
-    if entity.conversation is Conversation.FLEET and (entity.session or not view) and harness.new_command:
+    state, has_hooks = entity.conversation, bool(entity.session or not view)
+    if state is Conversation.FLEET and has_hooks and harness.new_command:
         if why := await type_new_command(terminal, harness):
             return why
         failpoint("R3-conversation-cleared", msg_id=row.msg_id)
-        await _confirm(gid, terminal, harness, executor)
-        return _STARTING
+        return await _confirm(entity, terminal, harness, CONFIRM_S, executor)
     if view and (why := not_ready(view.state, view.draft, "idle")):
         return why
-    if view and shows_new(view, harness):
-        if entity.conversation and (entity.session or entity.conversation is not Conversation.EMPTY):
-            await _report_empty(gid, executor)
-            return _STARTING
-    elif view or entity.conversation is Conversation.FLEET:
-        await executor.handle(ConversationChecked(gid, is_empty=False))
+    if view and state and shows_new(view, harness):
+        if state is Conversation.EMPTY and not entity.session:
+            return None
+        await _report_empty(gid, executor)
+        return _STARTING
+    if state is Conversation.FLEET or (view and state is Conversation.EMPTY):  # the operator may have resumed another
+        return await _confirm(entity, terminal, harness, REDRAW_S, executor)
     return None
 
 
-async def _confirm(gid: Gid, terminal: _Terminal, harness: Harness, executor: Executor) -> None:
-    def is_unchanged() -> bool:
-        entity = executor.gateway.roster.entities.get(gid)
-        return entity is not None and entity.conversation is Conversation.FLEET
-
-    with trio.move_on_after(CONFIRM_S):
-        while is_unchanged():
-            if harness.new_screen and shows_new(await terminal.view(), harness):
-                break
-            await trio.sleep(POLL_S)
-        if is_unchanged():
-            await _report_empty(gid, executor)
-        return
-    await executor.handle(ConversationChecked(gid, is_empty=False))
+async def _confirm(
+    before: Entity, terminal: _Terminal, harness: Harness, limit_s: float, executor: Executor
+) -> NotReady:
+    """Wait until a hook reports another state of the conversation, or the screen shows a new one."""
+    gid, entities, deadline = before.gid, executor.gateway.roster.entities, trio.current_time() + limit_s
+    while True:
+        is_new = harness.new_screen is not None and shows_new(await terminal.view(), harness)
+        if gid not in entities or entities[gid].conversation is not before.conversation:
+            return _STARTING
+        if is_new or trio.current_time() >= deadline:
+            await (_report_empty(gid, executor) if is_new else executor.handle(ConversationChecked(gid, False)))
+            return _STARTING
+        await trio.sleep(POLL_S)
 
 
 async def _report_empty(gid: Gid, executor: Executor) -> None:
