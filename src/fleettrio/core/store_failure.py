@@ -142,7 +142,9 @@ class StoreFailureHandler:
         self._inbox.push_delivery.resume()
         agents: list[Action] = []
         for entity in self._roster.entities.values():
-            agents += [RecordEntity(entity), WatchEntity(entity, present=entity.status not in UNAVAILABLE_STATUSES)]
+            may_return = entity.status == "away" and entity.wakes
+            present = may_return or entity.status not in UNAVAILABLE_STATUSES
+            agents += [RecordEntity(entity), WatchEntity(entity, present=present)]
         resumed = [action for recovered in self._on_recovered for action in recovered(now)]
         return [*agents, *resumed, *self._inbox.on_store_recovered(now), *self._tasks.on_store_recovered(now)]
 

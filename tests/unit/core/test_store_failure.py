@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests
+from fleettrio.core.model.actions import WatchEntity
 from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.requests import AttachRequested
 from tests.support.core.builders import agent, pair, summarise
@@ -33,6 +36,16 @@ def test_message_is_not_injected_unless_injecting_was_stored() -> None:
     assert "reserve" in summarise(beta.run(ev.StoreRecovered()))
     beta.inject(msg_id, "worker")
     assert beta.state(msg_id, "worker") == "injected"
+
+
+@pytest.mark.parametrize("is_detached", [False, True])
+def test_agent_that_is_away_is_still_watched_after_recovery_unless_detached(is_detached: bool) -> None:
+    _, _, beta = pair()
+    gid = beta.gid("worker")
+    beta.run(AttachRequested(beta.call(), agent("worker", "beta", wakes=True)))
+    beta.run(requests.DetachRequested(beta.call(), gid, False) if is_detached else ev.AgentSeen(gid, "away"))
+    watches = [action for action in beta.run(ev.StoreRecovered()) if isinstance(action, WatchEntity)]
+    assert [watch.present for watch in watches if watch.entity.gid == gid] == [not is_detached]
 
 
 def test_injection_result_is_stored_after_recovery() -> None:
