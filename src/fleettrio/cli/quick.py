@@ -66,7 +66,8 @@ def _send(
     body = read_body(argument, file, True)
     with connect_as(LightClient, socket) as client:
         is_call = wait == "answer" and timeout > 0
-        result = send_message(client, to, body, has_file=file is not None, is_call=is_call, **options)
+        wait_s = timeout if wait else 0.0
+        result = send_message(client, to, body, has_file=file is not None, is_call=is_call, wait_s=wait_s, **options)
         return conclude(client, result, wait=wait, timeout=timeout, as_json=as_json)
 
 

@@ -11,7 +11,7 @@ from fleettrio.schema import Send
 
 __all__ = ("adapt",)
 
-_NEWER = {"attempts": 1, "fresh": False}
+_NEWER = {"attempts": 1, "fresh": False, "rerun_failed": False}
 """The fields that earlier releases lack, and the value of each that asks for nothing."""
 
 

@@ -43,6 +43,7 @@ from fleettrio.client.errors import (
     OutcomeUnknown,
 )
 from fleettrio.client.files import AttachOptions, Files, split_options
+from fleettrio.client.lifetimes import outlast
 from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
@@ -90,6 +91,7 @@ class SendOptions(BroadcastOptions, AttachOptions, total=False):
     any: bool
     attempts: int
     fresh: bool
+    rerun_failed: bool
     queue: bool
     budget: int
 
@@ -166,7 +168,7 @@ class Operations(Generic[M, K]):
         """Send a message to `name`, `name@host` or `role:NAME`, and return once it is queued for the recipient."""
         attach, fields = split_options(options)
         params = schema.Send(to=[to], body=_encode(body), key=key or _new_key(), **fields)
-        adapt(params, self.pool.welcome.version)
+        self._check(params, key)
         notes = yield from self._files.attach(params, attach)
         result = yield from self._submit("send", params)
         return Sent.of(result.messages, [*result.warnings, *notes, *_binary_warning(body)])
@@ -217,6 +219,13 @@ class Operations(Generic[M, K]):
         """
         shown: schema.Shown = yield from self.pool.call("cancel", schema.Cancel(msg_id, interrupt))
         return dataclasses.replace(Sent.of(shown.messages), interrupted=tuple(shown.interrupted))
+
+    def _check(self, request: schema.Send, key: str) -> None:
+        """Refuse what the daemon cannot do. `key` is the caller's own."""
+        if request.rerun_failed and not key:
+            text, hint = "rerun_failed needs a key; nothing was sent", "pass the key of the first call"
+            raise CallFailed(text, hint=hint, reason="usage", exit_code=USAGE)
+        adapt(request, self.pool.welcome.version)
 
     def _respond(
         self, method: str, params: schema.Reply | Answer, msg_id: str, warnings: Iterable[str] = ()
@@ -274,7 +283,8 @@ class Operations(Generic[M, K]):
         options.setdefault("wants_reply", True)
         attach, fields = split_options(options)
         params = schema.Send(to=[to], body=_encode(body), key=awaited.key, depth=self._depth, **fields)
-        adapt(params, self.pool.welcome.version)
+        self._check(params, key)
+        outlast(params, _limit(timeout_s))
         yield from self._files.attach(params, attach)
         params.call = timeout_s != 0
         try:
@@ -318,7 +328,8 @@ class Operations(Generic[M, K]):
         options.setdefault("wants_reply", True)
         attach, fields = split_options(options)
         template = schema.Send(to=[to], body=b"", depth=self._depth, call=timeout_s != 0, **fields)
-        adapt(template, self.pool.welcome.version)
+        self._check(template, key)
+        outlast(template, _limit(timeout_s), in_batch=True)
         return Mapping(
             self.pool.dedicated(),
             iter(bodies),
@@ -671,11 +682,15 @@ def _check_duration(name: str, seconds: float) -> None:
         raise ValueError(f"{name} must be at least 0, not {seconds}")
 
 
-def _deadline(timeout_s: float | None) -> float:
+def _limit(timeout_s: float | None) -> float:
     if timeout_s is None:
         return math.inf
     _check_duration("timeout_s", timeout_s)
-    return time.monotonic() + timeout_s
+    return timeout_s
+
+
+def _deadline(timeout_s: float | None) -> float:
+    return time.monotonic() + _limit(timeout_s)
 
 
 def _poll_s(deadline: float) -> float:

@@ -115,6 +115,8 @@ class MessageView(msgspec.Struct, kw_only=True):
     It is the reason of a hold, or `blocked`, `unavailable`, `away`, `offline`, `no-broker`, `no-member`, `unknown`,
     `unconfirmed` or `pending-work`. For `unavailable` and `no-member`, `detail` has the cause and the reset time.
     """
+    rerunnable: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if `rerun_failed` would send it again: it failed or expired, and nobody works on it. Set only by waits."""
 
 
 # Requests with fields newer than release 0.1.0 omit their defaults, because its daemon may still be running.

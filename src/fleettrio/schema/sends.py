@@ -59,6 +59,11 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Deliver only to the recipient that wins this claim. With `role:NAME`, all agents in that role compete."""
     key: Line = ""
     """Idempotency key: repeating the request with the same key sends only once."""
+    rerun_failed: bool | msgspec.UnsetType = msgspec.UNSET
+    """With `key`: if all of the key's messages are `rerunnable`, send again, and move the key to the new ones.
+
+    Otherwise the result is that of the earlier messages. The recipients may differ from theirs, but not the body.
+    """
     after_s: float = 0.0
     """Seconds to delay the send. The message is created when it is due, but its snapshot is taken now."""
     remind_s: float = 0.0
@@ -169,6 +174,7 @@ class SentStatus(msgspec.Struct, omit_defaults=True):
     progress: str = ""
     wait_reason: str = ""
     """The last three are set only by commands that wait, for a message without a reply."""
+    rerunnable: bool = False
 
 
 class NotSent(msgspec.Struct):

@@ -350,7 +350,7 @@ class Host:
             case do.DropBody(msg_id, gid):
                 self.resend_bodies.pop((msg_id, gid), None)
             case do.RecordKey(key, sender, ids):
-                self.keys.setdefault((sender, key), ids)
+                self.keys[sender, key] = ids
             case do.RecordEntity(entity):
                 self.entities[entity.gid] = entity
             case do.DropEntity(gid):

@@ -32,10 +32,10 @@ _NEEDS_NAME = _Rule("--take", "without --name", lambda given: "name" in given an
 
 RULES: Mapping[str, tuple[_Rule, ...]] = {
     "fleettrio send": (
-        _NEEDS_WAIT,
+        _NEEDS_WAIT._replace(applies=lambda given: not (given["wait"] or given["each"])),
         _Rule(
             "--when --intent --priority --expires --remind --no-reply --live --supersedes --path --no-causal "
-            "--on-stale --claim --key --any --attempts --fresh --queue --budget",
+            "--on-stale --claim --key --rerun-failed --any --attempts --fresh --queue --budget",
             "with --retry, which resends the message unchanged",
             lambda given: given["retry"],
         ),

@@ -1,4 +1,4 @@
-"""`wait` and `send --lines --wait`: print the result of each message of a batch as it arrives.
+"""`wait`, `send --each` and `send --lines --wait`: print the result of each message of a batch as it arrives.
 
 A reply is acknowledged only after it has been flushed. When the wait ends early, every remaining item still gets a
 result, with its last known status.
@@ -7,12 +7,16 @@ result, with its last known status.
 from __future__ import annotations
 
 import base64
+import collections
 import contextlib
+import dataclasses
+import functools
 import os
 import select
 import sys
 import threading
 import time
+from collections.abc import Callable, Sequence
 from typing import BinaryIO
 
 import click
@@ -24,27 +28,32 @@ from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.options import DURATION, json_option
-from fleettrio.cli.common.output import ProgressLine, note, print_error, write_json
+from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, width, write_json
 from fleettrio.cli.common.wait import print_changes, print_question
-from fleettrio.cli.messages.send_lines import FAILURE_HINT, LineResult, bad_line, parse_line, read_batches
+from fleettrio.cli.messages.batch_summary import Repeat, Summary, print_bad_lines, print_command
+from fleettrio.cli.messages.line_input import read_batches
+from fleettrio.cli.messages.send_lines import LineResult, bad_line, parse_line
 from fleettrio.client.batch import Batch, Task, not_sent, status_request
 from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
+from fleettrio.client.earlier_send import adapt
 from fleettrio.client.effects import run
+from fleettrio.client.lifetimes import outlast
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.client.pool import Pool
-from fleettrio.client.tracker import NO_BODY, contest_of
+from fleettrio.client.tracker import NO_BODY, Change, contest_of
 from fleettrio.config.paths import resolve_paths
-from fleettrio.errors import FAILED, UNKNOWN, WAITING, is_failure, worst_code
+from fleettrio.errors import FAILED, UNKNOWN, WAITING
 from fleettrio.ids import MsgId, short_id
 from fleettrio.limits import MAX_POLL_S
-from fleettrio.schema import InboxMessage, MessageView, NotSent, SentStatus
-from fleettrio.states import state_word
+from fleettrio.schema import InboxMessage, MessageView, NotSent, Send, SentStatus, Welcome
 
-__all__ = ("send_and_wait", "wait")
+__all__ = ("Input", "Runner", "send_and_wait", "wait")
 
 _REDRAW_S = 1.0
 _INPUT_S = 0.1
 """The interval at which the input is polled while replies are awaited."""
+_QUIET_RECONNECT_S = 5.0
+"""How long a batch of text waits for a stopped daemon before it says so."""
 _READ_AHEAD_BYTES = 32 * 1024 * 1024
 _BAR_WIDTH = 24
 _MAX_HINTED = 5
@@ -77,7 +86,7 @@ def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
     and the "msg_id" to pass to `fleettrio files`.
     """
     with connect() as client:
-        runner = _Runner(timeout, as_json=as_json or not sys.stdout.isatty(), is_person=client.welcome.is_person)
+        runner = Runner(timeout, client.welcome, as_json=as_json or not sys.stdout.isatty())
         contests: dict[object, list[MessageView]] = {}
         lines: dict[int, list[MessageView]] = {}
         for number, message_id in enumerate(ids, 1):
@@ -94,38 +103,59 @@ def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
     return runner.run()
 
 
-def send_and_wait(stream: BinaryIO, until: str, timeout_s: float) -> int:
-    """Send every line of `stream`, print the results and return the exit code of the worst outcome."""
-    with connect() as client:  # fail before any input is read
-        is_person = client.welcome.is_person
-    return _Runner(timeout_s, as_json=True, is_person=is_person, stream=stream, until=until).run()
+def send_and_wait(
+    welcome: Welcome, stream: BinaryIO, until: str, timeout_s: float, repeat: Repeat, *, rerun_failed: bool
+) -> int:
+    """Send every JSON line of `stream`, print the results and return the exit code of the worst outcome."""
+    source = Input(stream, functools.partial(parse_line, rerun_failed=rerun_failed), until, repeat)
+    return Runner(timeout_s, welcome, source, as_json=True).run()
 
 
-class _Runner:
+@dataclasses.dataclass(frozen=True)
+class Input:
+    """The lines of a batch."""
+
+    stream: BinaryIO
+    parse: Callable[[bytes], Send | None]
+    """Returns the request of a line, or None for a blank one. Raises `ValueError` if the line is invalid."""
+    until: str
+    repeat: Repeat
+    is_text: bool = False
+    """Each line is a task in plain text. Such a batch waits for a stopped daemon for as long as for the answers."""
+
+
+class Runner:
     """Feeds a batch from the input, if there is one, and prints its results."""
 
-    def __init__(
-        self, timeout_s: float, *, as_json: bool, is_person: bool, stream: BinaryIO | None = None, until: str = ""
-    ) -> None:
-        token = os.environ.get(TOKEN_VARIABLE, "")
-        self._pool = Pool(resolve_paths(os.environ).socket, token, RECONNECT_S, threading.Semaphore)
+    def __init__(self, timeout_s: float, welcome: Welcome, source: Input | None = None, *, as_json: bool) -> None:
+        self._is_text = bool(source and source.is_text)
+        socket, token = resolve_paths(os.environ).socket, os.environ.get(TOKEN_VARIABLE, "")
+        self._pool = Pool(socket, token, _QUIET_RECONNECT_S if self._is_text else RECONNECT_S, threading.Semaphore)
         self.batch = Batch(self._pool, framed=True)
         self.total = 0
+        self.is_complete = False
+        """Whether every line has had its final result."""
         self._as_json = as_json
-        self._is_person = is_person
-        self._stream = stream
+        self._is_person = welcome.is_person
+        self._version = welcome.version
+        self._source = source
+        self._stream = source.stream if source else None
         """The input, until it ends."""
-        self._lines = read_batches(stream) if stream else iter(())
+        self._lines = read_batches(source.stream) if source else iter(())
         self._last_line = 0
-        self._until = until
+        self._texts: dict[int, str] = {}
+        """The plain text of the lines that have no result yet."""
         self._line = ProgressLine()
-        self._started = time.monotonic()
+        self._timeout_s = timeout_s
+        self._started, self._started_ms = time.monotonic(), int(time.time() * 1000)
         self._deadline = self._started + timeout_s
-        self._codes: list[int] = []
-        """The exit code of each printed result."""
-        self._failed = self._cancelled = 0
+        self._summary = Summary()
+        self._succeeded = self._earlier = 0
+        """The numbers of lines that succeeded, and that an earlier command had sent."""
         self._printed: list[str] = []
         """The ids of the printed messages that are not acknowledged yet."""
+        self._told: dict[str, tuple[object, set[str]]] = {}
+        """For each recipient, the last reason that was printed, and the unfinished messages that have it."""
 
     def run(self) -> int:
         """Run the batch until it is finished, times out or is interrupted, and return the exit code."""
@@ -143,17 +173,31 @@ class _Runner:
         return self._finish()
 
     def _loop(self) -> None:
-        is_first, has_more = True, True
+        is_first, has_more, is_cut_off = True, True, False
         while self._stream or self.batch.is_active or self.batch.finished:
             self._read(0.0 if self.batch.is_active or self.batch.finished else self._remaining_s)
             may_send = is_first or self._remaining_s > 0
             if not may_send and not has_more:
                 return
             limit_s = _INPUT_S if self._wants_input else _REDRAW_S if self._line.is_enabled else MAX_POLL_S
-            step = self.batch.step(min(limit_s, self._remaining_s), self._deadline, sends=may_send)
-            is_first, has_more = False, self.batch.is_active and run(step)
-            self._print_progress()
-            self._acknowledge(self._deadline)
+            step = self.batch.step(
+                0.0 if is_cut_off else min(limit_s, self._remaining_s), self._deadline, sends=may_send
+            )
+            try:
+                is_first, has_more = False, self.batch.is_active and run(step)
+                self._print_progress()
+                self._acknowledge(self._deadline)
+            except (ConnectionLost, DaemonMissing) as problem:
+                if not (self._is_text and self._remaining_s):
+                    raise
+                if not is_cut_off:
+                    self._note(f"{problem}; waiting for the daemon to return (`fleettrio up` starts it)")
+                is_cut_off = True
+                time.sleep(_INPUT_S)
+            else:
+                if is_cut_off:
+                    self._note("reconnected")
+                is_cut_off = False
 
     @property
     def _remaining_s(self) -> float:
@@ -169,22 +213,31 @@ class _Runner:
             if (lines := next(self._lines, None)) is None:
                 self._stream = None
             for number, line in lines or ():
-                self._add(number, line)
-                self.total, self._last_line = self.total + 1, number
+                self.total, self._last_line = self.total + self._add(number, line), number
             if self.batch.finished:  # print invalid lines first, so that they cannot fill the memory
                 return
             limit_s = 0.0
 
-    def _add(self, number: int, line: bytes) -> None:
+    def _add(self, number: int, line: bytes) -> bool:
+        """Add a line to the batch. Return false if it is blank."""
+        assert self._source is not None
         try:
-            request, _ = parse_line(line)
-        except ValueError as problem:
-            self.batch.refuse(number, bad_line(str(problem)))
-            return
+            if (request := self._source.parse(line)) is None:
+                return False
+            adapt(request, self._version)
+        except (ValueError, CallFailed) as problem:
+            self.batch.refuse(number, bad_line(problem, is_text=self._is_text))
+            return True
         warn_unless_utf8(request.body, f"the body on line {number}", can_attach=True)
-        until = "delivered" if request.wants_reply is False else self._until
+        if self._is_text:
+            self._texts[number] = clean(request.body)
+        if not request.key:
+            self._summary.has_keys = False
+        outlast(request, self._timeout_s, in_batch=True)
+        until = "delivered" if request.wants_reply is False else self._source.until
         request.call = until == "answer" and self._remaining_s > 0
         self.batch.add(number, request, until)
+        return True
 
     def _acknowledge(self, deadline: float) -> None:
         flush()
@@ -193,37 +246,76 @@ class _Runner:
 
     # --- output
 
+    def _note(self, text: str) -> None:
+        self._line.clear()
+        note(text)
+
     def _print_progress(self) -> None:
-        batch = self.batch
+        batch, summary = self.batch, self._summary
         if batch.finished or batch.changes or batch.questions:
             self._line.clear()
-        print_changes([*batch.changes], is_person=self._is_person)
-        batch.changes.clear()
+        print_changes(self._news(), is_person=self._is_person)
         if batch.finished:
             with deferred_interrupt():
-                while batch.finished:
-                    self._print_result(batch.finished.popleft())
+                self._print_results(batch.finished)
         while batch.questions:
             print_question(question := batch.questions.popleft())
             self._printed.append(question.msg_id)
-        done = len(self._codes)
-        bar = "#" * (_BAR_WIDTH * done // max(1, self.total))
-        count = f"{done}/{self.total}{'+' if self._stream else ''}"
-        count += f", {self._failed} failed" * bool(self._failed) + f", {self._cancelled} cancelled" * bool(
-            self._cancelled
-        )
-        self._line.show(f"[{bar:-<{_BAR_WIDTH}}] {count}  {format_duration(int(time.monotonic() - self._started))}")
+        bar = "#" * (_BAR_WIDTH * summary.count // max(1, self.total))
+        count = f"{summary.count}/{self.total}{'+' if self._stream else ''}"
+        count += f", {summary.failed} failed" * bool(summary.failed)
+        count += f", {summary.cancelled} cancelled" * bool(summary.cancelled)
+        self._line.show(f"[{bar:-<{_BAR_WIDTH}}] {count}  {self._elapsed()}")
 
-    def _print_result(self, task: Task) -> None:
-        sent, tracker = task.sent, task.tracker
-        error = sent.error if task.request is None else _MAYBE_SENT if task.attempts else _NOT_SENT
+    def _elapsed(self) -> str:
+        return format_duration(int(time.monotonic() - self._started))
+
+    def _news(self) -> list[Change]:
+        """Take the batch's changes, without a reason that was just printed for another message which still has it."""
+        changes, before = [*self.batch.changes], {name: (why, bool(ids)) for name, (why, ids) in self._told.items()}
+        self.batch.changes.clear()
+        for change in changes:
+            if not change.has_new_reason:
+                continue
+            view = change.view
+            why = view.state, view.wait_reason, view.reason, view.waits_for, view.wait_reason and view.detail
+            told, ids = self._told.get(view.recipient, (None, set()))
+            change.has_new_reason = view.msg_id in ids or before.get(view.recipient) != (why, True)
+            self._forget([view.msg_id])
+            self._told[view.recipient] = why, (ids if told == why else set())
+            self._told[view.recipient][1].add(view.msg_id)
+        return changes
+
+    def _forget(self, ids: Sequence[str]) -> None:
+        for _, waiting in self._told.values():
+            waiting.difference_update(ids)
+
+    def _print_results(self, tasks: collections.deque[Task]) -> None:
+        """Print and remove the tasks. On a terminal, the lines of text that were refused alike share one error."""
+        refused: list[tuple[int, NotSent]] = []
+        while tasks:
+            task = tasks.popleft()
+            error = task.sent.error if task.request is None else _MAYBE_SENT if task.attempts else _NOT_SENT
+            if error and self._is_text and not self._as_json:
+                refused.append((task.number, error))
+                self._texts.pop(task.number, None)
+                self._summary.add(task.number, error.exit_code, (), error)
+            else:
+                self._print_result(task, error)
+        if refused:
+            print_bad_lines([(number, error.message) for number, error in refused], refused[0][1].hint)
+
+    def _print_result(self, task: Task, error: NotSent | None) -> None:
+        sent, tracker, statuses, text = task.sent, task.tracker, _statuses(task), self._texts.pop(task.number, "")
         if not tracker.replies:
             print_changes([change for change in tracker.changes() if change.progress], is_person=self._is_person)
         if self._as_json:
             replies = [_reply_fields(reply) for reply in tracker.replies]
-            write_json(msgspec.json.encode(LineResult(task.number, _statuses(task), error, sent.warnings, replies)))
-        else:
+            write_json(msgspec.json.encode(LineResult(task.number, statuses, error, sent.warnings, replies, text)))
+        elif not self._is_text:
             _print_for_terminal(task, error)
+        elif task.is_finished:
+            _print_line_for_terminal(task, text)
         for reply in tracker.replies:
             for line in file_lines(reply.files, reply.short) if self._as_json or not reply.framed else ():
                 note(line)
@@ -232,13 +324,11 @@ class _Runner:
                 print_error(f"{view.short} to {view.recipient}: {view.sentence}", f"fleettrio trace {view.short}")
         warn_if_incomplete(tracker.replies)
         self._printed += [reply.msg_id for reply in tracker.replies]
-        self._codes.append(error.exit_code if error else tracker.exit_code)
-        if is_failure(self._codes[-1]):
-            is_cancelled = not error and all(
-                _is_cancelled(view) for view in tracker.outcomes if is_failure(view.exit_code)
-            )
-            self._cancelled += is_cancelled
-            self._failed += not is_cancelled
+        self._forget([status.msg_id for status in statuses])
+        code = error.exit_code if error else tracker.exit_code
+        self._summary.add(task.number, code, statuses, error)
+        self._succeeded += not code
+        self._earlier += any(view.ts < self._started_ms for view in tracker.views.values())
 
     def _finish(self) -> int:
         """Print the results that remain, and return the exit code."""
@@ -247,27 +337,30 @@ class _Runner:
         with contextlib.suppress(ConnectionLost, DaemonMissing, CallFailed, KeyboardInterrupt):
             run(self.batch.refresh())
         unfinished = self.batch.unfinished
-        for task in (*unfinished, *self.batch.unsent):
-            self._print_result(task)
+        self.is_complete = not (unfinished or self.batch.unsent or self._stream)
+        self._print_results(collections.deque((*unfinished, *self.batch.unsent)))
         with contextlib.suppress(ConnectionLost, DaemonMissing, CallFailed):  # they stay in the inbox, marked `repeat`
             self._acknowledge(0.0)
         run(self._pool.close())
-        if self._failed and self._as_json:
-            note(f"{self._failed} of {self.total} failed; {FAILURE_HINT}")
-        if self._cancelled and self._as_json:
-            note(f"{self._cancelled} of {self.total} cancelled")
-        if (unknown := self._codes.count(UNKNOWN)) and self._as_json:
-            note(f"{unknown} of {self.total} may or may not have been delivered")
-        if ids := sorted({msg_id for task in unfinished for msg_id in task.tracker.ids}):
+        self._print_summary(unfinished)
+        return self._summary.exit_code or (WAITING if unfinished or self._stream else 0)
+
+    def _print_summary(self, unfinished: Sequence[Task]) -> None:
+        summary, repeat = self._summary, self._source.repeat if self._source else None
+        if self._is_text:
+            earlier = f"; {self._earlier} had been sent by an earlier run" if self._earlier else ""
+            note(f"{self._succeeded} of {self.total} done after {self._elapsed()}{earlier}")
+        if self._as_json or self._is_text:
+            summary.print_counts(self.total)
+            summary.print_hints(repeat)
+        waiting = f"still waiting for {len(unfinished)} of {self.total}"
+        if unfinished and repeat and self._is_text:
+            print_command(f"{waiting}; to continue", repeat.command())
+        elif ids := sorted({msg_id for task in unfinished for msg_id in task.tracker.ids}):
             listed = " ".join(short_id(MsgId(msg_id)) for msg_id in ids) if len(ids) <= _MAX_HINTED else "ID..."
-            note(f"still waiting for {len(unfinished)} of {self.total}; to continue: fleettrio wait {listed}")
+            note(f"{waiting}; to continue: fleettrio wait {listed}")
         if self._stream:
             note(f"the input after line {self._last_line} was not read")
-        return worst_code(set(self._codes)) or (WAITING if unfinished or self._stream else 0)
-
-
-def _is_cancelled(view: MessageView) -> bool:
-    return state_word(view.state, view.reason) in ("cancelled", "superseded")
 
 
 def _reply_fields(reply: InboxMessage) -> dict[str, object]:
@@ -293,6 +386,7 @@ def _statuses(task: Task) -> list[SentStatus]:
             waits_for=view.waits_for,
             progress="" if view.answered_by else view.progress,
             wait_reason=view.wait_reason,
+            rerunnable=view.rerunnable is True,
         )
         for view in task.tracker.outcomes
     ]
@@ -311,3 +405,17 @@ def _print_for_terminal(task: Task, error: NotSent | None) -> None:
     for view in task.tracker.outcomes:
         if view.exit_code or not view.answered_by:
             note(f"{view.short} to {view.recipient}: {one_line(view.sentence, 600)}")
+
+
+def _print_line_for_terminal(task: Task, text: str) -> None:
+    """Print a line of text with each answer to it, or the reason that there is none."""
+    print(one_line(f"── line {task.number}: {text}", width()))
+    for reply in task.tracker.replies:
+        print(f"{one_line(reply.sender, 140)} answered {short_id(MsgId(reply.re or ''))}:")
+        print(reply.framed or quote_body(reply.body, reply.short))
+    for view in task.tracker.outcomes:
+        if view.exit_code or not view.answered_by:
+            echo(f"{'no answer to ' * bool(view.exit_code)}{view.short}: {one_line(view.sentence, 600)}", indent="  ")
+    for warning in task.sent.warnings:
+        echo(f"warning: {warning}", indent="  ")
+    print()

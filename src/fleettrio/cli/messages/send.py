@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import math
+import os
 import select
+import shlex
 import sys
 import time
 from typing import Any
@@ -12,6 +15,7 @@ from click.core import ParameterSource
 
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect, try_connect
+from fleettrio.cli.common.ignored import given_options
 from fleettrio.cli.common.options import (
     DUE,
     DURATION,
@@ -56,6 +60,8 @@ _INPUT_WAIT_S = 3.0
     "  fleettrio send role:worker --any 'please fix issue 149' --wait\n"
     "  fleettrio send worker@beta --after 14:30 --remind 30m 'run the tests'\n"
     "  fleettrio send --retry 9f31c2d4\n"
+    "  fleettrio send role:worker --any --each tasks.txt --attempts 3 --key night\n"
+    "  fleettrio send role:worker --any --each tasks.txt --key night --rerun-failed\n"
     "  fleettrio send --lines < messages.ndjson > sent.ndjson\n"
     "  fleettrio send --lines --wait < tasks.ndjson > replies.ndjson",
 )
@@ -112,6 +118,12 @@ _INPUT_WAIT_S = 3.0
 @click.option(
     "--retry", default="", metavar="ID", help="Resend a failed message. Needs the body only if it was not kept."
 )
+@click.option(
+    "--each",
+    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
+    help="Send one task for each line of text in FILE (- for standard input), and wait for the answers.",
+)
+@click.option("--rerun-failed", is_flag=True, help="Send again what failed or expired under the same key.")
 @click.option("--lines", is_flag=True, help="Send one message for each JSON line on standard input.")
 @json_option
 def send(
@@ -124,6 +136,7 @@ def send(
     timeout: float,
     retry: str,
     coord: str,
+    each: str | None,
     lines: bool,
     as_json: bool,
     after: Reading,
@@ -150,11 +163,20 @@ def send(
 
     Use --coord, as this fleet's lead, to coordinate with another lead. It cannot assign tasks.
 
+    With --each, every non-empty line of FILE is a task with the other options, and all arguments are recipients. The
+    command waits for the answers, without a time limit unless you set --timeout. A terminal gets readable results, and
+    a pipe or --json those of --lines --wait, with the line's text in "task". After Ctrl-C or a closed terminal, the
+    same command continues the batch. With --key, it never sends a line twice, even if you edit or reorder the file.
+
+    With --rerun-failed and the same keys, a line is sent again if it was never delivered, or its agent failed it or is
+    gone. Answered lines print their stored answers. Lines that may have run, or were cancelled or interrupted, are
+    named but not sent.
+
     With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
     sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
-    supersedes, cwd, paths, on_stale, claim, key, depth, any, attempts, fresh, queue, call, budget and, in seconds,
-    expires_s, after_s and remind_s. The exit code is that of the worst outcome. One result is printed per line, in
-    order:
+    supersedes, cwd, paths, on_stale, claim, key, rerun_failed, depth, any, attempts, fresh, queue, call, budget and, in
+    seconds, expires_s, after_s and remind_s. The exit code is that of the worst outcome. One result is printed per
+    line, in order:
 
     \b
       {"line": 1, "messages": [{"msg_id", "gid", "state"}]}
@@ -164,23 +186,18 @@ def send(
     has "replies": [{"from", "text"}] too. At most 500 messages are unanswered at a time, and --timeout limits the whole
     batch. It continues after a daemon restart.
 
+    Without --expires, a message lasts at least as long as the command waits, and a pool task in a batch for 14 days.
+
     A DURATION is a number of seconds (50) or has units: 30s, 30m, 2h, 1d, 1h30m, '90 minutes'.
     """
     has_files = check_attach_options(attach, attach_git, base, arguments[1:])
     if has_files and (lines or coord or retry):
         mode = "--lines" if lines else "--coord" if coord else "--retry, which resends the original files,"
         raise click.UsageError(f"{mode} cannot be combined with --attach or --attach-git")
+    if each:
+        return _send_each(each, arguments, wait, timeout, after, options, as_json=as_json)
     if lines:
-        if _explicit_params() - _LINES_PARAMS:
-            raise click.UsageError("--lines takes only --wait and --timeout; put everything else in the input")
-        if wait:
-            from fleettrio.cli.messages.batch import send_and_wait
-
-            return send_and_wait(sys.stdin.buffer, wait, timeout)
-        from fleettrio.cli.messages.send_lines import send_lines
-
-        with connect() as client:
-            return send_lines(client, sys.stdin.buffer)
+        return _send_lines(wait, timeout, rerun_failed=options["rerun_failed"])
     if after.seconds and retry:
         raise click.UsageError("--after cannot be combined with --retry")
     if options["no_causal"] and (options["paths"] or options["on_stale"] == "drop"):
@@ -203,10 +220,11 @@ def send(
             coord_request = Coord(coord_id=coord, body=body, expires_s=options["expires"], key=options["key"])
             result = submit(client, "coord", coord_request)
         else:
-            after_s = max(0.001, after.seconds - time.time()) if after.is_absolute else after.seconds
+            after_s = _delay_s(after)
             _check_can_wait(client, wait, after_s)
             is_call = wait == "answer" and timeout > 0
             timeout += 0 if "timeout" in _explicit_params() else after_s
+            options["wait_s"] = max(0.0, timeout - after_s) if wait else 0.0
             result = send_message(
                 client, to, body, has_file=file is not None, is_call=is_call, after_s=after_s, **options
             )
@@ -214,7 +232,76 @@ def send(
 
 
 _COORD_PARAMS = frozenset({"arguments", "file", "wait", "timeout", "expires", "coord", "key", "as_json"})
-_LINES_PARAMS = frozenset({"lines", "wait", "timeout", "as_json"})
+_LINES_PARAMS = frozenset({"lines", "wait", "timeout", "rerun_failed", "as_json"})
+_EACH_FIELDS = ("when", "intent", "any", "attempts", "fresh", "queue", "budget", "live", "rerun_failed")
+_EACH_PARAMS = frozenset(
+    {*_EACH_FIELDS, "each", "key", "wait", "timeout", "as_json"}
+    | {"priority", "expires", "after", "remind", "no_reply", "no_causal"}
+)
+
+
+def _delay_s(after: Reading) -> float:
+    return max(0.001, after.seconds - time.time()) if after.is_absolute else after.seconds
+
+
+def _send_lines(wait: str | None, timeout: float, *, rerun_failed: bool) -> int:
+    from fleettrio.cli.messages.batch_summary import Repeat
+    from fleettrio.cli.messages.send_lines import check_file, send_lines
+
+    if _explicit_params() - _LINES_PARAMS:
+        raise click.UsageError("--lines takes only --wait, --timeout and --rerun-failed; put the rest in the input")
+    name = os.path.realpath("/dev/stdin")
+    repeat = Repeat(_repeated_options(), f" < {shlex.quote(name) if os.path.isfile(name) else 'FILE'}")
+    with connect() as client:  # fail before any input is read
+        check_file(sys.stdin.buffer)
+        if not wait:
+            return send_lines(client, sys.stdin.buffer, repeat, rerun_failed=rerun_failed)
+    from fleettrio.cli.messages.batch import send_and_wait
+
+    return send_and_wait(client.welcome, sys.stdin.buffer, wait, timeout, repeat, rerun_failed=rerun_failed)
+
+
+def _send_each(
+    path: str,
+    arguments: tuple[str, ...],
+    wait: str | None,
+    timeout: float,
+    after: Reading,
+    options: dict[str, Any],
+    *,
+    as_json: bool,
+) -> int:
+    from fleettrio.cli.messages.each import send_each
+
+    given = given_options(click.get_current_context())
+    if others := [flag for flag, option in given.items() if option.name not in _EACH_PARAMS]:
+        raise click.UsageError(f"--each cannot be combined with {others[0]}")
+    to, _ = _split(arguments, has_file=True, is_retry=False)
+    fields = {name: options[name] for name in _EACH_FIELDS if options[name]} | {
+        "to": to,
+        "priority": options["priority"],
+        "expires_s": options["expires"],
+        "after_s": _delay_s(after),
+        "remind_s": options["remind"],
+        "wants_reply": False if options["no_reply"] else None,
+    }
+    limit_s, repeated = timeout if "--timeout" in given else math.inf, [*arguments, *_repeated_options()]
+    return send_each(
+        path, fields, repeated, key=options["key"], until=wait or "answer", timeout_s=limit_s, as_json=as_json
+    )
+
+
+def _repeated_options() -> list[str]:
+    """Return the options with which to run this batch again, without its delay and without `--rerun-failed`."""
+    context, words = click.get_current_context(), list[str]()
+    for flag, option in given_options(context).items():
+        value = context.params[option.name or ""]
+        if flag == "--wait":
+            words.append(flag if value == "answer" else f"{flag}={value}")
+        elif flag not in ("--after", "--rerun-failed") and value != "":
+            text = f"{value:.15g}" if isinstance(value, float) else str(value)
+            words += [flag] if option.is_flag else [flag, text]
+    return words
 
 
 def _retry_with_kept_body(client: Client, message_id: str) -> SendResult:

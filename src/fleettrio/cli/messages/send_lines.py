@@ -6,25 +6,25 @@ Available lines are sent as a batch, without waiting for more input. An invalid 
 from __future__ import annotations
 
 import base64
-import codecs
-from collections.abc import Iterator
 from typing import Any, BinaryIO
 
 import msgspec
 
 from fleettrio.cli.common.body import warn_unless_utf8
 from fleettrio.cli.common.interrupts import deferred_interrupt
-from fleettrio.cli.common.output import note, write_json
+from fleettrio.cli.common.output import write_json
+from fleettrio.cli.messages.batch_summary import Repeat, Summary, print_bad_lines
+from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, read_batches, scan
 from fleettrio.client.batch import MAX_BYTES, MAX_MESSAGES, not_sent
-from fleettrio.client.connection import REQUEST_LIMIT, CallFailed, Client, ConnectionLost
+from fleettrio.client.connection import CallFailed, Client, ConnectionLost
+from fleettrio.client.earlier_send import adapt
+from fleettrio.client.lifetimes import outlast
 from fleettrio.config.decoding import describe_error
 from fleettrio.errors import UNKNOWN, USAGE, worst_code
 from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentStatus
 
-__all__ = ("FAILURE_HINT", "LineResult", "bad_line", "parse_line", "read_batches", "send_lines")
+__all__ = ("LineResult", "bad_line", "check_file", "parse_line", "send_lines")
 
-FAILURE_HINT = "run `fleettrio show ID` to see why a message failed and how to retry it"
-_CHUNK = 256 * 1024
 _EXAMPLE = '{"to": "worker@beta", "text": "please review"}'
 
 
@@ -37,56 +37,67 @@ class LineResult(msgspec.Struct, omit_defaults=True):
     warnings: list[str] = []
     replies: list[dict[str, object]] | None = None
     """Present only if the command waits."""
+    task: str = ""
+    """The text of the line, for `--each`."""
 
 
-class _Outcomes:
-    """Prints each line's result and collects the exit codes."""
-
-    def __init__(self) -> None:
-        self.codes: set[int] = set()
-        self.has_failed = False
-        """Whether any message was created but then failed."""
-
-    def report(self, number: int, sent: Sent) -> None:
-        write_json(msgspec.json.encode(LineResult(number, sent.messages, sent.error, sent.warnings)))
-        if sent.error:
-            self.codes.add(sent.error.exit_code)
-        codes = {message.exit_code for message in sent.messages}
-        self.codes |= codes
-        self.has_failed = self.has_failed or any(codes)
+def _report(summary: Summary, number: int, sent: Sent) -> None:
+    write_json(msgspec.json.encode(LineResult(number, sent.messages, sent.error, sent.warnings)))
+    code = sent.error.exit_code if sent.error else worst_code({status.exit_code for status in sent.messages})
+    summary.add(number, code, sent.messages, sent.error)
 
 
-def send_lines(client: Client, stream: BinaryIO) -> int:
+def check_file(stream: BinaryIO) -> None:
+    """If the input is a file, name the lines that are too long or not text, before any is sent."""
+    if not is_file(stream):
+        return
+    problems, limit = list[tuple[int, str]](), body_limit()
+    for number, line in scan(stream):
+        try:
+            decode_line(line, MAX_BYTES)
+            if len(line) > limit and len(parse_line(line).body) > limit:
+                problems.append((number, f"the body exceeds this host's limit of {limit} bytes"))
+        except ValueError as problem:
+            problems.append((number, str(problem)))
+    if problems:
+        print_bad_lines(problems, "only the other lines are sent")
+
+
+def send_lines(client: Client, stream: BinaryIO, repeat: Repeat, *, rerun_failed: bool) -> int:
     """Send every line of `stream` and return the exit code of the worst outcome.
 
     Raise `ConnectionLost` if the daemon disconnects or the user interrupts while a batch is in flight. The lines of
     that batch are reported as unknown, and later lines are not sent.
     """
-    outcomes = _Outcomes()
+    summary = Summary()
     for lines in read_batches(stream):
         batch: list[tuple[int, Send]] = []
         bytes_left = 0
         for number, line in lines:
             try:
-                request, size = parse_line(line)
-            except ValueError as problem:
-                _send(client, batch, outcomes)
+                request = parse_line(line, rerun_failed=rerun_failed)
+                adapt(request, client.welcome.version)
+            except (ValueError, CallFailed) as problem:
+                _send(client, batch, summary)
                 batch = []
-                outcomes.report(number, bad_line(str(problem)))
+                _report(summary, number, bad_line(problem))
                 continue
             warn_unless_utf8(request.body, f"the body on line {number}", can_attach=True)
+            outlast(request, 0.0, in_batch=True)
+            if not request.key:
+                summary.has_keys = False
+            size = len(msgspec.json.encode(request)) + 1
             if len(batch) == MAX_MESSAGES or size > bytes_left:
-                _send(client, batch, outcomes)
+                _send(client, batch, summary)
                 batch, bytes_left = [], MAX_BYTES
             batch.append((number, request))
             bytes_left -= size
-        _send(client, batch, outcomes)
-    if outcomes.has_failed:
-        note(FAILURE_HINT)
-    return worst_code(outcomes.codes)
+        _send(client, batch, summary)
+    summary.print_hints(repeat)
+    return summary.exit_code
 
 
-def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) -> None:
+def _send(client: Client, batch: list[tuple[int, Send]], summary: Summary) -> None:
     """Send a batch and report each line's result."""
     if not batch:
         return
@@ -95,13 +106,13 @@ def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) ->
     except CallFailed as problem:
         refused = not_sent(problem, problem.reason)
         for number, _ in batch:
-            outcomes.report(number, refused)
+            _report(summary, number, refused)
         return
     except (ConnectionLost, KeyboardInterrupt) as problem:
         cause = str(problem) or "interrupted before the daemon responded"
         text, hint = f"the message may or may not have been sent: {cause}", "check with `fleettrio inbox --sent`"
         for number, _ in batch:
-            outcomes.report(number, Sent(error=NotSent("unknown", text, hint, UNKNOWN)))
+            _report(summary, number, Sent(error=NotSent("unknown", text, hint, UNKNOWN)))
         last = batch[-1][0]
         lost = ConnectionLost(
             f"nothing after line {last} was sent; the outcome of the last {len(batch)} is unknown", hint=hint
@@ -110,16 +121,19 @@ def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) ->
         raise lost from None
     with deferred_interrupt():
         for (number, _), result in zip(batch, sent.results, strict=True):
-            outcomes.report(number, result)
+            _report(summary, number, result)
 
 
-def bad_line(message: str) -> Sent:
-    hint = f"expected a line such as {_EXAMPLE}; see `fleettrio send --help` for other keys"
-    return Sent(error=NotSent("bad-line", message, hint, USAGE))
+def bad_line(problem: ValueError | CallFailed, *, is_text: bool = False) -> Sent:
+    """Return the result of a line that was refused here."""
+    if isinstance(problem, CallFailed):
+        return not_sent(problem, problem.reason)
+    hint = "" if is_text else f"expected a line such as {_EXAMPLE}; see `fleettrio send --help` for other keys"
+    return Sent(error=NotSent("bad-line", str(problem), hint, USAGE))
 
 
-def parse_line(line: bytes) -> tuple[Send, int]:
-    """Parse a line into a request and its encoded size. Raise `ValueError` if the line is invalid."""
+def parse_line(line: bytes, *, rerun_failed: bool = False) -> Send:
+    """Parse a line into a request. Raise `ValueError` if the line is invalid."""
     if len(line) > MAX_BYTES:
         raise ValueError(f"the line exceeds {MAX_BYTES} bytes; send its content with `fleettrio send --attach FILE`")
     try:
@@ -138,7 +152,11 @@ def parse_line(line: bytes) -> tuple[Send, int]:
         raise ValueError(describe_error(problem)) from None
     if request.expires_s is not None and request.expires_s <= 0:
         raise ValueError("expires_s: must be greater than 0")
-    return request, len(msgspec.json.encode(request)) + 1
+    if rerun_failed and request.rerun_failed is msgspec.UNSET:
+        request.rerun_failed = True
+    if request.rerun_failed and not request.key:
+        raise ValueError("key: a rerun needs the key with which the line was first sent")
+    return request
 
 
 def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
@@ -163,20 +181,3 @@ def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
     if name == "text":
         params["body"] = base64.b64encode(content.encode("utf-8", "surrogatepass")).decode()
     return params
-
-
-def read_batches(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
-    """Yield batches of numbered lines as input becomes available, skipping blank lines."""
-    number, rest, is_open = 0, bytearray(), True
-    while is_open:
-        data = stream.read1(_CHUNK)  # type: ignore[attr-defined]  # all buffered streams have read1
-        is_open = bool(data)
-        *lines, start = (data or b"\n").split(b"\n")
-        if lines:
-            lines[0] = bytes(rest) + lines[0]
-            rest.clear()
-        if lines and not number:
-            lines[0] = lines[0].removeprefix(codecs.BOM_UTF8)
-        rest += start[: REQUEST_LIMIT - len(rest)]  # bound memory use; a line this long is rejected anyway
-        yield [(number + offset, line) for offset, line in enumerate(lines, 1) if line.strip()]
-        number += len(lines)

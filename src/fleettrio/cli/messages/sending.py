@@ -37,7 +37,9 @@ QUOTING_HINT = "all arguments but the last are recipients, so quote a body that 
 FILE_HINT = "with --file, all arguments are recipients"
 REPLY_WAIT_S, REPLY_RETRY_S = 8 * 3_600.0, 1.0
 """How long, and how often, an unattended command repeats a reply that can be neither sent nor saved."""
-_NEWER_FIELDS = ("any", "attempts", "fresh", "queue", "budget", "files")
+_LONG_WAIT_S = 3_600.0
+"""Less than the default lifetime of a message, unless it is to be delivered now."""
+_NEWER_FIELDS = ("any", "attempts", "fresh", "rerun_failed", "queue", "budget", "files")
 """Sent only when they are set, because the daemon of an earlier release refuses them."""
 
 
@@ -54,6 +56,7 @@ def send_message(
     *,
     has_file: bool,
     is_call: bool,
+    wait_s: float = 0.0,
     no_reply: bool = False,
     no_causal: bool = False,
     expires: float | None = None,
@@ -63,8 +66,12 @@ def send_message(
     """Send a message with the options of `send`. `fields` are the options that `schema.Send` has under the same name.
 
     `is_call` means that the command will wait for the reply. If one of several recipients is unknown, add a
-    hint that it may be part of the body.
+    hint that it may be part of the body. `wait_s` is how long it will wait, for the reply or for delivery.
     """
+    if expires is None and (wait_s > _LONG_WAIT_S or (wait_s and fields.get("when") == "now")):
+        from fleettrio.client.lifetimes import lifetime_for  # not at start-up: most waits are shorter
+
+        expires = lifetime_for(fields.get("when", "idle"), wait_s)
     needs_directory = bool(fields.get("paths")) or fields.get("on_stale") == "drop"
     request = {
         "to": to,

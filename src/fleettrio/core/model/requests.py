@@ -106,6 +106,8 @@ class SendRequested(Request, frozen=True, kw_only=True):
     key: str = ""
     """An idempotency key, stored with the messages. `known` holds the rows already stored under it."""
     known: tuple[SentRow, ...] = ()
+    replaces: tuple[SentRow, ...] | None = None
+    """Set for a rerun: the key's rows, if they have failed. The key moves to this send unless they have changed."""
 
 
 class BroadcastRequested(Request, frozen=True, kw_only=True):

@@ -2,6 +2,9 @@
 
 Recent keys are cached in memory, because the first request may still be in flight and not yet stored. Reusing a key
 with another body, other files or other recipients is a usage error and never returns the earlier messages.
+
+A rerun moves a key from failed messages to new ones, which may have other recipients. The key is stored in the same
+transaction as they are, and only the first of two concurrent reruns finds the messages that it means to replace.
 """
 
 from __future__ import annotations
@@ -47,6 +50,8 @@ class IdempotencyKeys:
     def replay(self, event: _Direct, to: Sequence[str], re: MsgId | None = None) -> list[Action] | None:
         """Answer a request for a direct message whose key was used before. Return None if the key is new or absent."""
         rows = self._rows(event.sender, event.key, event.known)
+        if rows and isinstance(event, SendRequested) and event.replaces is not None:
+            return self._rerun(event, rows)
         return self._answer(event.call, rows, self._find_conflict(event, rows.values(), to, re)) if rows else None
 
     def replay_by_address(
@@ -54,6 +59,8 @@ class IdempotencyKeys:
     ) -> list[Action] | None:
         """Like `replay`, but compare the address instead of the recipients, since group membership can change."""
         rows = self._rows(event.sender, event.key, event.known)
+        if rows and isinstance(event, SendRequested) and event.replaces is not None:
+            return self._rerun(event, rows)
         same = all(to == (row.pool or row.to) and _has_content(row, event) for row in rows.values())
         return self._answer(event.call, rows, None if same else _conflict(event, "another message")) if rows else None
 
@@ -68,6 +75,7 @@ class IdempotencyKeys:
     def remember(self, keyed: RecordKey, rows: dict[Key, SentRow]) -> None:
         """Cache the rows of a key that may not be in the store yet."""
         self._cache[(keyed.sender, keyed.key)] = rows
+        self._cache.move_to_end((keyed.sender, keyed.key))
         if len(self._cache) > _MAX_CACHED_KEYS:
             self._cache.popitem(last=False)
 
@@ -83,8 +91,20 @@ class IdempotencyKeys:
     # --- internals
 
     def _rows(self, sender: Gid, key: str, stored: Sequence[SentRow]) -> dict[Key, SentRow]:
-        """Return the key's rows, or none for a new or absent key. The cached ones are never newer than `stored`."""
-        return {row.key: row for row in stored} or (self._cache.get((sender, key)) if key else None) or {}
+        """Return the key's rows, or none for a new or absent key.
+
+        The cached rows of a message are never newer than `stored`, but the key may have moved since that was read.
+        """
+        cached = self._cache.get((sender, key), {})
+        has_moved = cached and {msg_id for msg_id, _ in cached}.isdisjoint(row.msg_id for row in stored)
+        return cached if has_moved else {row.key: row for row in stored}
+
+    def _rerun(self, event: SendRequested, rows: dict[Key, SentRow]) -> list[Action] | None:
+        """Return None if the key may move to this request. Otherwise answer with the messages that it has."""
+        if not all(row.kind == event.kind and _has_content(row, event) for row in rows.values()):
+            return [_conflict(event, "another message")]
+        is_unchanged = tuple(map(self._outbox.latest, rows.values())) == event.replaces
+        return None if is_unchanged else self._answer(event.call, rows, None)
 
     def _answer(self, call: int, rows: dict[Key, SentRow], conflict: Fail | None) -> list[Action]:
         """Fail the call with `conflict`, or make it wait for the publish results of the existing messages."""

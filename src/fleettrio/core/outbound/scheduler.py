@@ -148,7 +148,7 @@ class Scheduler:
 
     def _add_reminder(self, event: SendRequested, actions: list[Action], now: Now) -> list[Action]:
         """Return the `actions` of a send, extended by a reminder if one was requested and the send was accepted."""
-        if event.remind_ms is None or event.known:
+        if event.remind_ms is None or not actions:  # a repeated key sends nothing
             return actions
         if any(isinstance(action, Fail) and action.call == event.call for action in actions):
             return actions

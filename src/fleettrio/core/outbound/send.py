@@ -345,7 +345,8 @@ class Sender:
         """
         if event.row.pool:
             text = "a pool task cannot be retried: this host hands it out again whenever that is safe"
-            return [Fail(event.call, USAGE, "not-retryable", text, "check its status, then send a new task")]
+            hint = "if it has failed, send a new task, or repeat the command with its keys and --rerun-failed"
+            return [Fail(event.call, USAGE, "not-retryable", text, hint)]
         if event.row.is_unassigned:
             text = "a scheduled message that has not been sent cannot be retried"
             return [Fail(event.call, USAGE, "not-retryable", text, "send a new message")]

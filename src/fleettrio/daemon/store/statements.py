@@ -74,7 +74,7 @@ _MIN_SET = 6
 _BUS = "INSERT OR REPLACE INTO bus(msg_id, gid, header, sig, proof, body) {}"
 _SENT_TEXT = "INSERT OR IGNORE INTO bus(msg_id, gid, header, sig, proof, body) {}"
 _DROP_BODY = "DELETE FROM bus WHERE msg_id = ? AND gid = ?"
-_KEY = "INSERT INTO idempotency(key, sender, msg_ids, at) VALUES (?, ?, ?, ?) ON CONFLICT(key, sender) DO NOTHING"
+_KEY = "INSERT OR REPLACE INTO idempotency(key, sender, msg_ids, at) VALUES (?, ?, ?, ?)"
 _ENTITY = ENTITY.replace_sql()
 _DROP_ENTITY = "DELETE FROM entity WHERE gid = ?"
 _KEEP_NAMES = "INSERT OR REPLACE INTO former_agent(gid, name, host, at) SELECT gid, name, "

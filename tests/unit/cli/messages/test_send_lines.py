@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from fleettrio import schema
-from fleettrio.cli.messages.send_lines import read_batches
+from fleettrio.cli.messages.line_input import read_batches
 from fleettrio.client.connection import REQUEST_LIMIT
 from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.fake_daemon import Cli, FakeDaemon

@@ -239,10 +239,11 @@ async def test_by_trace_matches_suffix_then_prefix(store: Store) -> None:
     assert ([row.seq for row in inbox], [row.msg_id for row in sent]) == ([1], [msg_id(3)])
 
 
-async def test_idempotency_key_keeps_its_first_messages(store: Store) -> None:
+async def test_idempotency_key_names_its_latest_messages(store: Store) -> None:
     await store.submit([RecordKey("k", LEAD, (msg_id(1), msg_id(2)))], NOW).done()
-    await store.submit([RecordKey("k", LEAD, (msg_id(3),))], NOW).done()
     assert await store.key("k", LEAD) == (msg_id(1), msg_id(2))
+    await store.submit([RecordKey("k", LEAD, (msg_id(3),))], NOW).done()
+    assert await store.key("k", LEAD) == (msg_id(3),)
     assert await store.key("k", WORKER) is None
 
 

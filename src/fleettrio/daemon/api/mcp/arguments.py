@@ -66,6 +66,8 @@ class SendArgs(_Args, kw_only=True):
     supersedes: Annotated[str, Meta(description="id of an earlier message that this one replaces")] = ""
     remind_s: Annotated[float, Meta(ge=0, description="remind me if unanswered after this many seconds")] = 0
     queue: Annotated[bool, Meta(description="if offline, send later instead of failing")] = False
+    key: Annotated[str, Meta(description="sends each text only once")] = ""
+    rerun_failed: Annotated[bool, Meta(description="same key: resend what failed")] = False
     coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's lead")] = ""
     attach: Attach = []
     attach_git: AttachGit = False

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 from fleettrio.client.cancelling import cancel_exit_code, why_too_late
+from fleettrio.client.lifetimes import lifetime_for
+from fleettrio.client.line_keys import LineKeys
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp import file_tools, history
@@ -48,7 +51,7 @@ async def send(call: Call, params: args.SendArgs) -> ToolResult:
     files, notes = await file_tools.upload(call, params, parse_recipients(params.to))
     if params.coord:
         body, expires_s = params.text.encode(), params.expires_s or None
-        result = await call.request("coord", coord_id=params.coord, body=body, expires_s=expires_s)
+        result = await call.request("coord", coord_id=params.coord, body=body, expires_s=expires_s, key=params.key)
     else:
         result = await call.request("send", **_send_params(call, params, params.text), **files)
     warnings = [*notes, *result.warnings]
@@ -67,6 +70,10 @@ async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
         text = "fleet_send: texts cannot be combined with claim, supersedes or several recipients"
         raise Refusal("usage", text, "name one agent, or share the tasks among several with any=true")
     requests = [_send_params(call, params, text) for text in params.texts]
+    keys, is_awaited = LineKeys(params.key), params.wants_reply and params.when != "now"
+    for request in requests:  # the caller polls without a time limit
+        request["key"] = params.key and keys.next(request["body"])
+        request["expires_s"] = params.expires_s or lifetime_for(params.when, math.inf if is_awaited else 0.0)
     results: list[Sent] = (await call.request("send_many", messages=requests)).results
     ids = [status.msg_id for sent in results for status in sent.messages]
     if not ids and (error := results[0].error):
@@ -102,6 +109,8 @@ def _send_params(call: Call, params: args.SendArgs, text: str) -> dict[str, Any]
         "attempts": params.attempts or 1,
         "fresh": params.fresh,
         "queue": params.queue,
+        "key": params.key,
+        "rerun_failed": params.rerun_failed,
         "call": params.wait == "answer" and params.wait_s > 0,
     }
 

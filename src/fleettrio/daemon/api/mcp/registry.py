@@ -127,7 +127,7 @@ TOOLS = (
         message_tools.send,
         ignores=(
             _Ignored(
-                "to any attempts fresh when wants_reply claim paths supersedes remind_s queue",
+                "to any attempts fresh when wants_reply claim paths supersedes remind_s queue rerun_failed",
                 "with coord",
                 lambda given: given.coord,
             ),

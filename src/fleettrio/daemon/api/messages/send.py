@@ -32,6 +32,7 @@ from fleettrio.daemon.api.server.results import abandon_on_cancel
 from fleettrio.daemon.api.views.encryption import unencrypted_warning
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
+from fleettrio.daemon.api.views.reruns import may_rerun
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, USAGE, FleetTrioError
@@ -246,8 +247,17 @@ class SendMethods:
             step=self.declared_hop(sender, params.depth),
             key=params.key,
             known=known,
+            replaces=self._failed_rows(params.key, known) if params.rerun_failed else None,
         )
         return ask.ScheduleRequested(call, request, after_ms) if after_ms else request
+
+    def _failed_rows(self, key: str, known: Sequence[SentRow]) -> tuple[SentRow, ...]:
+        """Return the rows that a rerun replaces. A message to several recipients must have failed for all of them."""
+        if not key:
+            text = "a rerun needs the key with which the message was first sent"
+            raise CallError(USAGE, "usage", text, "add --key", "add key")
+        rows = tuple(map(self._gateway.outbox.latest, known))
+        return rows if all(map(may_rerun, rows)) else _NO_ROWS
 
     # --- other message kinds
 
@@ -396,7 +406,9 @@ class SendMethods:
     def _compact_result(self, result: object, now: WallMs) -> schema.Sent:
         sent = schema.Sent()
         for row in self._rows(result):
-            sent.messages.append(sent_status(row, self._gateway))
+            sent.messages.append(status := sent_status(row, self._gateway))
+            if status.exit_code:
+                status.rerunnable = may_rerun(row)
             if row.is_encrypted is False and (warning := unencrypted_warning(row, self._gateway)) not in sent.warnings:
                 sent.warnings.append(warning)
         return sent

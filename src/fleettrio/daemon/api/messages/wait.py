@@ -31,6 +31,7 @@ from fleettrio.daemon.api.views.files import file_views, hold_notes
 from fleettrio.daemon.api.views.holds import hold_of
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer
+from fleettrio.daemon.api.views.reruns import may_rerun
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed, CallGroup
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.bodies import load_for_delivery
@@ -232,9 +233,11 @@ class WaitMethods:
         """Build the views of awaited messages, which say what each waits for."""
         rows = [self._with_reply_recorded(row) for row in rows]
         views, awaited = await self._viewer.sent(rows, tools=caller.uses_tools), self._awaited()
-        return [
-            awaited.view(view, row, tools=caller.uses_tools) for view, row in zip(views, in_order(rows), strict=True)
-        ]
+        for position, row in enumerate(in_order(rows)):
+            view = views[position] = awaited.view(views[position], row, tools=caller.uses_tools)
+            if view.exit_code and may_rerun(row):
+                view.rerunnable = True
+        return views
 
     def _with_reply_recorded(self, row: SentRow) -> SentRow:
         """Update a row that the core returned with its reply, just before it recorded the message as answered."""

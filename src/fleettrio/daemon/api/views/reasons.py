@@ -36,6 +36,7 @@ __all__ = (
 )
 
 _COMMANDS = {"retry": "`fleettrio send --retry {id}`", "list": "`fleettrio list`", "queue": "--queue"}
+_FOR_POOL = {**_COMMANDS, "retry": "a new `fleettrio send`, or with --rerun-failed if it has a key"}
 _TOOLS = {"retry": "fleet_send", "list": "fleet_list", "queue": "queue=true"}
 
 FAILED: Mapping[str, str] = {
@@ -179,15 +180,18 @@ def reason_text(
     host: str = "",
     short: str = "",
     tools: bool = False,
+    is_pooled: bool = False,
 ) -> str:
     """Explain `reason` using `table`, and append `detail`.
 
-    A suffix, as in `spawn: no profile`, is ignored for the look-up. With `tools`, advice names MCP tools.
+    A suffix, as in `spawn: no profile`, is ignored for the look-up. With `tools`, advice names MCP tools. A pool
+    task cannot be resent under its id.
     """
     template = table.get(reason) or table.get(reason.partition(":")[0].partition("(")[0])
     if not template:
         return f"{reason}: {detail}" if detail else reason
-    actions = {name: action.format(id=short) for name, action in (_TOOLS if tools else _COMMANDS).items()}
+    forms = _TOOLS if tools else _FOR_POOL if is_pooled else _COMMANDS
+    actions = {name: action.format(id=short) for name, action in forms.items()}
     text = template.format(who=who, host=host, id=short, **actions)
     return f"{text} ({detail})" if detail else text
 
@@ -200,7 +204,9 @@ def why_refused(row: SentRow, recipient: str, gateway: Gateway, *, tools: bool =
     if reason in TRUST_REASONS:
         return f"{reason}{f' ({row.detail})' if row.detail else ''}. {_trust_fix(reason, row)}"
     host, short = refused_by(row), short_id(row.msg_id)
-    return reason_text(REFUSALS, reason, row.detail, who=recipient, host=host, short=short, tools=tools)
+    return reason_text(
+        REFUSALS, reason, row.detail, who=recipient, host=host, short=short, tools=tools, is_pooled=bool(row.pool)
+    )
 
 
 def refused_by(row: SentRow) -> str:

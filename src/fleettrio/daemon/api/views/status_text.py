@@ -275,6 +275,7 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     if row.kind in RETRYABLE_KINDS and row.to_host not in gateway.roster.bridged and gateway.outbox.is_absent(row):
         # No tool can resend under the same id, and a new message could be delivered as well as this one.
         retry = f"it is safe to resend: fleettrio send --retry {short_id(row.msg_id)}"
+        retry = "this host resends it" if row.pool else retry
         return f"not received by {row.to_host} yet: still at the broker, or lost; {retry}"
     formatter = _BY_KIND.get(row.kind)
     return formatter(row, recipient) if formatter else ""
@@ -521,7 +522,8 @@ def _revocation(other: HostId, gateway: Gateway) -> str:
 
 def _reason(table: Mapping[str, str], row: SentRow | InboxRow, name: str, tools: bool = False) -> str:
     host = row.to_host if isinstance(row, SentRow) else row.from_host
-    return reason_text(table, row.reason, row.detail, who=name, host=host, short=short_id(row.msg_id), tools=tools)
+    short, pooled = short_id(row.msg_id), isinstance(row, SentRow) and bool(row.pool)
+    return reason_text(table, row.reason, row.detail, who=name, host=host, short=short, tools=tools, is_pooled=pooled)
 
 
 def describe_pause(target: str, gateway: Gateway) -> tuple[str, str]:

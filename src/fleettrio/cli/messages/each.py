@@ -1,0 +1,119 @@
+"""`send --each`: send one task for each line of plain text, and wait for the answers.
+
+Every line has a key. Without `--key`, the batch gets a random one. A note in the state folder keeps it until all
+results have been printed, so the same command continues an unfinished batch, but repeats a finished one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import pathlib
+import sys
+from collections.abc import Sequence
+from typing import Any, BinaryIO
+
+import click
+import msgspec
+
+from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.output import note
+from fleettrio.cli.messages.batch import Input, Runner
+from fleettrio.cli.messages.batch_summary import Repeat, print_bad_lines
+from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, scan
+from fleettrio.client.earlier_send import adapt
+from fleettrio.client.line_keys import MAX_PREFIX, LineKeys
+from fleettrio.config.paths import resolve_paths
+from fleettrio.errors import USAGE
+from fleettrio.schema import Send
+
+__all__ = ("send_each",)
+
+_INVISIBLE = "\ufeff\u200b\x1a"
+"""A byte order mark where files were joined, a zero-width space, and the end of a DOS file."""
+_FOLDER = "batches"
+
+
+def send_each(
+    path: str,
+    fields: dict[str, Any],
+    arguments: Sequence[str],
+    *,
+    key: str,
+    until: str,
+    timeout_s: float,
+    as_json: bool,
+) -> int:
+    """Send the lines of `path` with these fields of `Send`, print the results and return the exit code.
+
+    `arguments` are those of the command, without `--rerun-failed`.
+    """
+    if fields.get("rerun_failed") and not key:
+        raise click.UsageError("--rerun-failed needs the --key of the batch, which its first run has printed")
+    if len(key) > MAX_PREFIX:
+        raise click.UsageError(f"with --each, --key can have at most {MAX_PREFIX} characters")
+    template, limit = Send(body=b"", **fields), body_limit()
+    with contextlib.nullcontext(sys.stdin.buffer) if path == "-" else open(path, "rb") as stream:
+        if is_file(stream) and not _check_file(stream, limit):
+            return USAGE
+        with connect() as client:
+            welcome = client.welcome
+        adapt(template, welcome.version)
+        saved = _note_path(welcome.gid, template.to, path) if path != "-" and is_file(stream) else None
+        if not key:
+            key = _own_key(saved)
+            arguments = [*arguments, "--key", key]
+        keys = LineKeys(key)
+
+        def parse(line: bytes) -> Send | None:
+            body = _task_of(line, limit)
+            return msgspec.structs.replace(template, body=body, key=keys.next(body)) if body else None
+
+        source = Input(stream, parse, until, Repeat(arguments, " < FILE" * (path == "-")), is_text=True)
+        runner = Runner(timeout_s, welcome, source, as_json=as_json or not sys.stdout.isatty())
+        code = runner.run()
+    with contextlib.suppress(OSError, ValueError):
+        if saved and runner.is_complete and saved.read_text("ascii") == key:
+            saved.unlink()
+    return code
+
+
+def _task_of(line: bytes, limit: int) -> bytes:
+    """Return a line without the blanks around it. Raise `ValueError` if it cannot be sent."""
+    return decode_line(line, limit).strip().strip(_INVISIBLE).strip().encode()
+
+
+def _check_file(file: BinaryIO, limit: int) -> bool:
+    """Print the lines that cannot be sent, and return whether there are none."""
+    problems, has_task = list[tuple[int, str]](), False
+    for number, line in scan(file):
+        try:
+            has_task |= bool(_task_of(line, limit))
+        except ValueError as problem:
+            problems.append((number, str(problem)))
+    if problems:
+        print_bad_lines(problems, "nothing was sent; correct the file, and run the command again")
+    elif not has_task:
+        raise click.UsageError("the file for --each has no tasks; write one on each line")
+    return not problems
+
+
+def _note_path(sender: str, to: Sequence[str], path: str) -> pathlib.Path:
+    name = hashlib.blake2b(os.fsencode("\0".join([sender, *to, os.path.realpath(path)])), digest_size=16).hexdigest()
+    return resolve_paths(os.environ).state_dir / _FOLDER / name
+
+
+def _own_key(saved: pathlib.Path | None) -> str:
+    """Return the key of the unfinished batch in `saved`, or else a new one, which is saved there if possible."""
+    with contextlib.suppress(OSError, ValueError):
+        if saved and (key := saved.read_text("ascii")):
+            note(f"continuing the unfinished batch with the key {key}; to start a new one, pass another --key")
+            return key
+    key = os.urandom(6).hex()
+    with contextlib.suppress(OSError):
+        if saved:
+            saved.parent.mkdir(mode=0o700, exist_ok=True)
+            saved.write_text(key, "ascii")
+    note(f"to collect these results again later, add --key {key}")
+    return key

@@ -1,0 +1,24 @@
+"""Derive the idempotency keys of a batch from its texts, so that they can be added, removed and reordered."""
+
+from __future__ import annotations
+
+import collections
+import hashlib
+
+__all__ = ("MAX_PREFIX", "LineKeys")
+
+MAX_PREFIX = 200
+
+
+class LineKeys:
+    """Makes keys of the form `PREFIX-NUMBER`, by which the daemon recognises a batch. They must never change."""
+
+    def __init__(self, prefix: str) -> None:
+        self._prefix = prefix
+        self._seen = collections.Counter[bytes]()
+
+    def next(self, text: bytes) -> str:
+        """Return the key for the next occurrence of `text`."""
+        digest = hashlib.blake2b(text, digest_size=16).digest()
+        self._seen[digest] += 1
+        return f"{self._prefix}-{self._seen[digest]}{int.from_bytes(digest):039}"

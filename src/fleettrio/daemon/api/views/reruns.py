@@ -1,0 +1,25 @@
+"""Decide which sent messages `rerun_failed` sends again."""
+
+from __future__ import annotations
+
+from fleettrio.core.model.outcome import Outcome, has_failed, outcome_of
+from fleettrio.core.model.rows import SentRow
+from fleettrio.core.state.clock_guard import LEDGER_LOST
+from fleettrio.core.state.outcomes import RECIPIENT_GONE
+from fleettrio.core.tasks.states import FAILURES
+from fleettrio.wire.envelope import Kind
+
+__all__ = ("may_rerun",)
+
+_ENDINGS = frozenset({*FAILURES, RECIPIENT_GONE})
+
+
+def may_rerun(row: SentRow) -> bool:
+    """Return whether a message was never delivered, or its agent failed it or is gone.
+
+    Any other ending was intended, such as a cancellation or an interrupt, or may have left work that goes on or was
+    done. A host of an earlier release gives no reason for an ending, so its tasks count among those.
+    """
+    if row.kind != Kind.SEND or row.reason == LEDGER_LOST:
+        return False
+    return has_failed(row) or (outcome_of(row) is Outcome.ENDED and row.reason in _ENDINGS)

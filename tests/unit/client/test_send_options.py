@@ -1,0 +1,45 @@
+"""The lifetime that a waiting sender asks for, and the options that an earlier daemon lacks."""
+
+import math
+
+import msgspec
+import pytest
+
+from fleettrio import CallFailed, __version__
+from fleettrio.client.earlier_send import adapt
+from fleettrio.client.lifetimes import outlast
+from fleettrio.schema import Send
+
+HOUR, DAY = 3_600, 86_400
+
+
+@pytest.mark.parametrize(
+    ("fields", "wait_s", "in_batch", "expected"),
+    [
+        ({}, 8 * HOUR, True, None),
+        ({}, 9 * HOUR, False, 14 * DAY),
+        ({}, math.inf, True, 14 * DAY),
+        ({"any": True}, HOUR, False, None),
+        ({"any": True}, 0, True, 14 * DAY),
+        ({"any": True, "expires_s": 60}, math.inf, True, 60),
+        ({"any": True, "when": "now"}, 600, True, None),
+        ({"when": "now"}, HOUR, False, HOUR),
+        ({"when": "now"}, math.inf, False, DAY),
+    ],
+)
+def test_message_outlasts_the_wait(fields, wait_s, in_batch, expected):
+    outlast(request := Send(to=["a"], body=b"x", **fields), wait_s, in_batch=in_batch)
+    assert request.expires_s == expected
+
+
+@pytest.mark.parametrize("fields", [{"attempts": 2}, {"fresh": True}, {"rerun_failed": True}])
+def test_earlier_daemon_is_named_as_the_cause(fields):
+    adapt(request := Send(to=["a"], body=b"x", **fields), __version__)
+    with pytest.raises(CallFailed) as refused:
+        adapt(request, "0.3.0")
+    assert refused.value.reason == "daemon-outdated"
+
+
+def test_options_that_ask_for_nothing_are_not_sent_to_an_earlier_daemon():
+    adapt(request := Send(to=["a"], body=b"x", attempts=1, fresh=False, rerun_failed=False), "0.3.0")
+    assert {"attempts", "fresh", "rerun_failed"}.isdisjoint(msgspec.to_builtins(request))
