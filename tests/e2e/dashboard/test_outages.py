@@ -11,6 +11,7 @@ from fleettrio.errors import FAILED
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, send, wait_state
+from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.metrics import Exposition
 
 pytestmark = pytest.mark.slow
@@ -57,6 +58,11 @@ def test_the_cause_is_shown_everywhere_until_the_agent_is_resumed(fleet, page, t
             text = " ".join(host.ok(*command).text.split())
             assert (text.count(WORDS), "fleettrio peek" in text) == (1, False)
             assert f"fleettrio resume {address}" in text
+    with raw_mcp_client(alpha, alpha.operator_token) as mcp:
+        mcp.initialize()
+        agents = mcp.call("fleet_list")["structuredContent"]["agents"]
+    assert [one["unavailable"].split()[0] for one in agents if one["name"] == address] == [reason]
+    assert "all checks passed" not in alpha.cli("doctor").text
     assert checks(alpha, address) == [(reason, True, True)]
     assert checks(beta, address) == [(reason, is_limit, is_limit)]
     assert beta.cli("status", "--check").code == (0 if is_limit else FAILED)

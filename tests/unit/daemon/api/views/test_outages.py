@@ -5,10 +5,12 @@ import pytest
 
 from fleettrio.client.tracker import Tracker
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.actions import StoreMessage
 from fleettrio.core.model.outage import LOGIN, USAGE_LIMIT, Outage
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.tasks.availability import FIRST_WAIT_S, RESET_MARGIN_S
 from fleettrio.core.tasks.states import END_DETAILS, INTERRUPTED
+from fleettrio.core.tasks.waiting import REMIND_S
 from fleettrio.daemon.api.views.awaited import Awaited
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.api.views.outages import unavailable_view
@@ -136,3 +138,19 @@ def test_presence_has_the_clients_text_unless_encryption_is_required(is_required
     own = worker.entity.unavailable
     assert own.text
     assert (seen.reason, seen.text, seen.until) == (own.reason, "" if is_required else own.text, own.until)
+
+
+def test_a_delegating_model_is_not_told_to_answer_an_unavailable_one():
+    world, alpha, beta = pair()
+    lead, worker = Model(world, alpha, "boss"), Model(world, beta, "worker")
+    alpha.send("boss")
+    lead.take()
+    lead.send("worker@beta")
+    lead.end(b"Asked.")
+    worker.take()
+    worker.fail(USAGE_LIMIT, 9_000)
+    texts, record = [], alpha._record
+    alpha._record = lambda action: (isinstance(action, StoreMessage) and texts.append(action.body), record(action))
+    lead.wait(REMIND_S + 1)
+    (reminder,) = texts
+    assert (USAGE_LIMIT.encode() in reminder, b"question" in reminder) == (True, False)
