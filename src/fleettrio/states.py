@@ -1,4 +1,4 @@
-"""The word that people read for each state of a message, and the words for an unavailable agent.
+"""The word that people read for each state of a message, and the words for an agent that gets no work.
 
 JSON, the socket API, the wire format and the store have finer states, whose names never change. All text for people
 takes its word from here; the dashboard's page gets these tables as `/states.js`. `send` imports this module, so it
@@ -13,6 +13,8 @@ __all__ = (
     "is_worth_a_peek",
     "outage_advice",
     "outage_text",
+    "rest_advice",
+    "rest_text",
     "state_label",
     "state_word",
 )
@@ -80,3 +82,12 @@ def outage_advice(agent: str, reason: str, *, tools: bool = False) -> str:
     if tools:
         return f"its operator must {fix}" if fix else "it is tried again automatically"
     return f"{fix}, then {resume}" if fix else f"it is tried again automatically; to try now, {resume}"
+
+
+def rest_text(agent: str, failures: int, until: str) -> str:
+    """Say why a pool member rests. `until` is the formatted time of its next trial."""
+    return f"{agent} is resting until {until} ({failures} pool tasks failed in a row)"
+
+
+def rest_advice(agent: str) -> str:
+    return f"`fleettrio inbox --sent --all` shows why; once that is fixed, run `fleettrio resume {agent}`"

@@ -33,7 +33,7 @@ from fleettrio.schema import (
     spawns,
     steering,
 )
-from fleettrio.schema.agents import AgentView, Attach, Attached, Detach, Token, Unavailable
+from fleettrio.schema.agents import AgentView, Attach, Attached, Detach, Resting, Token, Unavailable
 from fleettrio.schema.base import Done, Empty, Hello, Welcome
 from fleettrio.schema.files import FileView
 from fleettrio.schema.fleet import (
@@ -140,6 +140,7 @@ __all__ = (
     "Pulled",
     "Reloaded",
     "Reply",
+    "Resting",
     "Retry",
     "Send",
     "SendMany",

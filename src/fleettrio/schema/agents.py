@@ -14,6 +14,7 @@ __all__ = (
     "Attach",
     "Attached",
     "Detach",
+    "Resting",
     "Token",
     "Unavailable",
 )
@@ -105,6 +106,17 @@ class Unavailable(msgspec.Struct):
     """The reset time; null if it is unknown."""
 
 
+class Resting(msgspec.Struct):
+    """Why this host's pools pass an agent over while another member works."""
+
+    failures: int
+    """The number of this host's pool tasks that it has failed in a row."""
+    reason: str
+    """The reason code of the last one, if it had any."""
+    until: int
+    """When it gets one task as a trial."""
+
+
 class AgentView(msgspec.Struct, kw_only=True):
     """An agent as listed in this host's roster."""
 
@@ -153,6 +165,8 @@ class AgentView(msgspec.Struct, kw_only=True):
     """Whether a local ACP agent is connected to the MCP tools."""
     unavailable: Unavailable | None = None
     """Set while the agent's model cannot be used. Its `status` is then `blocked`."""
+    resting: Resting | None = None
+    """Set while it gets no pool tasks from this host, because it has failed too many."""
 
 
 METHODS: Methods = {

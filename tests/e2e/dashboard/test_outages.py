@@ -83,3 +83,25 @@ def test_the_cause_is_shown_everywhere_until_the_agent_is_resumed(fleet, page, t
     wait_state(alpha, queued.msg_id, "answered")
     wait_until("alpha knows", lambda: not any(agent.unavailable for agent in call(alpha, "list").agents))
     assert checks(alpha, address) == checks(beta, address) == []
+
+
+def test_a_resting_member_is_shown_until_it_is_resumed(fleet, page, tmp_path):
+    alpha, file = fleet["alpha"], tmp_path / "outage.json"
+    file.write_text("null")
+    attach(alpha, "good", role="crew", command=[sys.executable, "-c", CLIENT, str(file)], stream=True)
+    wait_state(alpha, send(alpha, "role:crew", any=True).msg_id, "answered")
+    attach(alpha, "bad", role="crew", command=["sh", "-c", "cat >/dev/null; exit 1"])
+
+    def rests():
+        wait_state(alpha, send(alpha, "role:crew", any=True).msg_id, "answered", "ended")
+        return alpha.agent("bad@alpha").resting
+
+    wait_until("bad rests", rests)
+    assert "fleettrio resume bad@alpha" in " ".join(alpha.ok("list").text.split())
+    assert checks(alpha, "bad@alpha") == [("resting", True, True)]
+    row = page.locator("[data-agent='bad@alpha']")
+    expect(row.locator(".badge[data-value=resting]")).to_be_visible()
+    row.get_by_role("link").click()
+    expect(page.locator("#detail [data-reason=resting]")).to_be_visible()
+    assert alpha.ok("resume", "bad", "--json").json()["resumed"]
+    assert alpha.agent("bad@alpha").resting is None

@@ -59,7 +59,8 @@ def resume(target: str, all_hosts: bool, budget: int | None, as_json: bool) -> i
     """Resume delivery after a pause or a detected loop.
 
     Resuming an agent, its host or everything also makes an unavailable agent available at once, as after you have
-    logged in or added credit. If its model still cannot be used, its next task may fail.
+    logged in or added credit. If its model still cannot be used, its next task may fail. Resuming an agent also ends
+    its rest from this host's pools.
 
     Only the operator can resume delivery; agents cannot. Other hosts require the `pause` grant. If one refuses, the
     others still resume, and the exit code is 3. For a conversation it is 0 if something was resumed and the refusing

@@ -10,7 +10,7 @@ from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_table
 from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, Fleet, HostView, LeadView, Status, Unavailable
 from fleettrio.schema.operator import ActivitySummary
-from fleettrio.states import is_worth_a_peek, outage_advice, outage_text
+from fleettrio.states import is_worth_a_peek, outage_advice, outage_text, rest_advice, rest_text
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = (
@@ -136,7 +136,7 @@ def _print_host(host: HostView, agents: list[AgentView]) -> None:
 def format_state(agent: AgentView) -> str:
     """Describe an agent's state for a table: `idle, paused`, `blocked (login)`."""
     cause = f" ({one_line(agent.unavailable.reason, 40)})" if agent.unavailable else ""
-    return agent.status + cause + (", paused" if agent.paused else "")
+    return agent.status + cause + (", resting" if agent.resting else "") + (", paused" if agent.paused else "")
 
 
 def format_outage(address: str, outage: Unavailable) -> tuple[str, str]:
@@ -179,11 +179,16 @@ def print_agent_hints(agents: list[AgentView], status: Status | None = None) -> 
     reported = {check.name for check in status.checks} if status else set()
     for agent in agents:
         if agent.unavailable and f"agent {agent.address}" not in reported:
-            why, advice = format_outage(agent.address, agent.unavailable)
-            print()
-            echo(why, indent="  ")
-            echo(f"  {advice}", indent="  ")
+            _print_hint(*format_outage(agent.address, agent.unavailable))
+        if rest := agent.resting:
+            _print_hint(rest_text(agent.address, rest.failures, format_time(rest.until)), rest_advice(agent.address))
     _print_peek_hints([agent for agent in agents if not agent.unavailable])
+
+
+def _print_hint(why: str, advice: str) -> None:
+    print()
+    echo(why, indent="  ")
+    echo(f"  {advice}", indent="  ")
 
 
 def _print_peek_hints(agents: list[AgentView]) -> None:

@@ -53,9 +53,10 @@ class OutageAlerts:
             self._reasons[agent.gid] = reason
         if reason != before:
             what, address = UNAVAILABLE if reason else AVAILABLE, self._address(agent.gid)
-            tasks = [(task.row.msg_id, task.row.trace_id) for task in self._tasks.of(agent.gid)]
-            for msg_id, trace_id in tasks or [(None, None)]:
-                yield AppendJournal(what, msg_id, agent.gid, trace_id, "", reason, address)
+            for task in (tasks := self._tasks.of(agent.gid)):
+                yield AppendJournal(what, task.row.msg_id, agent.gid, task.row.trace_id, "", reason, address)
+            if not tasks:
+                yield AppendJournal(what, None, agent.gid, None, "", reason, address)
 
     def news(self, agent: Entity | PeerEntity, now: Now) -> tuple[str, bool] | None:
         """Return the text of a notification, if one is due, and whether the outage needs a person."""

@@ -110,6 +110,8 @@ class Pools:
         self._me = me
         self._roster = roster
         self.members = members
+        self.checked_at = Seconds(0)
+        """When the queued tasks were last considered, for views that have only the wall clock."""
         self._takers = Takers(roster, members)
         self.late_replies = LateReplies(
             roster, outbox, ledger, timers, on_left=members.on_task_left, is_suspended=lambda: self._is_suspended
@@ -305,6 +307,7 @@ class Pools:
 
     def hand_out(self, now: Now) -> list[Action]:
         """Give each free member the first task that it may take. The pool with the oldest task chooses first."""
+        self.checked_at = now.mono
         changes = self._roster.entities.changes, self._roster.remote_entities.changes
         if changes == self._seen or self._is_suspended:
             return []

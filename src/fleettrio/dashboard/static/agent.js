@@ -7,7 +7,7 @@ import { historyItem } from "./history_item.js";
 import { output } from "./output.js";
 import { pauseOf, state } from "./state.js";
 import { decisionButtons, interruptButton } from "./steering.js";
-import { age, agentLink, badge, button, conversationUrl, count, empty, name, outageText, pauseButton, problemText, withCode } from "./widgets.js";
+import { age, agentLink, badge, button, conversationUrl, count, empty, name, outageText, pauseButton, problemText, time, withCode } from "./widgets.js";
 
 const STALE_MS = 8000;
 
@@ -32,9 +32,11 @@ function summary(agent, peek, isLive) {
       host && host.status !== "up" && badge(host.status, `host ${host.status === "left" ? "shut down" : host.status}`),
       h("span", { class: "hint" }, since > 0 && `for ${age(since)}`, about && [since > 0 && " · ", name(about)]),
       h("div", { class: "actions" },
-        button("Send message", "compose", agent.address), pauseButton(pauseOf("agent", agent.address) || unavailable, agent.address, agent.address), stop),
+        button("Send message", "compose", agent.address), pauseButton(pauseOf("agent", agent.address) || unavailable || agent.resting, agent.address, agent.address), stop),
     ],
     unavailable && h("div", { class: "explanation", "data-key": "unavailable" }, "It", outageText(unavailable)),
+    agent.resting && explanation("resting", `It failed ${count(agent.resting.failures, "pool task")} in a row, and gets none from this host until `,
+      time(agent.resting.until), "."),
     agent.problem && explanation("unrecognised", name(agent.problem)),
     !mayStop && missingGrant("stop", "stop this agent"));
 }

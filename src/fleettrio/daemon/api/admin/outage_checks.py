@@ -7,10 +7,12 @@ from collections.abc import Iterable
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import Entity, PeerEntity
 from fleettrio.core.tasks.availability import needs_person
+from fleettrio.daemon.api.views.members import resting_view
 from fleettrio.daemon.api.views.outages import unavailable_view, until_text
-from fleettrio.ids import HostId, WallMs
+from fleettrio.daemon.api.views.times import dated
+from fleettrio.ids import HostId, Now, WallMs
 from fleettrio.schema import Check
-from fleettrio.states import outage_advice, outage_text
+from fleettrio.states import outage_advice, outage_text, rest_advice, rest_text
 
 __all__ = ("outage_problems", "outage_warnings")
 
@@ -19,9 +21,15 @@ def outage_problems(gateway: Gateway, now: WallMs) -> list[Check]:
     return [check for check in _checks(gateway.roster.entities.values(), gateway, now) if not check.ok]
 
 
-def outage_warnings(gateway: Gateway, now: WallMs) -> list[Check]:
+def outage_warnings(gateway: Gateway, now: Now) -> list[Check]:
     agents: list[Entity | PeerEntity] = [*gateway.roster.entities.values(), *gateway.roster.remote_entities.values()]
-    return [check for check in _checks(agents, gateway, now) if check.ok]
+    checks = [check for check in _checks(agents, gateway, now.wall) if check.ok]
+    for agent in agents:
+        if rest := resting_view(agent.gid, gateway, now):
+            address = gateway.roster.address(agent.gid, HostId(""))
+            detail = rest_text(address, rest.failures, dated(rest.until, now.wall))
+            checks.append(Check(f"member {address}", True, detail, rest_advice(address), "resting", warning=True))
+    return checks
 
 
 def _checks(agents: Iterable[Entity | PeerEntity], gateway: Gateway, now: WallMs) -> Iterable[Check]:

@@ -75,6 +75,7 @@ class PauseMethods:
             await self._check_budget_support(target)
         trace_id = self._executor.new_trace_id()
         remote = "" if target == ALL or is_trace_id(target) else label.removeprefix("host ")
+        was_resting = not on and self._gateway.pools.members.resting(Gid(target), self._executor.clock.now())
         results = [
             await self._send_to(
                 host,
@@ -88,6 +89,8 @@ class PauseMethods:
             )
             for host in hosts
         ]
+        if was_resting and (here := results[0]).state == "done":
+            here.sentence = "it gets pool tasks again" + f"; {here.sentence}" * (here.sentence != NOTHING_TO_RESUME)
         holders = set() if on else self._holders(target)
         for result in results:
             if result.state == "refused" and result.host in holders:

@@ -27,6 +27,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import operator_only
 from fleettrio.daemon.api.views.files import stalled_transfers
+from fleettrio.daemon.api.views.members import resting_view
 from fleettrio.daemon.api.views.outages import unavailable_view
 from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.times import clock
@@ -36,7 +37,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport, program_problem
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.errors import FAILED, NO_BROKER
-from fleettrio.ids import HostId, WallMs
+from fleettrio.ids import HostId, Now, WallMs
 from fleettrio.transports.factory import transport_names
 from fleettrio.wire.kinds import Kind
 
@@ -56,14 +57,14 @@ class FleetView:
         self._diagnostics = diagnostics
 
     def fleet(self) -> schema.Fleet:
-        gateway, me = self._gateway, self._gateway.settings.me
+        gateway, me, now = self._gateway, self._gateway.settings.me, self._executor.clock.now()
         hosts = [self._own_host()]
         known = {host for host in gateway.fleet.hosts if host != me.host} | set(gateway.roster.peers)
         hosts += [self._host(host) for host in sorted(known - {me.host})]
         local = (*gateway.roster.entities.values(), *gateway.roster.starting.values())
-        agents = [self._agent(entity) for entity in local]
+        agents = [self._agent(entity, now) for entity in local]
         remotes = gateway.roster.remote_entities.values()
-        agents += [self._remote_agent(remote) for remote in remotes if remote.host not in gateway.roster.revoked_hosts]
+        agents += [self._remote_agent(one, now) for one in remotes if one.host not in gateway.roster.revoked_hosts]
         agents.sort(key=lambda a: (a.host != me.host, a.host, a.name))
         return schema.Fleet(me.host, me.fleet_id, hosts, agents, self._coordination(), gateway.encryption.is_required)
 
@@ -132,7 +133,7 @@ class FleetView:
             encryption=str(gateway.encryption.support(host)) if keys and not revoked else "",
         )
 
-    def _agent(self, entity: Entity) -> schema.AgentView:
+    def _agent(self, entity: Entity, now: Now) -> schema.AgentView:
         gateway, host, agent_states = self._gateway, self._gateway.settings.me.host, self._executor.agent_states
         spawn = gateway.spawns.active_row(entity.gid)
         inbox = gateway.inbox_state.get(entity.gid, "opening")
@@ -167,12 +168,13 @@ class FleetView:
             head=entity.head,
             about=acp.about if acp else "",
             has_tools=acp is not None and self._executor.tools.has_listed(entity.gid),
-            unavailable=unavailable_view(entity, gateway, self._executor.clock.now().wall),
+            unavailable=unavailable_view(entity, gateway, now.wall),
+            resting=resting_view(entity.gid, gateway, now),
         )
 
-    def _remote_agent(self, remote: PeerEntity) -> schema.AgentView:
+    def _remote_agent(self, remote: PeerEntity, now: Now) -> schema.AgentView:
         peer = self._gateway.roster.peers.get(remote.host)
-        silent = self._gateway.roster.is_offline(remote.host, self._executor.clock.now().wall)
+        silent = self._gateway.roster.is_offline(remote.host, now.wall)
         return schema.AgentView(
             gid=remote.gid,
             name=remote.name,
@@ -190,7 +192,8 @@ class FleetView:
             full=remote.full,
             paused=pause.by if (pause := self._gateway.pauses.on_peer(remote.host, remote.gid)) else "",
             head=remote.head,
-            unavailable=unavailable_view(remote, self._gateway, self._executor.clock.now().wall),
+            unavailable=unavailable_view(remote, self._gateway, now.wall),
+            resting=resting_view(remote.gid, self._gateway, now),
         )
 
 
@@ -334,7 +337,7 @@ class StatusMethods:
     async def doctor(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.DoctorReport:
         agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._executor.clock.now().wall)
         stalled = stalled_transfers(self._gateway, self._executor.clock.now().wall)  # reads all queued messages
-        agents += outage_warnings(self._gateway, self._executor.clock.now().wall)
+        agents += outage_warnings(self._gateway, self._executor.clock.now())
         return schema.DoctorReport([*self._diagnostics.passing(), *agents, *self._diagnostics.failing(), *stalled])
 
     async def reload(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Reloaded:

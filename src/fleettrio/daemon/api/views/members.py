@@ -9,10 +9,11 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import SentRow
 from fleettrio.daemon.api.views.outages import unavailable_view, until_text
 from fleettrio.daemon.api.views.times import dated
-from fleettrio.ids import WallMs
-from fleettrio.states import outage_text
+from fleettrio.ids import Gid, Now, WallMs
+from fleettrio.schema import Resting
+from fleettrio.states import outage_text, rest_text
 
-__all__ = ("PoolState", "pool_state")
+__all__ = ("PoolState", "pool_state", "resting_view")
 
 _MAX_CAUSES = 3
 
@@ -26,7 +27,7 @@ class PoolState(msgspec.Struct, frozen=True):
     causes: str
     """Why the others are not."""
     until: str
-    """The earliest reset time among them, if any is known."""
+    """The earliest time at which one of them is expected back, if any."""
 
     @property
     def summary(self) -> str:
@@ -44,6 +45,12 @@ def pool_state(row: SentRow, gateway: Gateway, now: WallMs) -> PoolState:
     return PoolState(len(members), len(members) - len(obstacles), ", ".join(causes[:_MAX_CAUSES]) + more, until)
 
 
+def resting_view(gid: Gid, gateway: Gateway, now: Now) -> Resting | None:
+    """Describe a resting member. The text of its last failure is left out, since any caller may list the agents."""
+    standing = gateway.pools.members.resting(gid, now)
+    return Resting(standing.failures, standing.reason, standing.until) if standing else None
+
+
 def _earliest_first(obstacle: tuple[str, int]) -> tuple[bool, int, str]:
     cause, until = obstacle
     return not until, until, cause
@@ -59,4 +66,6 @@ def _obstacle(member: Target, gateway: Gateway, now: WallMs) -> tuple[str, int] 
         return outage_text(address, outage.reason, until=until_text(outage, now)), outage.until or 0
     if agent and agent.status in ("away", "blocked"):
         return f"{member.name}@{member.host} is {agent.status}", 0
+    if rest := resting_view(member.gid, gateway, Now(mono=gateway.pools.checked_at, wall=now)):
+        return rest_text(f"{member.name}@{member.host}", rest.failures, dated(rest.until, now)), rest.until
     return None
