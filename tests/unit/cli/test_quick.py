@@ -96,8 +96,9 @@ def test_omitted_options_have_the_same_defaults(command, functions):
 def test_the_light_client_knows_the_current_fields():
     structs = {method: schema.METHODS[method][1] for method in light.RESULTS}
     structs |= {name: getattr(schema, name) for name in light.NESTED}
-    assert {  # `warnings` is omitted when empty, and a result that has any takes the full decoder
-        name: " ".join(struct.__struct_fields__).removesuffix(" warnings") for name, struct in structs.items()
+    assert {  # these two are omitted when empty, and a result that has one takes the full decoder
+        name: " ".join(struct.__struct_fields__).removesuffix(" warnings").replace(" rerunnable", "")
+        for name, struct in structs.items()
     } == light.RESULTS | light.NESTED
 
 

@@ -56,7 +56,7 @@ def send_message(
     *,
     has_file: bool,
     is_call: bool,
-    wait_s: float = 0.0,
+    wait_s: float | None = None,
     no_reply: bool = False,
     no_causal: bool = False,
     expires: float | None = None,
@@ -68,7 +68,7 @@ def send_message(
     `is_call` means that the command will wait for the reply. If one of several recipients is unknown, add a
     hint that it may be part of the body. `wait_s` is how long it will wait, for the reply or for delivery.
     """
-    if expires is None and (wait_s > _LONG_WAIT_S or (wait_s and fields.get("when") == "now")):
+    if wait_s and expires is None and (wait_s > _LONG_WAIT_S or fields.get("when") == "now"):
         from fleettrio.client.lifetimes import lifetime_for  # not at start-up: most waits are shorter
 
         expires = lifetime_for(fields.get("when", "idle"), wait_s)
