@@ -93,6 +93,17 @@ def test_other_error_has_the_clients_text_and_the_operators_prompt_withdraws_its
 
 
 @on(*KNOW_RESETS)
+def test_task_that_the_operator_interrupts_is_withdrawn_in_the_next_frame(client):
+    gate, later = word(), word()
+    first = client.send(f"HOLD {gate} SAY never")
+    client.wait_model(gate)
+    second = client.send(f"SAY {later}")
+    client.interrupt()
+    assert (ending(first)[0], second.result()) == ("interrupted", (0, [(later, True)]))
+    assert withdrawal([first.id]) in client.model.saw(later)[0]
+
+
+@on(*KNOW_RESETS)
 def test_task_outlasts_a_usage_limit_and_a_restart(client):
     model, stalled, held = client.model, word(), word()
     resets_at = model.begin_outage("limit", RESET_S + 5)
@@ -111,7 +122,8 @@ def test_task_outlasts_a_usage_limit_and_a_restart(client):
 @on(*KNOW_RESETS)
 def test_task_that_is_interrupted_at_a_limit_is_withdrawn(client):
     model, later = client.model, word()
-    model.begin_outage("limit", 3 * 3600)
+    # The longer text pushes "esc again to interrupt" off opencode's screen.
+    model.begin_outage("credit" if client.harness == "opencode" else "limit", 3 * 3600)
     task = client.send(f"SAY {word()}")
     wait_unavailable(client)
     client.host.ok("cancel", "--interrupt", task.id)

@@ -7,7 +7,9 @@ import pytest
 
 from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.errors import FAILED
+from fleettrio.ids import short_id
 from fleettrio.testing.waiting import wait_until
+from fleettrio.transports.text.frame import withdrawal
 from tests.real.clients import Client, fleet, word
 from tests.real.harnesses import TERMINALS
 from tests.real.model import Model
@@ -48,10 +50,12 @@ def test_conversation_returns_and_only_queued_messages_are_delivered(client):
         wait_state(host, task, "injected")
         reboot(client)
     assert wait_state(host, task, "ended").detail == END_DETAILS["session"]
+    withdrawn = withdrawal([short_id(task)])
     task = send(host, client.name, f"SAY {queued}", wants_reply=True).msg_id
     assert relaunch(client) == ["resumed"]
     wait_state(host, task, "answered")
     assert (earlier in model.conversation, cleared in model.conversation) == (True, False)
+    assert (withdrawn in model.conversation, "not answered yet" in model.conversation) == (True, False)
     assert relaunch(client) == []
     assert client.send("REPLY again").result() == (0, [("again", False)])
     assert len(model.saw(f"SAY {queued}")) == 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -148,3 +149,19 @@ def test_prompt_is_unchanged_without_a_daemon(host: Host, start: Callable[..., O
     finally:
         host.up()
     assert part["text"] == "hello"
+
+
+@pytest.mark.slow
+def test_retry_is_an_outage_that_an_interrupt_does_not_end(host: Host, start: Callable[..., OpenCode]) -> None:
+    agent, next_ms = start("oc-limit"), 1_000 * (int(time.time()) + 3_600)
+    agent.feed(session="ses_9", prompt="begin")
+    retry = {"type": "retry", "attempt": 1, "message": "The usage limit has been reached", "next": next_ms}
+    agent.emit("session.status", sessionID="ses_9", status=retry)
+    agent.emit("session.status", {}, sessionID="ses_9", status={"type": "idle"})
+    outage = host.agent("oc-limit@alpha").unavailable
+    assert (outage.reason, outage.until) == ("usage-limit", next_ms)
+
+    agent.feed(session="ses_9", prompt="again")
+    error = {"name": "APIError", "data": {"message": "Incorrect API key provided.", "statusCode": 401}}
+    agent.emit("session.status", {"error": error}, sessionID="ses_9", status={"type": "idle"})
+    assert host.agent("oc-limit@alpha").unavailable.reason == "login"
