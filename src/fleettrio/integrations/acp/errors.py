@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Mapping
-from datetime import datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any
 
 from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.harnesses.codex.resets import reset_ms_in
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.stream_errors import rejected_until_ms
 
@@ -26,7 +27,6 @@ _STATUSES = {
 """The HTTP status for which a JSON-RPC error code stands."""
 _CODEX_STATUS = re.compile(r"(?:unexpected status|last status:) (\d{3})\b")
 _CODEX_OVERLOAD = re.compile("model is at capacity|experiencing high demand")
-_CODEX_RESET = re.compile(r"[Tt]ry again at (?:(\w{3} \d+)\w\w, (\d{4}) )?(\d+:\d\d [AP]M)")
 
 
 def outage_of(error: Mapping[str, Any], text: str, quota_ms: int = 0) -> Outage | None:
@@ -36,7 +36,8 @@ def outage_of(error: Mapping[str, Any], text: str, quota_ms: int = 0) -> Outage 
     code = str(data.get("errorKind") or data.get("codexErrorInfo") or "")
     if isinstance(message := data.get("message") or error.get("message"), str) and (code or status):
         text = message
-    until_ms = _iso_ms(data.get("resetsAt")) or rejected_until_ms(data.get("rateLimit")) or _codex_reset_ms(text)
+    until_ms = _iso_ms(data.get("resetsAt")) or rejected_until_ms(data.get("rateLimit"))
+    until_ms = until_ms or reset_ms_in(text, datetime.now(UTC))
     is_limit = status == _STATUSES[-32003] or code == "rate_limit"
     return classify(text, code=code, status=status, until_ms=until_ms or quota_ms * is_limit)
 
@@ -73,13 +74,3 @@ def _iso_ms(value: object) -> int:
         return int(datetime.fromisoformat(str(value)).timestamp() * 1_000)
     except (ValueError, OverflowError):
         return 0
-
-
-def _codex_reset_ms(text: str) -> int:
-    """Return the end of the minute that Codex names, in local time. It gives the date unless that is today."""
-    if found := _CODEX_RESET.search(text):
-        day = f"{found[1]} {found[2]}" if found[1] else f"{datetime.now().astimezone():%b %d %Y}"
-        with contextlib.suppress(ValueError, OverflowError):
-            minute = datetime.strptime(f"{day} {found[3]}", "%b %d %Y %I:%M %p").astimezone()
-            return int((minute + timedelta(minutes=1)).timestamp() * 1_000)
-    return 0

@@ -9,6 +9,7 @@ import msgspec
 
 from fleettrio._util.files import read_tail
 from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.harnesses.codex.resets import reset_ms_in
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.reports import TAIL_BYTES, AgentState, Report, wall_of
 
@@ -58,15 +59,18 @@ def last_turn(path: Path, _session: str) -> Report | None:
     is_complete = turn.last_agent_message is not None and not turn.error
     how = "interrupt" if turn.type == "turn_aborted" else "done" if is_complete else "error"
     ended_at = wall_of(line.timestamp)
-    problem, outage = _failure(turn.error, _reset_ms(data[:at], ended_at)) if turn.error else ("", None)
+    problem, outage = _failure(turn.error, data[:at], line.timestamp) if turn.error else ("", None)
     return Report(AgentState.IDLE, ended_at, turn.turn_id, how, turn.last_agent_message, problem, outage)
 
 
-def _failure(error: object, reset_ms: int) -> tuple[str, Outage | None]:
+def _failure(error: object, earlier: bytes, at: datetime) -> tuple[str, Outage | None]:
     """Return an error's text and outage. A usage limit and a lack of credit have the same code."""
     match error:
+        case {"message": str(text), "codex_error_info": "usage_limit_exceeded" as code}:
+            until_ms = _reset_ms(earlier, wall_of(at)) or reset_ms_in(text, at)  # a failed compaction records no limits
+            return text, classify(text, code=code, until_ms=until_ms)
         case {"message": str(text), "codex_error_info": str(code)}:
-            return text, classify(text, code=code, until_ms=reset_ms if code == "usage_limit_exceeded" else 0)
+            return text, classify(text, code=code)
         case {"message": str(text), "codex_error_info": dict(info)}:
             statuses = (one.get("http_status_code") for one in info.values() if isinstance(one, dict))
             return text, classify(text, status=next((one for one in statuses if isinstance(one, int)), 0))

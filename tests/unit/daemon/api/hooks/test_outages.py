@@ -67,6 +67,13 @@ def test_codex_is_available_when_every_exhausted_limit_is_reset(used, until, tmp
     assert (outage.reason, outage.until) == ("usage-limit" if until else "credit", until)
 
 
+def test_codex_names_the_reset_in_its_text_if_it_records_no_limits(tmp_path):
+    record = RECORDED["codex"]["limit"] | {"timestamp": datetime(2026, 1, 2, 7, 45).astimezone().isoformat()}
+    (path := tmp_path / "rollout.jsonl").write_text(lines(record))
+    outage = integration_of("codex").session_file.read(path, "s").outage
+    assert outage.until == 1000 * datetime(2026, 1, 2, 7, 47).astimezone().timestamp()
+
+
 ESCAPE = {"type": "user", "message": {"content": [{"type": "text", "text": "[Request interrupted by user]"}]}}
 
 
