@@ -43,7 +43,7 @@ def test_the_operator_interrupts_and_a_sender_learns_it_once(host, background, c
     operator.interrupt(builder, turn=peeked.turn)
 
     error = waiting.exception(60)
-    assert (type(error), error.reason) == (fleettrio.MessageFailed, "interrupted")
+    assert (type(error), error.reason) == (fleettrio.MessageFailed, "no answer")
     sent = client.send(builder, f"{STUCK} again")
     wait_stuck(host, builder)
     assert refusal(operator.interrupt, builder, turn=peeked.turn) == "turn-over"

@@ -14,7 +14,7 @@ from fleettrio.core.model.rows import Answer, InboxRow, InboxState, JournalRow, 
 from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.receipt_queue import progress_of
 from fleettrio.core.tasks.pending import MAX_SUMMARY
-from fleettrio.core.tasks.states import end_reason
+from fleettrio.core.tasks.states import INTERRUPTED, end_reason
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
 from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
 from fleettrio.daemon.api.views.files import file_views, hold_text
@@ -134,7 +134,7 @@ def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
 
 def _reason(row: SentRow) -> str:
     if row.answer is Answer.ENDED and (reason := end_reason(row.reason, row.detail)):
-        return reason
+        return _NO_ANSWER[row.answer] if reason == INTERRUPTED else reason  # as release 0.3.0 documents
     return "expired" if row.expired_in_transit else row.reason or _NO_ANSWER.get(row.answer, "")
 
 

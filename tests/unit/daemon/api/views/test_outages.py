@@ -9,7 +9,7 @@ from fleettrio.core.model.actions import StoreMessage
 from fleettrio.core.model.outage import LOGIN, USAGE_LIMIT, Outage
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.tasks.availability import FIRST_WAIT_S, RESET_MARGIN_S
-from fleettrio.core.tasks.states import END_DETAILS, INTERRUPTED
+from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.core.tasks.waiting import REMIND_S
 from fleettrio.daemon.api.views.awaited import Awaited
 from fleettrio.daemon.api.views.messages import sent_view
@@ -94,13 +94,13 @@ def test_a_withdrawn_task_has_its_reason_and_promises_no_reply(scene):
     assert "fleettrio resume worker@beta" in view.sentence
 
 
-@pytest.mark.parametrize(("how", "reason"), [("interrupt", INTERRUPTED), ("typed", "no answer")])
-def test_the_receipt_of_an_earlier_release_gets_its_reason(how, reason):
+@pytest.mark.parametrize("how", ["interrupt", "typed"])
+def test_the_receipt_of_an_earlier_release_gets_its_reason(how):
     scene = Scene()
     scene.worker.end(None, "interrupt")
     row = msgspec.structs.replace(scene.sender.sent(scene.task), reason="", detail=END_DETAILS[how])
     view = sent_view(row, scene.sender.gateway, scene.world.clock.now.wall)
-    assert (view.reason, "later reply" in view.sentence) == (reason, reason != INTERRUPTED)
+    assert (view.reason, "later reply" in view.sentence) == ("no answer", how != "interrupt")
 
 
 def test_a_pool_waits_for_the_earliest_reset_and_names_an_offline_host():
