@@ -84,8 +84,7 @@ class AgentStateTracker:
         """Record the state that a hook reported."""
         agent = self._agent(gid)
         agent.hook, agent.retry_at, agent.end_due = Report(state, at), WallMs(0), 0.0
-        self._reported.set()
-        self._reported = trio.Event()
+        self._wake()
 
     def record_retry(self, gid: Gid, at: WallMs) -> None:
         """Record that the running turn shows no work until the harness tries again at `at`."""
@@ -127,7 +126,7 @@ class AgentStateTracker:
         return now_s + lead_s < agent.tools_due
 
     async def wait_for_hook(self) -> None:
-        """Wait until any hook reports a state. Safe to cancel."""
+        """Wait until any hook reports a state or a session file. Safe to cancel."""
         await self._reported.wait()
 
     def in_turns(self) -> list[Gid]:
@@ -144,6 +143,7 @@ class AgentStateTracker:
         agent = self._agent(gid)
         if (agent.session, agent.path, agent.reader) != (session, path, reader):
             agent.session, agent.path, agent.reader, agent.file = session, path, reader, None
+            self._wake()  # after a restart, a turn's first hook has reported its state by now
 
     def has_session_file(self, gid: Gid) -> bool:
         """Return whether the agent has a session file, which must be read before its state is known."""
@@ -260,6 +260,10 @@ class AgentStateTracker:
 
     def forget(self, gid: Gid) -> None:
         self._agents.pop(gid, None)
+
+    def _wake(self) -> None:
+        self._reported.set()
+        self._reported = trio.Event()
 
     def _agent(self, gid: Gid) -> _Agent:
         return self._agents.setdefault(gid, _Agent())
