@@ -70,7 +70,7 @@ def test_a_client_in_a_terminal(desk, harness):
         last = assert_renews(client)
 
         client.wait_status("idle")
-        client.draft(client.facts.clear)  # as if the daemon had died before Enter
+        client.draft(load_harness(harness).new_command)  # as if the daemon had died before Enter
         last = run(client, "--fresh", after=[last])
 
         client.wait_status("idle")
