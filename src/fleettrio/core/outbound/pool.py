@@ -195,6 +195,13 @@ class Pools:
                 f"{', '.join(event.to)} matches only you or agents on bridged hosts, which cannot take a pool's tasks"
             )
             return Fail(event.call, FAILED, "no-such-recipient", text, "send it to one agent, as NAME@HOST")
+        return self._check_members(event, members)
+
+    def _check_members(self, event: SendRequested, members: list[Target]) -> Fail | None:
+        if event.fresh:
+            refusals = [self._outbound.recipients.check_fresh(event.call, member) for member in members]
+            if not (members := [member for member, refusal in zip(members, refusals, strict=True) if not refusal]):
+                return refusals[0]
         hosts = sorted({member.host for member in members})
         if problem := self.members.revocation_error(hosts):
             return send_failure(event.call, problem, "")
@@ -407,6 +414,7 @@ class Pools:
         passed_over = {row.gid, *reserved, *(() if is_stuck or now.wall >= row.at + 1_000 * overdue_s else earlier)}
         for member in self.members.free(*task.pool, now):
             is_ready = member.gid not in passed_over and self.members.is_running(member, now)
+            is_ready = is_ready and not self._takers.may_refuse(member, task.needs)
             if is_ready and self._may_take(member, task, self._rests_for(member, task.pool, now)):
                 reserved.add(member.gid)
                 return True

@@ -1,7 +1,7 @@
 """Decide which members of its pool a task may go to.
 
 Rules:
-1. A member's host must support all that the task needs.
+1. A member and its host must support all that the task needs.
 2. A task does not go again to a member that has failed or refused it, unless an outage was the cause. It can go again
    to one that it was withdrawn from.
 3. A host would take the same id for a conflict, so a later copy names the one that it `replaces`. A task never returns
@@ -17,7 +17,7 @@ import msgspec
 
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model import outage
-from fleettrio.core.model.rows import SentRow, SentState
+from fleettrio.core.model.rows import Renewal, SentRow, SentState
 from fleettrio.core.outbound.attempts import TAKES_ATTEMPTS
 from fleettrio.core.outbound.handoffs import attempts_of, handoffs_of
 from fleettrio.core.outbound.pool_members import Members
@@ -34,10 +34,12 @@ class Needs(msgspec.Struct, frozen=True):
     has_files: bool
     tried: frozenset[Gid]
     """The members that it had left when release 0.3.0 stored it."""
+    fresh: bool = False
 
     @staticmethod
     def of(request: Mapping[str, Any]) -> Needs:
-        return Needs(request.get("attempts", 1), "files" in request, frozenset(request.get("tried", ())))
+        tried = frozenset(request.get("tried", ()))
+        return Needs(request.get("attempts", 1), "files" in request, tried, request.get("fresh", False))
 
 
 class Takers:
@@ -57,9 +59,16 @@ class Takers:
             return False
         if needs.has_files and self._roster.unsupported_kind_error(member.host, Kind.CHUNK):
             return False
+        if needs.fresh and not ((entity := self._roster.find(member.gid)) and entity.renewal):
+            return False
         earlier = [handoff for handoff in handoffs_of(row) if handoff.gid == member.gid]
         may_return = all(one.state is SentState.RECALLED or one.reason in outage.REASONS for one in earlier)
         return not earlier or (may_return and self.takes_attempts(member.host))
+
+    def may_refuse(self, member: Target, needs: Needs) -> bool:
+        """Return whether a member is likely to keep its conversation, although the task would need a new one."""
+        entity = self._roster.find(member.gid)
+        return entity is not None and (needs.fresh or entity.fresh) and entity.renewal is not Renewal.ABLE
 
     def is_hopeless(self, members: list[Target], needs: Needs, row: SentRow) -> bool:
         """Return whether a task that has left a member should end instead of waiting for one of `members`.

@@ -29,7 +29,10 @@ __all__ = ("secure_copies", "secure_restored")
 
 _FIRST_VERSION = 2
 """The first schema with claims and scheduled sends. No release wrote an earlier one."""
-_SENDS_DUE_AFTER = f"SELECT {JOB.columns} FROM due WHERE what = 'send' AND at > ?"
+_SENDS_DUE_AFTER = (
+    f"SELECT {JOB.columns} FROM due WHERE what = 'send' AND at > ? AND NOT instr(request, x'656672657368f5')"
+)
+"""Leaves out those with `fresh` set, as CBOR has it. An earlier release would send them without that."""
 
 log = get_logger("store")
 

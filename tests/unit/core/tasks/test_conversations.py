@@ -15,6 +15,7 @@ from fleettrio.core.tasks.conversations import STANDOFF_MS
 from fleettrio.wire.envelope import FRESH, decode_envelope
 from tests.support.core.builders import agent, pair
 from tests.support.core.models import Model
+from tests.support.core.pools import ModelPool
 
 
 class Worker(Model):
@@ -237,3 +238,25 @@ def test_a_queued_task_fails_if_its_agent_becomes_a_pull_client(hosts, alpha, wo
     assert beta.drain("worker") == []
     hosts[0].settle()
     assert failure(alpha, task) == (SentState.FAILED, NOT_FRESH)
+
+
+def test_a_pool_passes_over_the_members_that_cannot_or_must_not():
+    pool = ModelPool("plain@beta")
+    assert refusal(pool.alpha, "role:pool", sender="lead", any=True) == NOT_FRESH
+    kept = pool.join("kept@beta", conversation=Conversation.TYPED)
+    pool.wait(10)
+    alone = pool.send(fresh=True)
+    kept.run(ev.AgentReserved(kept.gid, alone))
+    assert pool.outcome(alone) == f"failed({NOT_FRESH})"
+
+    pool.join("able@beta", conversation=Conversation.EMPTY)
+    tasks = [pool.send(fresh=True) for _ in range(2)]
+    kept.run(ev.AgentReserved(kept.gid, kept.queued()[0].msg_id))
+    pool.wait(10)
+    for _ in tasks:
+        assert kept.queued() == pool.plain.queued() == []
+        pool.able.run(ev.ConversationChecked(pool.able.gid, is_empty=True))
+        pool.able.take()
+        pool.able.end(b"done")
+        pool.wait(1)
+    assert [outcome_of(pool.alpha.sent(task)) for task in tasks] == [Outcome.ANSWERED] * 2

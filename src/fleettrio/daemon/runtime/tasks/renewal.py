@@ -73,6 +73,7 @@ async def _restart(row: InboxRow, transport: StreamTransport, executor: Executor
         return None
     with trio.CancelScope(shield=True):  # ending a program takes bounded time
         if await transport.end_conversation():
+            failpoint("R3-conversation-cleared", msg_id=row.msg_id)
             await _report_empty(row.gid, executor)
     return _STARTING
 
