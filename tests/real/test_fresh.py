@@ -30,17 +30,17 @@ def run(client, *options, after=()):
     return text
 
 
-def assert_renews(client):
+def assert_renews(client, script="REPLY tool", answer=("tool", False)):
     """After a failed task too, the agent keeps its tools, is briefed again and needs no withdrawal."""
     first = run(client, "--fresh")
     second = run(client)
     assert first in client.model.conversation
     failed = client.send("FAIL now")
     assert failed.result() == (3, [])
-    assert client.send("REPLY tool", "--fresh").result() == (0, [("tool", False)])
+    assert client.send(script, "--fresh").result() == (0, [answer])
     assert [earlier for earlier in (first, second, failed.id) if earlier in client.model.conversation] == []
     assert "may not be watching" in client.model.conversation
-    return run(client, "--fresh", after=["REPLY tool"])
+    return run(client, "--fresh", after=[script])
 
 
 def assert_refuses(client):
@@ -150,4 +150,5 @@ def test_a_program_that_the_daemon_runs(desk, route):
             client = Client("claude", *desk)
             stack.callback(client.end_processes)
             stack.enter_context(as_stream(client))
-        assert_renews(client)
+        offers_tools = client.harness not in ("claude", "qwen")  # these make the model search for them
+        assert_renews(client, client.call("fleet_list") if offers_tools else "SAY done", ("done", True))

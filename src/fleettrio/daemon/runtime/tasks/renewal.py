@@ -19,6 +19,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.panes.herdr import HerdrError
 from fleettrio.panes.terminal import TerminalError
+from fleettrio.transports.acp import AcpTransport
 from fleettrio.transports.base import AgentState, NotReady, Reserved, Transport
 from fleettrio.transports.conversations import shows_new, type_new_command
 from fleettrio.transports.fallback import FallbackTransport
@@ -70,7 +71,8 @@ def _entity_for(row: InboxRow, executor: Executor) -> Entity | None:
 
 async def _restart(row: InboxRow, transport: StreamTransport, executor: Executor) -> NotReady | None:
     if executor.gateway.roster.entities[row.gid].conversation is not Conversation.FLEET:
-        return None
+        is_early = isinstance(transport, AcpTransport) and awaits_tools(row.gid, executor)
+        return NotReady(AgentState.IDLE, "the agent's program is still loading the fleet tools") if is_early else None
     with trio.CancelScope(shield=True):  # ending a program takes bounded time
         if await transport.end_conversation():
             failpoint("R3-conversation-cleared", msg_id=row.msg_id)
