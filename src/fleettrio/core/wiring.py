@@ -636,7 +636,7 @@ class Components:
                 KeepBody: self.backlog.undo_keep,
                 DropBody: self.backlog.undo_drop,
             },
-            on_failed=self.pools.suspend,
+            on_failed=self._store_failed,
             on_recovered=(
                 self.outbox.on_store_recovered,
                 self.backlog.on_store_recovered,
@@ -669,6 +669,10 @@ class Components:
 
     def _probe(self, to: Gid, text: str, now: Now) -> list[Action]:
         return self.scheduler.warn(to, f"{PROBE} {to}", text, HopContext(1, self._trace_id), now, subject=PROBE)
+
+    def _store_failed(self) -> None:
+        self.pools.suspend()
+        self.cascade.suspend()
 
     def _agent_returned(self, entity: Entity, now: Now) -> None:
         self.availability.on_returned(entity, now)

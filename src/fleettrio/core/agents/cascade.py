@@ -101,16 +101,22 @@ class Cascade:
         """By message id and job id. A broadcast has a job for each recipient."""
         self._unstored: list[ScheduledJob] = []
         self._attempts = itertools.count()
+        self._is_suspended = False
         for job in jobs:
             self._remember(job)
         self.timer_handlers: TimerHandlers = {CASCADE: self._on_due}
 
     def start(self, now: Now) -> list[Action]:
         """Resume every request, at start-up and after a store failure."""
+        self._is_suspended = False
         for request in self._all():
             self._schedule(request, now.mono)
         unstored, self._unstored = self._unstored, []
         return [RecordJob(job) for job in unstored]
+
+    def suspend(self) -> None:
+        """Make no attempt until `start` is called again. Its write would fail, and so lead to the next one at once."""
+        self._is_suspended = True
 
     def on_interrupted(self, task: Task, now: Now) -> list[Action]:
         """Start ending the requests of a task that an interrupt has ended."""
@@ -156,6 +162,8 @@ class Cascade:
     # --- attempts
 
     def _on_due(self, name: tuple[str, ...], now: Now) -> list[Action]:
+        if self._is_suspended:
+            return []
         request = self.requests[MsgId(name[0])][MsgId(name[1])]
         if queued := self._outbox.tasks.get(request.msg_id):  # a pool task moves
             request.gid = queued.gid

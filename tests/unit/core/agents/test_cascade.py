@@ -197,6 +197,20 @@ def test_a_request_that_is_delivered_despite_its_recall_is_interrupted(chain):
     assert is_interrupted(chain.beta, request)
 
 
+def test_a_recall_that_cannot_be_stored_waits_for_the_store(chain):
+    request = chain.delegate()
+    chain.steer(host=chain.beta, by="human", task=chain.task)
+    chain.beta.store_broken = True
+    for _ in range(2):
+        chain.beta.expire()
+    assert chain.beta.gateway.next_deadline() > chain.beta.clock.mono
+    chain.beta.store_broken = False
+    chain.beta.run(ev.StoreRecovered())
+    chain.beta.open()
+    chain.proceed()
+    assert outcome_of(chain.beta.sent(request)) is Outcome.CANCELLED
+
+
 @pytest.mark.parametrize("disk_is_full", [False, True])
 def test_an_offline_host_is_reported_and_asked_until_it_responds(disk_is_full):
     chain = Chain()
