@@ -471,7 +471,7 @@ class TaskTracker:
         output = event.final_output if not is_typed and self._reply_mode(event.gid) == AUTO else None
         stalls, recorded = self._availability.on_turn_ended(event, now)
         actions += recorded
-        if outage and (tasks or is_typed):
+        if outage and (tasks or is_typed or turn == agent.turn):  # or else it was reported twice
             actions += self._set_aside(event.gid, now)
         if is_typed:
             agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task

@@ -116,6 +116,16 @@ def test_a_client_that_continues_by_itself_answers_only_the_task_that_was_stoppe
     assert outcome_of(scene.alpha.sent(earlier)) is Outcome.DELIVERED
 
 
+def test_a_client_that_continues_work_without_a_task_answers_none(scene):
+    worker = scene.worker
+    worker.fail(USAGE_LIMIT, 10, resumes=True)
+    worker.notified("nobody's")
+    worker.fail(USAGE_LIMIT, 10, resumes=True)
+    worker.resumed()
+    worker.end(b"other")
+    assert outcome_of(scene.sent) is Outcome.DELIVERED
+
+
 def test_a_prompt_to_continue_that_is_unconfirmed_is_repeated_ever_later(scene):
     worker = scene.worker
     worker.fail(USAGE_LIMIT, 10)
