@@ -99,7 +99,7 @@ def test_task_that_the_operator_interrupts_is_withdrawn_in_the_next_frame(client
     client.wait_model(gate)
     second = client.send(f"SAY {later}")
     client.interrupt()
-    assert (ending(first)[0], second.result()) == ("interrupted", (0, [(later, True)]))
+    assert (ending(first)[1], second.result()) == (END_DETAILS["interrupt"], (0, [(later, True)]))
     assert withdrawal([first.id]) in client.model.saw(later)[0]
 
 
@@ -122,16 +122,28 @@ def test_task_outlasts_a_usage_limit_and_a_restart(client):
 @on(*KNOW_RESETS)
 def test_task_that_is_interrupted_at_a_limit_is_withdrawn(client):
     model, later = client.model, word()
-    # The longer text pushes "esc again to interrupt" off opencode's screen.
-    model.begin_outage("credit" if client.harness == "opencode" else "limit", 3 * 3600)
+    model.begin_outage("limit", 3 * 3600)
     task = client.send(f"SAY {word()}")
     wait_unavailable(client)
     client.host.ok("cancel", "--interrupt", task.id)
-    assert ending(task)[0] == "interrupted"
+    assert ending(task)[1] == END_DETAILS["interrupt"]
     model.end_outage()
     client.host.ok("resume", client.name)
     assert client.send(f"SAY {later}").result() == (0, [(later, True)])
     assert withdrawal([task.id]) in model.saw(later)[0]
+
+
+@on("opencode")
+@pytest.mark.parametrize("columns", ["70", "150"])
+def test_retry_is_interrupted_although_its_error_covers_the_footer(client, columns):
+    client.tmux("resize-window", "-x", columns)
+    client.model.begin_outage("credit", 3 * 3600)
+    task = client.send(f"SAY {word()}")
+    wait_unavailable(client)
+    client.wait_screen("retrying in")
+    client.host.ok("cancel", "--interrupt", task.id)
+    assert ending(task)[1] == END_DETAILS["interrupt"]
+    assert "retrying in" not in client.screen()
 
 
 @on("claude")
@@ -155,7 +167,7 @@ def test_client_does_not_continue_a_withdrawn_task(client):
     task = client.send(f"SAY {word()}")
     wait_unavailable(client)
     client.host.ok("cancel", "--interrupt", task.id)
-    assert ending(task)[0] == "interrupted"
+    assert ending(task)[1] == END_DETAILS["interrupt"]
     wait_until("its continuation is refused", lambda: "has been withdrawn" in client.screen(), RESUMES_S)
     client.wait_status("idle")
     assert model.inputs[before:] == []

@@ -103,7 +103,8 @@ class KeyInterrupter:
         confirm = self._harness.interrupt_confirm
         await self._press(before)
         view = await self._watch(
-            RETRY_S, lambda view: self._has_ended(view) or (view.shows(confirm) and not before.shows(confirm))
+            REDRAW_S if before.shows(confirm) else RETRY_S,  # the pattern may be for a screen that hides the request
+            lambda view: self._has_ended(view) or (view.shows(confirm) and not before.shows(confirm)),
         )
         if view.shows(confirm) and not self._has_ended(view):
             await self._press(view)

@@ -92,6 +92,7 @@ SCREENS = [
     ("opencode", screen("  ┃", "  ┃  do not", *BOX_FOOT), IDLE, "do not"),
     ("opencode", screen("  ┃", "  ┃", *BOX_FOOT, "   ⬝⬝⬝⬝  esc interrupt     tab agents"), WORKING, ""),
     ("opencode", screen("  ┃", "  ┃", *BOX_FOOT, "   ⬝⬝⬝⬝⬝⬝⬝⬝ Quota exceeded. [retrying in 9s att"), WORKING, ""),
+    ("opencode", screen("  ┃", "  ┃", *BOX_FOOT, "   ⬝You⬝exceeded your quota.", "    [retrying in 2h"), WORKING, ""),
     ("opencode", screen("  ┃", "  ┃  △ Permission required", "  ┃", "  ┃   Allow once   Reject"), BLOCKED, None),
 ]
 
