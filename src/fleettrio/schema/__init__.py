@@ -55,6 +55,7 @@ from fleettrio.schema.history import History, HistoryMessage, HistoryResult
 from fleettrio.schema.hooks import Hook, HookAnswer
 from fleettrio.schema.mcp import Mcp
 from fleettrio.schema.messages import (
+    Attempt,
     Body,
     BodyOf,
     Cancel,
@@ -97,6 +98,7 @@ __all__ = (
     "AgentView",
     "Attach",
     "Attached",
+    "Attempt",
     "Body",
     "BodyOf",
     "BridgeView",

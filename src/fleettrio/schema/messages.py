@@ -13,6 +13,7 @@ from fleettrio.schema.files import FileView
 
 __all__ = (
     "Ack",
+    "Attempt",
     "Body",
     "BodyOf",
     "Cancel",
@@ -327,6 +328,19 @@ class JournalLine(msgspec.Struct):
     """Milliseconds since that host received or sent the message, or 0 if not applicable."""
 
 
+class Attempt(msgspec.Struct):
+    """One member's work on a pool task."""
+
+    member: str
+    """`name@host`."""
+    reason: str
+    """Why it gave no answer. Empty if it answered or is still working, and for an ending without a code."""
+    text: str
+    """The details, such as the client's error."""
+    at: int
+    """When it ended or, if it has not, when it began."""
+
+
 class Shown(msgspec.Struct):
     """The status records and journal entries of a message."""
 
@@ -334,6 +348,8 @@ class Shown(msgspec.Struct):
     journal: list[JournalLine]
     interrupted: list[str] = []
     """For `cancel` with `interrupt`: the addresses of the agents whose turn was ended."""
+    attempts: list[Attempt] = []
+    """For a pool task, the members that have had it, in order. One whose late reply is the answer comes last."""
 
 
 class BodyOf(msgspec.Struct, forbid_unknown_fields=True):

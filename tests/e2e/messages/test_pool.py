@@ -116,3 +116,23 @@ def test_command_that_outlasts_its_daemon_keeps_its_task_and_its_reply(tmp_path)
         wait_until("the command replies", (tmp_path / "done").exists)
         solo.up()
         solo.ok("wait", first.short, second.short, token=lead)
+
+
+@pytest.mark.slow
+def test_failed_task_goes_to_another_member_and_show_lists_its_attempts(fleet, tmp_path):
+    alpha, beta = fleet["alpha"], fleet["beta"]
+    beta.ok("attach", "--name", "broken", "--role", "worker", "--command", "sh -c 'cat >/dev/null; exit 7'")
+    busy = attach(beta, "busy")
+    wait_until("alpha lists both", lambda: alpha.agent("broken@beta") and alpha.agent("busy@beta"))
+    (sent,) = alpha.ok("send", "broken,busy", "--any", "--attempts", "3", "task 1", "--json").json()["messages"]
+    task = sent["msg_id"]
+    wait_until("it has moved", lambda: [view for view in inbox(beta, busy) if view.msg_id == task])
+    alpha.stop()
+    beta.ok("inbox", "--take", token=busy)
+    beta.ok("reply", task, "done", token=busy)
+    alpha.up()
+    assert alpha.ok("wait", task, "--timeout", "60").json()["replies"] == [{"from": "busy@beta", "text": "done"}]
+    attempts = alpha.ok("show", task, "--json").json()["attempts"]
+    assert [(one["member"], one["reason"]) for one in attempts] == [("broken@beta", "error"), ("busy@beta", "")]
+    assert attempts[0]["text"].endswith("7")
+    assert "broken@beta" in alpha.ok("show", task).text

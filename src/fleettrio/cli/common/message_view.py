@@ -43,6 +43,16 @@ def print_details(shown: Shown, *, as_json: bool) -> int:
             ],
             keep_whole=("RECIPIENT", "SINCE"),
         )
+    if len(shown.attempts) > 1 or any(attempt.reason for attempt in shown.attempts):
+        print()
+        print_table(
+            ("ATTEMPT", "MEMBER", "AT", "REASON", "DETAIL"),
+            [
+                (str(number), attempt.member, format_time(attempt.at), attempt.reason, attempt.text)
+                for number, attempt in enumerate(shown.attempts, 1)
+            ],
+            keep_whole=("MEMBER", "AT", "REASON"),
+        )
     if shown.journal:
         print()
         print_journal(shown.journal)

@@ -114,7 +114,7 @@ class Pools:
         """When the queued tasks were last considered, for views that have only the wall clock."""
         self._takers = Takers(roster, members)
         self.late_replies = LateReplies(
-            roster, outbox, ledger, timers, on_left=members.on_task_left, is_suspended=lambda: self._is_suspended
+            roster, members, outbox, ledger, timers, is_suspended=lambda: self._is_suspended
         )
         self._outbound = outbound
         self._outbox = outbox
@@ -141,10 +141,10 @@ class Pools:
 
     def start(self, now: Now, restored: Iterable[SentRow] = ()) -> list[Action]:
         """Rebuild the queues from the jobs and the outbox, at start-up and after a store failure."""
-        for row in (self._outbox.latest(row) for row in restored if row.pool):
-            self._note_doubt(row, now)
-            if awaits_reply(row):
-                self.members.rests.on_task_changed(row, now)
+        for task in (self._outbox.latest(row) for row in restored if row.pool):
+            self._note_doubt(task, now)
+            if awaits_reply(task):
+                self.members.rests.on_task_changed(task, now)
         self.queues, self._handed_out, self._returned, self._is_suspended = {}, {}, {}, False
         self._settled_at = Seconds(now.mono + SETTLE_S)
         self.members.clear()
@@ -230,6 +230,14 @@ class Pools:
     def may_hand_out(self, row: SentRow) -> bool:
         """Return whether `row` is a task that would go to another member if it were recalled."""
         return row.msg_id in self._tasks
+
+    def needs(self, row: SentRow) -> Needs | None:
+        return task.needs if (task := self._tasks.get(row.msg_id)) else None
+
+    def candidates(self, row: SentRow) -> list[Target]:
+        """Return the members that a queued task may go to, whether or not they are free."""
+        members, needs = self.members.of(row.pool.split(","), row.sender), self.needs(row)
+        return [member for member in members if needs is None or self._takers.allows(member, needs, row)]
 
     def files_in_use(self) -> list[bytes]:
         """Return the attachments of the tasks that may be handed out again."""

@@ -26,6 +26,7 @@ from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Entity, PeerEntity, SentRow, SentState, Source, Waits
 from fleettrio.core.model.timers import EARLIEST, NEVER
 from fleettrio.core.outbound.resting import Rests, Standing
+from fleettrio.core.state.open_requests import awaits_reply
 from fleettrio.core.state.outcomes import is_open
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
@@ -94,6 +95,12 @@ class Members:
         entity = self._roster.find(row.gid)
         is_absent = entity.status in _ABSENT if entity else self._roster.is_removed(row.gid)
         return is_absent and self.is_reachable(row, now)
+
+    def is_working_on(self, row: SentRow, now: Now) -> bool:
+        """Return whether a task has been delivered to a member that is online and able to work."""
+        entity = self._roster.find(row.gid)
+        is_able = entity is not None and not entity.unavailable and entity.status not in _ABSENT
+        return is_able and awaits_reply(row) and self.is_reachable(row, now)
 
     def working(self, members: Iterable[Target], now: Now) -> list[Target]:
         """Return the members for which a suspect rests."""

@@ -95,7 +95,7 @@ class Rests:
 
     def clear(self, gid: Gid) -> list[Action]:
         """Forget a member's failures, because the operator has resumed it."""
-        if not self.has_answered(gid) and self._standings.pop(gid, None):
+        if not self.has_answered(gid) and self._standings.pop(gid, None) is not None:
             self._has_changed = True
         return self.record()
 

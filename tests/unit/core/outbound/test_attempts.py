@@ -5,13 +5,17 @@ import pytest
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.outage import Outage
-from fleettrio.core.outbound.late_replies import MAX_HOLD_MS
+from fleettrio.core.outbound.late_replies import CHECK_S, MAX_HOLD_S
 from fleettrio.wire.bodies import INTERRUPT, SteerBody, SteeredBody
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE
 from tests.support.core.pools import ModelPool, crash, kill, run
 
 hosts = pytest.mark.parametrize("host", ["alpha", "beta"])
+
+
+def slow(value):
+    return pytest.param(value, marks=pytest.mark.slow)
 
 
 def started(host="beta", attempts=3, **fields):
@@ -238,7 +242,7 @@ def test_task_returns_to_a_member_whose_limit_was_reset(host, restarts):
 
 
 @hosts
-@pytest.mark.parametrize("when", ["running", "answered", "restarted"])
+@pytest.mark.parametrize("when", [slow("running"), "answered", "restarted"])
 def test_late_reply_gives_no_second_result(host, when):
     pool, task = started(host)
     pool.first.end(None, "error")
@@ -250,6 +254,7 @@ def test_late_reply_gives_no_second_result(host, when):
     late = pool.first.host.reply(task, "first", b"late")
     pool.wait(2)
     if when == "running":
+        pool.second.wait(MAX_HOLD_S + 3 * CHECK_S)
         assert pool.results() == []
         pool.second.end(b"second")
         pool.wait(1)
@@ -257,7 +262,7 @@ def test_late_reply_gives_no_second_result(host, when):
     assert pool.holder(task) == "second"
 
 
-@pytest.mark.parametrize("second", ["fails", "has failed", "hangs", "is busy"])
+@pytest.mark.parametrize("second", ["fails", "has failed", slow("is at its limit"), slow("is busy")])
 def test_late_reply_is_the_result_if_no_other_comes(second):
     pool, task = started()
     if second == "is busy":
@@ -272,7 +277,9 @@ def test_late_reply_is_the_result_if_no_other_comes(second):
     pool.wait(1)
     if second == "fails":
         pool.second.end(None, "error")
-    pool.second.wait(MAX_HOLD_MS / 1_000 if second == "hangs" else 1)
+    if second == "is at its limit":
+        pool.second.fail("usage-limit", 3_600)
+    pool.second.wait(MAX_HOLD_S + 3 * CHECK_S if second.startswith("is") else 1)
     assert (pool.holder(task), pool.alpha.sent(task).answered_by) == ("first", late)
     assert second == "has failed" or pool.alpha.results[call].answers == ((late, pool.alpha.gid("lead")),)
     assert task not in pool.alpha.jobs

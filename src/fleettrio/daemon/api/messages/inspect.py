@@ -16,6 +16,7 @@ from fleettrio.daemon.api.messages.send import SendMethods
 from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.views.attempts import attempt_views
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext
 from fleettrio.daemon.api.views.lookup import FIND_RECEIVED_ID, Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_view
@@ -118,7 +119,9 @@ class InspectMethods:
                 raise CallError(FAILED, "not-yours", f"you did not send or receive {params.id}", *FIND_RECEIVED_ID)
         views = await self._viewer.sent(sent) + await self._viewer.received(inbox, is_whole=True)
         ids = sorted({view.msg_id for view in views})
-        return schema.Shown(views, await self._viewer.journal([MsgId(i) for i in ids]))
+        own = [row for row in sent if row.pool and gid in (row.sender, self._gateway.settings.me.human)]
+        attempts = [attempt for row in own for attempt in attempt_views(row, self._gateway)]
+        return schema.Shown(views, await self._viewer.journal([MsgId(i) for i in ids]), attempts=attempts)
 
     async def body(self, params: schema.BodyOf, caller: Caller, connection: Connection) -> schema.Body:
         row, body = await self._read(params.id, caller)

@@ -31,8 +31,8 @@ class Awaited:
     def __init__(self, gateway: Gateway, now: Now) -> None:
         self._gateway = gateway
         self._now = now
-        self._pools: dict[tuple[str, str], PoolState] = {}
-        """By address and sender."""
+        self._pools: dict[tuple[object, ...], PoolState] = {}
+        """By all that decides which members a task may go to."""
 
     def status(self, row: SentRow) -> Status:
         if row.is_head or not may_get_reply(row):
@@ -78,7 +78,8 @@ class Awaited:
         return "pending-work" if row.waits_for else "", ""
 
     def _why_not_sent(self, row: SentRow) -> tuple[str, str]:
-        gateway, pool = self._gateway, (row.pool, row.sender)
+        gateway = self._gateway
+        pool = (row.pool, row.sender, row.handoffs, gateway.pools.needs(row))
         if not row.pool:
             return NO_BROKER if gateway.links.link_for(row.to_host, row.kind).send_error() else "", ""
         if pool not in self._pools:

@@ -19,7 +19,7 @@ _MAX_CAUSES = 3
 
 
 class PoolState(msgspec.Struct, frozen=True):
-    """The members of a queued task's pool."""
+    """The members that a queued task may go to."""
 
     members: int
     able: int
@@ -37,7 +37,7 @@ class PoolState(msgspec.Struct, frozen=True):
 
 
 def pool_state(row: SentRow, gateway: Gateway, now: WallMs) -> PoolState:
-    members = gateway.pools.members.of(row.pool.split(","), row.sender)
+    members = gateway.pools.candidates(row)
     obstacles = sorted(filter(None, (_obstacle(member, gateway, now) for member in members)), key=_earliest_first)
     causes = [*dict.fromkeys(cause for cause, _ in obstacles)]
     more = f" and {len(causes) - _MAX_CAUSES} more" if len(causes) > _MAX_CAUSES else ""

@@ -30,6 +30,7 @@ from fleettrio.core.model.rows import (
     SentRow,
     SentState,
 )
+from fleettrio.core.outbound.handoffs import attempts_of
 from fleettrio.core.receipts.hold_reports import NOT_READY
 from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import NO_REPLY_DETAILS, OTHER_COPY, REFUSED, REPLY_FAILED, WAITING_STATES
@@ -85,6 +86,9 @@ _BRIDGE_STAGES = {
 def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
     """Describe the status of a sent message."""
     text = _sent_state(row, recipient, gateway, now, tools)
+    if row.handoffs and (attempts := attempts_of(row)):
+        tried = (f"{one.member} ({one.reason})" if one.reason else one.member for one in attempts)
+        text = f"{text}; also attempted by {', '.join(tried)}"
     if row.state in _AT_RECIPIENT and (silence := _why_no_reply_can_arrive(row, gateway, now)):
         text = f"{text}; {silence}"
     is_waiting = row.files and row.state in (SentState.CONFIRMED, SentState.HELD) and not row.recalling

@@ -1,0 +1,125 @@
+"""A task that did not arrive goes to any member that can take it, also an earlier one, and is delivered once."""
+
+import msgspec
+import pytest
+
+from fleettrio.core.model import events as ev
+from fleettrio.core.model import requests as ask
+from fleettrio.wire.envelope import Kind
+from tests.support.core.files import FileWorld, content_of, some_bytes
+from tests.support.core.pools import ModelPool, run
+
+
+def recalled_from_first(pool):
+    """Send a task that `first` is too busy for, so that it moves to `second`, which is then removed."""
+    task = pool.send()
+    pool.first.run(ev.AgentSeen(pool.first.gid, "working", True))
+    pool.wait(4)
+    assert pool.holder(task) == "second"
+    pool.second.run(ask.DetachRequested(pool.beta.call(), pool.second.gid, forget=True))
+    return task
+
+
+def record_messages(pool):
+    """Return a list that collects all that alpha publishes, as beta would receive it."""
+    messages, route = [], pool.world.route
+
+    def recording(sender, publish):
+        messages.extend([sender.signed(publish)] if sender is pool.alpha else [])
+        route(sender, publish)
+
+    pool.world.route = recording
+    return messages
+
+
+@pytest.mark.parametrize("host", ["alpha", "beta"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_task_returns_to_the_member_that_it_was_recalled_from(host, restarts):
+    pool = ModelPool(f"first@{host}", "second@beta")
+    task = recalled_from_first(pool)
+    for each in pool.world.hosts if restarts else ():
+        pool.restart(each)
+    pool.first.run(ev.AgentSeen(pool.first.gid, "idle", True))
+    pool.wait(3)
+    run(pool.first)
+    assert (pool.outcome(task), pool.attempts(task)) == ("answered", [])
+
+
+def test_task_fails_if_only_a_member_on_an_earlier_release_is_left():
+    pool = ModelPool("first@beta", "second@beta")
+    pool.downgrade_beta()
+    task = recalled_from_first(pool)
+    pool.wait(2)
+    assert pool.outcome(task) == "failed(no-member)"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("restarts", [False, True])
+def test_replayed_copies_and_recalls_deliver_nothing(restarts):
+    pool = ModelPool("first@beta", "second@beta")
+    messages = record_messages(pool)
+    task = pool.send()
+    pool.wait(120, step=2)  # neither takes it, so each has had it recalled
+    holder = pool.members[pool.holder(task)]
+    run(holder)
+    if restarts:
+        pool.restart(pool.beta)
+    replayed = [each for each in messages if each.envelope.kind in (Kind.SEND, Kind.RECALL)]
+    assert sum(each.envelope.kind == Kind.SEND for each in replayed) > 3
+    for each in [*replayed, *reversed(replayed)]:
+        pool.beta.receive(each)
+    pool.wait(2)
+    assert (pool.first.queued(), pool.second.queued(), pool.results()) == ([], [], [b"done"])
+
+
+def test_returning_copy_that_its_recall_overtakes_is_never_delivered():
+    pool = ModelPool("first@beta", "second@beta")
+    messages = record_messages(pool)
+    task = recalled_from_first(pool)
+    pool.beta.run(ev.AgentSeen(pool.first.gid, "idle", True))
+    pool.beta.wait(1)
+    for publish in pool.beta.pop_publishes():
+        pool.world.route(pool.beta, publish)
+    (publish,) = [each for each in pool.alpha.pop_publishes() if each.envelope.kind == Kind.SEND]
+    pool.alpha.write_publish(publish)
+    pool.alpha.settle_publish(publish)
+    earlier_recall = next(each for each in messages if each.envelope.kind == Kind.RECALL)
+    pool.alpha.cancel(task)
+    pool.world.settle()
+    pool.beta.receive(earlier_recall)
+    pool.beta.receive(pool.alpha.signed(publish))
+    assert (pool.outcome(task), pool.first.queued()) == ("cancelled", [])
+
+
+def file_task(world, data, **fields):
+    alpha = world.hosts[0]
+    task = alpha.send("other@beta", "other@gamma", sender="lead", any=True, files=alpha.attach(data), **fields)
+    world.settle()
+    return task
+
+
+@pytest.mark.parametrize(("full", "result"), [(1, "held"), (2, "failed(files-quota)")])
+def test_task_goes_to_a_member_that_has_room_for_its_files(tmp_path, full, result):
+    world, data = FileWorld(tmp_path), some_bytes(5_000)
+    alpha, _, gamma = world.hosts
+    for host in world.hosts[1 : 1 + full]:
+        host.file_limits = msgspec.structs.replace(host.file_limits, store_bytes=1_000)
+        host.start()
+        host.open()
+    world.pass_time(10)
+    task = file_task(world, data)
+    world.pass_time(1)
+    assert (alpha.sent(task).to_host, alpha.sent_state(task)) == ("gamma", result)
+    assert full == 2 or gamma.file("alpha", data) == data
+
+
+def test_files_go_along_to_the_next_attempt(tmp_path):
+    world, data = FileWorld(tmp_path), some_bytes(5_000)
+    alpha, beta, gamma = world.hosts
+    task = file_task(world, data, attempts=2)
+    beta.drain("other")
+    world.pass_time(1)
+    assert ("alpha", content_of(data)) in alpha.gateway.files_in_use()
+    beta.run(ask.FailureReported(beta.call(), beta.row(task, "other"), "no good"))
+    world.pass_time(2)
+    assert (gamma.drain("other"), gamma.file("alpha", data)) == ([task], data)
