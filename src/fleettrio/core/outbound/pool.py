@@ -385,6 +385,8 @@ class Pools:
         reserved: set[Gid] = set()
         for msg_id, check_at in list(self._handed_out.items()):
             held = self._row(msg_id)
+            if msg_id not in self._tasks:  # it was a request of a task that has just been withdrawn
+                continue
             if held is None or (held.expires_at <= now.wall and not held.recalling):
                 actions += self.release(msg_id)
             elif now.mono >= check_at and not held.recalling and self.members.is_reachable(held, now):
