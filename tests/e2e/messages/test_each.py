@@ -16,7 +16,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, end_process
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import unframe
-from tests.support.e2e.calls import call, inbox
+from tests.support.e2e.calls import call, inbox, take
 from tests.support.e2e.mcp_clients import raw_mcp_client
 from tests.support.e2e.responders import new_agent, responding
 
@@ -71,8 +71,8 @@ def results(output):
     }
 
 
-def hinted_command(done):
-    (command,) = [line for line in done.err.splitlines() if line.startswith("  fleettrio send")]
+def hinted_command(errors):
+    (command,) = [line for line in errors.splitlines() if line.startswith("  fleettrio send")]
     return shlex.split(command)[1:]
 
 
@@ -168,7 +168,7 @@ def test_hinted_command_sends_only_the_failed_lines_again(job):
     assert (plain.code, results(plain.out)) == (3, {1: "ANSWERED", 2: "expired", 3: "recalled"})
     with job.working() as received:
         for _ in ("sends", "collects"):
-            done = job.alpha.cli(*hinted_command(plain), token=job.lead)
+            done = job.alpha.cli(*hinted_command(plain.err), token=job.lead)
             assert (done.code, results(done.out)) == (3, {1: "ANSWERED", 2: "EXPIRED", 3: "recalled"})
     assert (list(received.values()), "line 3" in done.err) == (["expired"], True)
 
@@ -238,3 +238,15 @@ def test_terminal_shows_each_line_with_its_answer_or_reason(job):
     os.close(terminal)
     expected = ("line 1: lost", "expired", "line 2: found", f"{job.name}@beta", "│ FOUND", "2/2", "--rerun-failed")
     assert (code, [part for part in expected if part not in shown], "\x1b[2J" in shown) == (4, [], False)
+
+
+def test_task_that_its_worker_failed_is_sent_again_by_the_printed_key(job):
+    job.file.write_text("a\n")
+    with job.running("--attempts", "2") as batch:
+        (task,) = take(job.beta, job.worker)
+        job.beta.ok("reply", task.msg_id, "--failed", "no disk", token=job.worker)
+        (status,) = json.loads(batch.stdout.read())["messages"]
+        assert (batch.wait(BOUND_S), status["reason"], status["rerunnable"]) == (3, "worker-failed", True)
+        command = hinted_command(batch.stderr.read().decode())
+    with job.working():
+        assert results(job.alpha.ok(*command, token=job.lead).out) == {1: "A"}

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from fleettrio.cli.common.display import clean_unframed
 from fleettrio.cli.common.output import note, print_error
-from fleettrio.errors import UNKNOWN, USAGE, is_failure, worst_code
+from fleettrio.errors import NO_BROKER, UNKNOWN, is_failure, worst_code
 from fleettrio.schema import NotSent, SentStatus
 from fleettrio.states import state_word
 
@@ -57,7 +57,7 @@ class Summary:
             self.failed += 1
         if not error:
             (self._rerunnable if all(status.rerunnable for status in statuses) else self._others).append(number)
-        elif code not in (USAGE, UNKNOWN):
+        elif code == NO_BROKER or error.reason == "not-sent":  # any other refusal has a hint of its own
             self._rerunnable.append(number)
 
     @property

@@ -84,7 +84,7 @@ def test_lines_warns_of_a_body_and_refuses_a_line_that_is_not_utf8(cli, daemon):
     body, line = GERMAN.encode("cp1252"), json.dumps({"to": "w", "text": GERMAN}, ensure_ascii=False)
     result = cli("send", "--lines", stdin=json.dumps({"to": "w", "body": base64.b64encode(body).decode()}).encode())
     assert (result.code, "UTF-8" in result.err) == (0, True)
-    for encoding in ("cp1252", "utf-16"):
+    for encoding in ("cp1252", "utf-16-le"):
         result = cli("send", "--lines", stdin=line.encode(encoding))
         assert (result.code, "UTF-8" in json.loads(result.out)["error"]["message"]) == (2, True)
     assert [request.messages[0].body for request in daemon.params_of("send_many")] == [body]
