@@ -56,6 +56,7 @@ from fleettrio.errors import FAILED, USAGE, MalformedEnvelope
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.files import FILES_QUOTA
 from fleettrio.wire.gids import new_msg_id
+from fleettrio.wire.kinds import longest_lifetime_ms
 from fleettrio.wire.plain import dump_plain
 
 __all__ = ("MAX_BYTES", "MAX_TASKS", "NO_MEMBER", "OVERDUE_S", "TASK", "Pools")
@@ -366,7 +367,8 @@ class Pools:
             return self._outbox.end_queued(queued, SentState.EXPIRED, now)
         event = restore_send(task.job, load_request(task.job.request), now)
         # A new timestamp, or a host that joined since would take the task for one that its lost store had seen.
-        event = msgspec.structs.replace(event, expires_in_ms=queued.expires_at - now.wall)
+        left_ms = min(queued.expires_at - now.wall, longest_lifetime_ms(event.kind, event.when))  # a clock can go back
+        event = msgspec.structs.replace(event, expires_in_ms=left_ms)
         assert event.step is not None
         envelope = self._outbound.envelope(event, queued.msg_id, member, event.step, now)
         envelope = msgspec.structs.replace(envelope, replaces=replaced_leaf(queued, member))

@@ -82,6 +82,14 @@ def test_each_member_has_one_task_at_a_time_and_the_rest_wait_in_order() -> None
     assert not fleet.alpha.gateway.unreported_failures(fleet.alpha.gid("lead"))
 
 
+def test_task_with_the_longest_lifetime_is_handed_out_after_the_clock_is_set_back() -> None:
+    fleet = Pool("near@alpha")
+    running, queued = fleet.send(2, expires_in_ms=14 * 86_400_000)
+    fleet.world.clock.shift_wall(-5)
+    fleet.finish(running)
+    assert fleet.holder(queued) == "near"
+
+
 def test_higher_priority_goes_first() -> None:
     fleet = Pool("far@beta")
     (running, ordinary), (urgent,) = fleet.send(2), fleet.send(priority=9)
