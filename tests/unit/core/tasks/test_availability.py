@@ -13,7 +13,7 @@ from fleettrio.core.tasks.availability import FIRST_WAIT_S, MAX_TRIES, MAX_WAIT_
 from fleettrio.core.tasks.states import ERROR, INTERRUPTED, SESSION_ENDED
 from fleettrio.core.tasks.waiting import RESUME_S
 from tests.support.core.models import Model
-from tests.unit.core.tasks.test_pending_work import Scene
+from tests.unit.core.tasks.scene import Scene
 
 
 @pytest.fixture(params=[True, False], ids=["hooks", "stream"])
