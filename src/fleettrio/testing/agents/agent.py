@@ -167,7 +167,7 @@ class Agent(Composer):
         self._prompt_id, self._stops = str(uuid.uuid4()), 0
         if not self._session_started:
             self._start_session("startup")
-        self._wakes = self._wakes + 1 if is_notice else 0
+        self._wakes = self._wakes if is_notice else 0
         self._restorable = text if self.options.restore and not is_notice else ""
         prompt = text if is_notice or self.is_codex else _as_pasted(text)
         self._start_turn(text, self._fire("UserPromptSubmit", prompt=prompt))
@@ -347,7 +347,7 @@ class Agent(Composer):
         while self._background.notifications and self.mode == "idle":
             self._prompt(self._background.notifications.popleft(), is_notice=True)
         while self.woken and self.mode == "idle" and self._wakes < MAX_WAKES:
-            text = self.woken.popleft()
+            text, self._wakes = self.woken.popleft(), self._wakes + 1
             self._prompt(f"<task-notification>\n{text}\n</task-notification>", is_notice=True)
 
     def tick(self) -> None:
