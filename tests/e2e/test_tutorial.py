@@ -2,18 +2,20 @@
 
 import json
 import re
+import time
 from pathlib import Path
 
 import pytest
 
+from fleettrio.testing.agents.failures import LOGIN, USAGE_LIMIT, Failure
 from fleettrio.testing.agents.room import SOURCE
 from tests.e2e.network import two_machines
 from tests.e2e.tutorial import install_fake_harness, output_matches, parse_blocks, run_page
 
 ROOT = Path(__file__).resolve().parents[2]
-README, TUTORIAL, RECIPES, DELEGATE = (
-    (ROOT / name).read_text("utf-8")
-    for name in ("README.md", "docs/tutorial.md", "docs/how-to/recipes.md", "docs/how-to/delegate.md")
+README, TUTORIAL = ((ROOT / name).read_text("utf-8") for name in ("README.md", "docs/tutorial.md"))
+RECIPES, DELEGATE, POOLS = (
+    (ROOT / f"docs/how-to/{name}.md").read_text("utf-8") for name in ("recipes", "delegate", "pools")
 )
 
 
@@ -53,16 +55,38 @@ def enter_project(desk):
 def test_recipes_do_their_jobs(machines):
     enter_project(desk := machines["desk"])
 
-    pool, batch, paused, *_ = run_page(RECIPES, machines)
+    _, paused, *_ = run_page(RECIPES, machines)
 
-    assert pool.splitlines()[-1] == "nothing found"
-    results = [json.loads(line) for line in batch.splitlines() if line.startswith("{")]
-    assert sorted((result["line"], len(result["replies"])) for result in results) == [(1, 1), (2, 1), (3, 1)]
     assert "│ nothing found" in paused
     sent = json.loads(desk.run("fleettrio inbox --sent --json"))["messages"]
     assert [message["state"] for message in sent if "Rust" in message["preview"]] == ["recalled"]
     agents = json.loads(desk.run("fleettrio list --json"))["agents"]
-    assert sorted(agent["name"] for agent in agents) == ["human", "w1"]
+    assert [agent["name"] for agent in agents] == ["human"]
+
+
+def test_batches_finish_as_the_guide_shows(desk):
+    enter_project(desk)
+    for harness in ("claude", "codex"):
+        install_fake_harness(desk, harness, SOURCE, Path(__file__).with_name("pool_member.py"))
+    failures = {
+        "--key tuesday\n": {"w1": Failure(USAGE_LIMIT, int(time.time()) + 3_600), "w2": Failure(LOGIN)},
+        "resume w1": {},
+        "--attempts": {"w2": Failure()},
+        "--fresh": {},
+    }
+
+    def prepare(block):
+        for text in [text for text in failures if text in block.script]:
+            for name in ("w1", "w2"):
+                (desk.home / name).unlink(missing_ok=True)
+            for name, failure in failures.pop(text).items():
+                (desk.home / name).write_text(failure.directive)
+
+    run_page(POOLS, {"desk": desk}, prepare=prepare)
+
+    assert not failures
+    results = map(json.loads, (desk.home / "project/results.ndjson").read_text().splitlines())
+    assert sorted((result["line"], len(result["replies"])) for result in results) == [(1, 1), (2, 1), (3, 1)]
 
 
 def test_agents_delegate_as_the_guide_shows(desk):
@@ -89,8 +113,8 @@ def test_agents_delegate_as_the_guide_shows(desk):
 
 @pytest.mark.parametrize(
     ("page", "expected"),
-    [(README, ["python3", "make"]), (TUTORIAL, ["python3"]), (RECIPES, []), (DELEGATE, [])],
-    ids=range(4),
+    [(README, ["python3", "make"]), (TUTORIAL, ["python3"]), (RECIPES, []), (DELEGATE, []), (POOLS, [])],
+    ids=range(5),
 )
 def test_every_block_is_run_except_for_the_installation_and_make(page, expected):
     assert re.findall(r"(?<!-->\n)```(?:sh|console)\n(\S+)", page) == expected

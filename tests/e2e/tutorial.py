@@ -30,7 +30,7 @@ import signal
 import sys
 import termios
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from fleettrio.testing.hosts import COMMAND
@@ -46,9 +46,11 @@ VOLATILE_PATTERNS = (
     (INVITATION, "INVITATION"),
     (r"\b(?:[0-9a-f]{8}|[0-9a-f]{32})\b", "ID"),
     (r"\bfleet-[0-9a-f]{6}\b", "FLEET"),
-    (r"\b\d\d:\d\d\b", "TIME"),
+    (r"\b\d+:\d\d[ap]m \(\w+\)|\b\d\d:\d\d\b", "TIME"),
     (r"\bprocess \d+", "PROCESS"),
-    (r"[+-]?\b[\d.]+ m?s\b", "DURATION"),
+    (r"[+-]?\b[\d.]+ (?:m?s|min)\b", "DURATION"),
+    (r"\bw[12]@", "MEMBER@"),
+    (r"\bsend line \d", "send LINE"),
     (r"%\d+", "PANE"),
 )
 
@@ -80,8 +82,13 @@ def parse_blocks(page: str) -> list[Block]:
     return found
 
 
-def run_page(page: str, machines: Mapping[str, Machine], *, compares: bool = True) -> list[str]:
-    """Run a page's blocks in order and return the output of each. With `compares`, check it against the samples."""
+def run_page(
+    page: str, machines: Mapping[str, Machine], *, compares: bool = True, prepare: Callable = lambda _block: None
+) -> list[str]:
+    """Run a page's blocks in order and return the output of each. With `compares`, check it against the samples.
+
+    `prepare` is called before each block, to cause what the page asks the reader to suppose.
+    """
     if installation := _INSTALLATION.search(page):
         folder, rest = installation.groups()
         for machine in machines.values():
@@ -93,6 +100,7 @@ def run_page(page: str, machines: Mapping[str, Machine], *, compares: bool = Tru
     outputs: list[str] = []
     with contextlib.ExitStack() as left_open:
         for block in parse_blocks(page):
+            prepare(block)
             script, machine = block.script, machines[block.machine]
             if block.paste and block.paste in script:
                 (line,) = re.findall(INVITATION, outputs[-1])
