@@ -54,8 +54,9 @@ FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/e2e/client/test_resta
 # The mutants test the checker, and each may search a thousand seeds.
 SIM_TESTS := tests/sim --ignore tests/sim/test_mutants.py
 MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/client/test_examples.py
-test-promises: test-tools ## run the slow tests of compatibility, fail points, the simulation and the manual's commands
-	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat $(FAIL_POINT_TESTS) $(SIM_TESTS) $(MANUAL_TESTS)
+NIGHT_TESTS := tests/faults/test_night.py
+test-promises: test-tools ## run the slow tests of compatibility, fail points, overnight batches, the simulation and the manual's commands
+	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat $(FAIL_POINT_TESTS) $(NIGHT_TESTS) $(SIM_TESTS) $(MANUAL_TESTS)
 
 test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
 	$(BIN)/python -m pytest -p tests.support.plugins.reverse -n $(WORKERS) --maxprocesses 4 --dist loadfile -m 'not timing' $(ARGS)

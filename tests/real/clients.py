@@ -91,14 +91,14 @@ class Client:
         return self
 
     @contextlib.contextmanager
-    def running(self, mode, options="", after_setup="true"):
+    def running(self, mode, options="", after_setup="true", role=""):
         """Start the client with `fleettrio CLIENT` (mode `launch`), or by itself after `setup` and `attach`.
 
         Mode `attach` is for a home in which another client has already been set up. `after_setup` is a shell command.
         """
         options = f"{self.facts.options} {options}"
         if mode == "launch":
-            command = f"fleettrio {self.harness} --name {self.name} -- {options}"
+            command = f"fleettrio {self.harness} --name {self.name} --role {shlex.quote(role)} -- {options}"
         else:
             attach = f"fleettrio attach --name {self.name} --here --harness {self.harness}"
             setup = f"fleettrio setup {self.harness} --yes && {after_setup}"
