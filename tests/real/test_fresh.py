@@ -104,9 +104,9 @@ def test_the_server_of_opencode_does_not_reach_the_previous_session(desk, free_t
 @pytest.mark.clients("codex")
 def test_a_screen_that_was_only_wiped_gives_no_false_success(desk):
     with Client("codex", *desk).running("launch") as client:
-        typed = type_prompt(client)
+        type_prompt(client)
         client.keys("C-l")
-        wait_until("the screen is wiped", lambda: typed not in client.screen())
+        wait_until("the screen is wiped", lambda: load_harness("codex").new_screen.search(client.screen().rstrip()))
         request = client.send("SAY old", "--fresh")
         assert request.result() == (3, [])
         assert request.output["messages"][0]["reason"] == NOT_FRESH
