@@ -76,7 +76,10 @@ def test_a_client_in_a_terminal(desk, harness):
         client.wait_status("idle")
         client.draft(draft := word())
         request = client.send("SAY waited", "--fresh")
-        wait_until("it waits", lambda: "draft" in client.host.ok("show", request.id).text)
+        if harness == "qwen":  # its input file passes the draft
+            client.wait_model("SAY waited")
+        else:
+            wait_until("it waits", lambda: "draft" in client.host.ok("show", request.id).text)
         assert draft in client.screen()
         client.keys(*["BSpace"] * len(draft))
         assert request.result() == (0, [("waited", True)])
@@ -105,6 +108,7 @@ def test_the_server_of_opencode_does_not_reach_the_previous_session(desk, free_t
 def test_a_screen_that_was_only_wiped_gives_no_false_success(desk):
     with Client("codex", *desk).running("launch") as client:
         type_prompt(client)
+        client.wait_screen("Worked for")  # until then the key is disabled
         client.keys("C-l")
         wait_until("the screen is wiped", lambda: load_harness("codex").new_screen.search(client.screen().rstrip()))
         request = client.send("SAY old", "--fresh")

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
@@ -21,12 +22,14 @@ import trio
 from fleettrio._util.files import write_atomic
 from fleettrio.errors import ConfigError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.nonces import PromptConfirmations
+from fleettrio.transports.nonces import PromptConfirmations, new_nonce
 
 __all__ = ("InputFile",)
 
 HOOK_TIMEOUT_S: Final = 20.0
 """Timeout for the prompt hook. The client checks the file twice a second."""
+_NOTICE_REMOVAL_S = 1.0
+"""Until then the client could take the next file for a longer version of this one, and skip its beginning."""
 _OPTION = re.compile(r"--input-file=(.*/input-[0-9a-f]{16}\.jsonl)", re.DOTALL)
 
 
@@ -57,9 +60,8 @@ class InputFile:
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
         """Write the notice and wait for the prompt hook. If cancelled, the client may already have read it."""
         confirmed = self._confirmations.expect(text.nonce)
-        line = msgspec.json.encode({"type": "submit", "text": text.tagged_notice}) + b"\n"
         try:
-            write_atomic(self._file, line, self._file.with_name(f".{text.nonce}"), replace=True, sync=False)
+            self._write(text.tagged_notice)
         except OSError as error:
             return Delivery.nothing(f"cannot write {self._file}: {error.strerror}")
         try:
@@ -70,6 +72,19 @@ class InputFile:
         finally:
             with contextlib.suppress(OSError):
                 self._file.unlink()
+
+    async def run_command(self, command: str, until_done: Callable[[], Awaitable[object]]) -> None:
+        """Submit one of the client's own commands. Raises `OSError`."""
+        self._write(command)
+        try:
+            await until_done()
+        finally:
+            self._file.unlink(missing_ok=True)
+        await trio.sleep(_NOTICE_REMOVAL_S)
+
+    def _write(self, text: str) -> None:
+        line = msgspec.json.encode({"type": "submit", "text": text}) + b"\n"
+        write_atomic(self._file, line, self._file.with_name(f".{new_nonce()}"), replace=True, sync=False)
 
     async def close(self) -> None:
         """Do nothing: this transport holds no resources."""

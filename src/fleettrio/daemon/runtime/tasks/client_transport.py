@@ -111,6 +111,11 @@ class ClientTransport:
     def terminal(self) -> Transport:
         return self._terminal
 
+    @property
+    def chosen(self) -> Transport:
+        """The transport that the latest readiness check selected."""
+        return self._chosen
+
     async def output(self, lines: int) -> str:
         return await self._terminal.output(lines) if isinstance(self._terminal, Observable) else ""
 

@@ -8,6 +8,8 @@
 
 from __future__ import annotations
 
+import functools
+
 import trio
 
 from fleettrio._util.observe import failpoint
@@ -25,6 +27,7 @@ from fleettrio.transports.conversations import shows_new, type_new_command
 from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import Harness, load_harness, not_ready
 from fleettrio.transports.herdr import HerdrTransport
+from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.terminal import TerminalTransport
@@ -51,10 +54,12 @@ async def renew(row: InboxRow, found: Reserved | NotReady, transport: Transport,
         if isinstance(inner, StreamTransport):
             why = await _restart(row, inner, executor)
         elif isinstance(inner, _Terminal):
-            why = await _clear(row, inner, executor)
+            why = await _clear(
+                row, inner, transport.chosen if isinstance(transport, ClientTransport) else None, executor
+            )
         else:
             await executor.handle(ConversationChecked(gid, is_empty=False))
-    except (ConfigError, HerdrError, SteeringError, TerminalError) as error:
+    except (ConfigError, HerdrError, OSError, SteeringError, TerminalError) as error:
         return NotReady(AgentState.UNKNOWN, str(error))
     entity = executor.gateway.roster.entities.get(gid)
     if entity and entity.withdrawn and entity.conversation is Conversation.EMPTY:
@@ -80,7 +85,7 @@ async def _restart(row: InboxRow, transport: StreamTransport, executor: Executor
     return _STARTING
 
 
-async def _clear(row: InboxRow, terminal: _Terminal, executor: Executor) -> NotReady | None:
+async def _clear(row: InboxRow, terminal: _Terminal, chosen: Transport | None, executor: Executor) -> NotReady | None:
     gid = row.gid
     harness = load_harness(executor.gateway.roster.entities[gid].harness)
     view = await terminal.view() if harness.new_screen else None
@@ -88,10 +93,14 @@ async def _clear(row: InboxRow, terminal: _Terminal, executor: Executor) -> NotR
         return NotReady(AgentState.IDLE, "the agent's client is not ready for a new conversation")
     state, has_hooks = entity.conversation, bool(entity.session or not view)
     if state is Conversation.FLEET and has_hooks and harness.new_command:
-        if why := await type_new_command(terminal, harness):
+        confirm = functools.partial(_confirm, entity, terminal, harness, CONFIRM_S, executor)
+        if (why := await type_new_command(terminal, harness)) is None:
+            failpoint("R3-conversation-cleared", msg_id=row.msg_id)
+            return await confirm()
+        if why.state is not AgentState.IDLE or not isinstance(chosen, InputFile):
             return why
-        failpoint("R3-conversation-cleared", msg_id=row.msg_id)
-        return await _confirm(entity, terminal, harness, CONFIRM_S, executor)
+        await chosen.run_command(harness.new_command, confirm)  # past a draft, or a suggestion that looks like one
+        return _STARTING
     if view and (why := not_ready(view.state, view.draft, "idle")):
         return why
     if view and state and shows_new(view, harness):
