@@ -40,7 +40,7 @@ class Pending(msgspec.Struct, omit_defaults=True):
     work: dict[str, str] = msgspec.field(default_factory=dict)
     """The kind of each subagent and background command, by the harness's id for it."""
     finished: list[str] = msgspec.field(default_factory=list)
-    """The work that has ended since the task's last turn."""
+    """The work that has ended between the task's turns, and for which the client may yet start one."""
     requests: dict[str, Request] = msgspec.field(default_factory=dict)
     outage: str = ""
     """The reason of the outage that stopped its last turn (`core.tasks.availability`)."""

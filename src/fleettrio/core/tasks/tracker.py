@@ -299,8 +299,7 @@ class TaskTracker:
         if task.is_between_turns:
             task.worked, task.is_overtaken = self._agents[row.gid].is_working, False
             actions = self._tasks.withdraw_notice(task, now)
-            task.pending.finished, task.pending.outage = [], ""
-            task.pending.prompts, task.pending.is_set_aside = 0, False
+            task.pending.outage, task.pending.prompts, task.pending.is_set_aside = "", 0, False
             self._tasks.advance(task, Trigger.DELIVER)
         self._depths.resume(row.gid, task.hop or HopContext(row.depth, row.trace_id))
         self._turns.on_resumed(row, turn)
@@ -362,10 +361,12 @@ class TaskTracker:
         for task in self._tasks.of(event.gid):
             if was_pending := task.pending.work.pop(event.id, None):
                 task.pending.reminders = 0
-                task.pending.finished += [event.id] if task.is_between_turns else []
+                if task.is_between_turns:
+                    task.pending.finished = [*task.pending.finished, event.id][-MAX_WORK:]
             elif event.id not in task.pending.finished:
                 continue
             if is_free and task.is_between_turns:
+                task.pending.finished.remove(event.id)
                 actions += self._wake(task, event.turn or "", now)
             else:
                 if was_pending and not task.pending.has_work:  # a queued notice would tell the model to wait

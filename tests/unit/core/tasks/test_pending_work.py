@@ -43,6 +43,22 @@ def test_the_turn_after_a_subagent_gives_the_answer(scene, restarts):
     assert (scene.sent.waits_for, scene.waits) == ("", Waits.NOTHING)
 
 
+def test_the_turn_for_work_that_ended_before_an_earlier_turn_belongs_to_the_task(scene):
+    worker = scene.worker
+    for work in "abc":
+        worker.start(work)
+    worker.end(b"Started.")
+    worker.run(ev.WorkEnded(worker.gid, "a"))
+    worker.notified("b")
+    worker.end(b"Waiting.")
+    worker.notified("a")
+    worker.start("d")
+    worker.end(b"Started another.")
+    worker.notified("c")
+    worker.end(b"Waiting.")
+    assert scene.answer is None
+
+
 def test_a_task_waits_for_all_of_its_work(scene):
     scene.worker.start("a")
     scene.worker.start("b")
