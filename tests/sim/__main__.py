@@ -17,7 +17,7 @@ from tests.sim.report import describe_exemptions, describe_meetings
 from tests.sim.run import Run, run_seed
 from tests.sim.seeds import Tally
 from tests.sim.steering.run import run_steering
-from tests.sim.tasks.run import run_outages, run_tasks
+from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
 
 PROGRESS_EVERY = 100
 SCENARIOS = {
@@ -30,6 +30,7 @@ SCENARIOS = {
     "steering": (run_steering, 20),
     "tasks": (run_tasks, 20),
     "outages": (run_outages, 20),
+    "attempts": (run_attempts, 20),
     "missing-key": (run_missing_key, 20),
     "peer-records": (run_peer_records, 20),
 }

@@ -251,8 +251,8 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
 
     Deliveries marked `repeat` are ignored, because the earlier offer determined their position. So are refused
     messages: a duplicate from the broker may be accepted later, and the sender knows that the original failed. A
-    queued message that the broker refused is sent again later, and pool tasks, scheduled sends and awaited replies have
-    no order.
+    queued message that the broker refused is sent again later, and pool tasks, fresh tasks, scheduled sends and awaited
+    replies have no order.
     """
     refused = {(s.msg_id, s.gid) for s in history.statuses if s.state == "failed" and s.reason.startswith("refused")}
     refused |= {(s.msg_id, s.gid) for s in history.statuses if s.reason in ("nacked", "unroutable", "other-copy")}
@@ -270,7 +270,7 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
             unconfirmed_send=not (is_queued or message.send_state in ACCEPTED),
             retried=message.retries,
             refused=(message.msg_id, message.row_gid) in refused,
-            unordered_route=message.route in ("any", "after", "wait"),
+            unordered_route=message.route in ("any", "after", "wait", "fresh"),
             clone=history.has_clone,
         ):
             continue

@@ -29,6 +29,8 @@ class Client:
         self._cursor = 0
         """The cursor of the messages received but not yet confirmed, or 0."""
         self._new_session()
+        self.hang_ups: list[float] = []
+        """When a daemon saw it disconnect."""
         self.answer: Callable[[int, Party], Awaitable[None]]
         """Answers the question with this number."""
 
@@ -47,11 +49,15 @@ class Client:
         session = self._session
         if not is_healed and rng.random() < 0.08:
             self._new_session()
-            await process.enter(lambda: process.executor.handle(ask.CallEnded(None, session, gone=True)))
+            await process.enter(lambda: self._hang_up(process, session))
         elif self._cursor and rng.random() < 0.8:
             await process.enter(self._confirm)
         else:
             await process.enter(self._pull)
+
+    async def _hang_up(self, process: Process, session: str) -> None:
+        self.hang_ups.append(self._world.now)
+        await process.executor.handle(ask.CallEnded(None, session, gone=True, hung_up=True))
 
     def _pause_s(self) -> float:
         rng = self._world.rng

@@ -79,12 +79,13 @@ class Message:
     """The time of each retry, and how many statuses had been recorded before it."""
     was_superseded: bool = False
     route: str = ""
-    """`queue`, `any` or `after` if the send had that option, or `wait` for a reply that a waiting call received.
+    """`queue`, `any`, `after` or `fresh` if the send had that option, or `wait` for a reply that a call waited for.
 
     Order is checked within each route. A `late` send follows the faults, and may overtake a call that they have frozen.
     """
     is_scheduled: bool = False
     is_call: bool = False
+    attempts: int = 1
     files: dict[Content, bytes] = dataclasses.field(default_factory=dict)
     """The attached files."""
 
@@ -146,7 +147,7 @@ class Status:
     re: MsgId | None = None
 
 
-@dataclasses.dataclass(slots=True)
+@dataclasses.dataclass(slots=True, eq=False)
 class Arrival:
     """A message in its recipient's inbox."""
 
@@ -158,9 +159,12 @@ class Arrival:
     loss: str = ""
     """The state in which it did so."""
     taken_at: list[float] = dataclasses.field(default_factory=list)
-    """When its host decided to write it. A write of which nothing arrives is tried again."""
+    """When its host decided to write or offer it. A write of which nothing arrives is tried again."""
+    received_at: float = math.inf
+    """When it may first have reached its recipient."""
     ended_at: float = math.inf
-    """When its host decided that it gets no answer."""
+    reason: str = ""
+    """When and why its host decided that it gets no answer."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -192,7 +196,7 @@ class PulledMessage:
 class History:
     """Everything observed in one run, and the conditions that exempt the run from some checks."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World) -> None:  # noqa: PLR0915  (half of them describe the attributes)
         self._world = world
         self.messages: dict[tuple[int, Gid], Message] = {}
         self.scheduled: dict[MsgId, Message] = {}
@@ -203,6 +207,8 @@ class History:
         """The messages for which no guarantee holds, and why."""
         self.statuses: list[Status] = []
         self.arrivals: dict[tuple[MsgId, Gid], Arrival] = {}
+        self.copies: list[Arrival] = []
+        """All arrivals, including those of a pool task that has since returned to the same member."""
         self.questions: dict[int, Question] = {}
         self.lost_questions: set[int] = set()
         """The numbers of the questions whose askers' stores were replaced."""
@@ -348,6 +354,7 @@ class History:
 
     def record_arrival(self, row: InboxRow, body: bytes) -> None:
         self.arrivals[row.key] = Arrival(self._world.now, row, body.decode(errors="replace"))
+        self.copies.append(self.arrivals[row.key])
 
     def record_departure(self, row: InboxRow, before: InboxRow | None) -> None:
         """Record what becomes of a message at its recipient."""
@@ -355,10 +362,12 @@ class History:
             return
         if not (arrival.loss or row.state.is_open or row.state in ("injected", "drained")):
             arrival.lost_at, arrival.loss = self._world.now, str(row.state)
-        if row.state == "injecting" and before and before.state == "waiting":
+        if row.state in ("injecting", "offered") and before and before.state == "waiting":
             arrival.taken_at.append(self._world.now)
-        if row.answer == "ended":
-            arrival.ended_at = min(arrival.ended_at, self._world.now)
+        if row.state == "offered":
+            arrival.received_at = min(arrival.received_at, self._world.now)
+        if row.answer == "ended" and (arrival.ended_at == math.inf or row.reason == "worker-failed"):
+            arrival.ended_at, arrival.reason = self._world.now, row.reason
 
     def move_task(self, task: Message, gid: Gid) -> None:
         """Address a task to a member or, while it is queued, to its sender's gateway."""
@@ -374,6 +383,9 @@ class History:
             return
         self.injections.append(Injection(self._world.now, message_number(text), agent, store, is_polled))
         self.note("typed", text, agent.address)
+        message = self.find(message_number(text), agent)
+        if arrival := message and self.arrivals.get((message.msg_id, agent.gid)):
+            arrival.received_at = min(arrival.received_at, self._world.now)
         self._check_files(message_number(text), agent, store)
 
     def record_pull(self, text: str, client: Party, store: int, is_repeat: bool, session: str, cursor: int) -> None:

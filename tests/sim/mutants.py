@@ -45,6 +45,7 @@ from fleettrio.core.notify.outcomes import OutcomeNotices
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.send import Sender
+from fleettrio.core.outbound.takers import Takers
 from fleettrio.core.receipts import incoming
 from fleettrio.core.receipts.follow import Follower
 from fleettrio.core.state import outbox
@@ -52,6 +53,7 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.tasks.availability import Availability
+from fleettrio.core.tasks.conversations import Conversations
 from fleettrio.core.tasks.open_tasks import OpenTasks
 from fleettrio.core.tasks.pending import Pending
 from fleettrio.core.tasks.requests import Requests
@@ -72,7 +74,7 @@ from tests.sim.peer_records import run_peer_records
 from tests.sim.pools import run_pool_seed
 from tests.sim.run import Run, run_seed
 from tests.sim.steering.run import run_steering
-from tests.sim.tasks.run import run_outages, run_tasks
+from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
 
 __all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
 
@@ -126,6 +128,11 @@ def _tasks_with(*faults: str) -> Callable[[int], Run]:
 def _outages_with(*faults: str) -> Callable[[int], Run]:
     """Return the simulation of outages with only these other faults."""
     return functools.partial(run_outages, faults=faults)
+
+
+def _attempts_with(*faults: str) -> Callable[[int], Run]:
+    """Return the simulation of attempts with only these other faults."""
+    return functools.partial(run_attempts, faults=faults)
 
 
 # --- patches
@@ -453,6 +460,14 @@ def _withhold_at_every_hold(_: Any) -> Any:
     return lambda decision: isinstance(decision, Hold)
 
 
+def _repeat_after_any_end(is_failed: Any) -> Any:
+    return lambda row: is_failed(row) or row.answer == "ended"
+
+
+def _count_one_more(requeue: Any) -> Any:
+    return lambda self, row, now: requeue(self, msgspec.structs.replace(row, disconnects=row.disconnects + 1), now)
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),), _with_faults("crash-at-a-commit"), seed=60),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),), seed=22),
@@ -607,6 +622,15 @@ MUTANTS = (
         _outages_with(),
         seed=15,
     ),
+    Mutant(
+        "attempts: not counted", ((pool, "has_attempts_left", lambda _: lambda _, n: n > 1),), _attempts_with(), seed=2
+    ),
+    Mutant("attempts: repeated after any end", ((pool, "is_failed_attempt", _repeat_after_any_end),), _attempts_with()),
+    Mutant("attempts: given up too early", ((Takers, "is_hopeless", _returning(True)),), _attempts_with()),
+    Mutant(
+        "deliveries: one too few", ((Ledger, "requeue_after_disconnect", _count_one_more),), _attempts_with(), seed=10
+    ),
+    Mutant("fresh: conversation kept", ((Conversations, "check", _returning(None)),), _tasks_with("fresh")),
 )
 
 

@@ -203,7 +203,8 @@ class Process:
     def _watch(self, watch: do.WatchEntity) -> None:
         """Keep one delivery worker for each available push agent, as the daemon does."""
         entity = watch.entity
-        is_wanted = watch.present and entity.transport != "pull" and entity.status not in ("away", "gone")
+        is_there = entity.wakes if entity.status == "away" else entity.status != "gone"
+        is_wanted = watch.present and entity.transport != "pull" and is_there
         if entity.gid in self.workers and not is_wanted:
             worker = self.workers.pop(entity.gid)
             worker.close()

@@ -102,7 +102,7 @@ class Sender:
 
         message, call = self.record(sender, recipient, "SEND", "idle", lifetime_s), process.calls.new()
         message.route, message.is_scheduled, process.calls.callbacks[call] = route, is_scheduled, callback
-        message.is_call = fields.get("is_call", False)
+        message.is_call, message.attempts = fields.get("is_call", False), fields.get("attempts", 1)
         if route == "any":
             self._world.history.tasks[message.msg_id] = message
         elif is_scheduled:

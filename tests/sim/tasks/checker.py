@@ -24,7 +24,7 @@ from fleettrio.core.model.outage import REASONS
 from fleettrio.core.model.outcome import may_get_reply
 from fleettrio.core.state.outcomes import REPLY_FAILED
 from fleettrio.core.tasks.availability import MAX_TRIES
-from fleettrio.core.tasks.states import END_DETAILS, STILL_RUNNING
+from fleettrio.core.tasks.states import END_DETAILS, END_REASONS, STILL_RUNNING, WORKER_FAILED
 from fleettrio.ids import short_id
 from tests.sim.checker import LEDGER_LOST, NOT_DELIVERED
 from tests.sim.silent_waits import TASK_S, requests_of
@@ -59,7 +59,8 @@ class Checker:
                 self._check_reason(self._models[status.gid], status)
         for model in self._models.values():
             for task in model.tasks.values():
-                self._check_task(model, task, sent.get(task.row.key))
+                row = sent.get(task.row.key)
+                self._check_task(model, task, row if row and row.has_leaf(task.row.leaf) else None)
             for row in (row for row in sent.values() if row.sender == model.party.gid):
                 self._check_told(model, row)
         return self.violations
@@ -70,9 +71,11 @@ class Checker:
     # --- answers
 
     def _check_answer(self, model, arrival):
-        task, prefix = model.tasks.get(arrival.row.re), f"{model.party.address} "
+        prefix = f"{model.party.address} "
         name = next(line for line in arrival.text.split("\n") if line.startswith(prefix)).removeprefix(prefix)
         turn = next(turn for turn in model.turns if turn.name == name)
+        attempts = (one for one in reversed(model.attempts) if one.row.msg_id == arrival.row.re)
+        task = next((one for one in attempts if one.at <= turn.ended_at), None)
         self._counts["task-answered-later"] += bool(task) and turn is not task.turns[0]
         self._counts["stalled-task-answered"] += bool(task) and any(one.is_stalled for one in task.turns)
         if task is None or not self._is_turn_of(model, task, turn):
@@ -92,6 +95,8 @@ class Checker:
         """Describe the work and the requests for which the task was certainly waiting."""
         work = [one for one in task.work if one.turn.began_at < at < one.ended_at and not _has_gap(model, one.turn)]
         requests = [one for one in task.requests if one.turn.began_at < at and not _has_gap(model, one.turn)]
+        if task.row.msg_id in model.client.unreported_at_a_crash:
+            requests = [one for one in requests if one.turn is not task.turns[0]]
         awaited = (one.message for one in requests if one.is_needed and one.is_acknowledged)
         return [*(one.id for one in work), *(one.name for one in awaited if self._over_at(model, one) > at)]
 
@@ -120,7 +125,9 @@ class Checker:
             return
         if task.is_replied:
             self.violations.append(f"T2 the reply to {task.name} never reached its sender")
-        elif not any(self._causes(model, task, math.inf).values()):
+        elif not (
+            any(self._causes(model, task, math.inf).values()) or self._may_be_withdrawn(model, task, sent.reason)
+        ):
             self.violations.append(f"T2 {task.name} was finished, but is {sent.state} ({sent.reason or sent.detail})")
 
     def _is_cut_off(self, task):
@@ -144,12 +151,27 @@ class Checker:
             "interrupt": is_interrupted,
             "error": any(turn.how == ERROR and not turn.outage for turn in turns if turn.ended_at <= at),
             **dict.fromkeys(self._outages(model, turns, at), True),
+            "session": any(task.arrival.at <= killed_at <= at for killed_at in model.kills),
+            WORKER_FAILED: task.failed_at <= at,
             "typed": any(turn.is_typed for turn in turns),
-            "joined": (first.arrivals[0].row is not task.row and bool(hosts)) or has_gap,
+            "joined": (first.arrivals[0].row is not task.row and bool(hosts)) or has_gap or _may_join(model, task),
             "unreported": is_interrupted or has_gap,
             "unproven": has_gap,
             STILL_RUNNING: any(work.ended_at > min(at, self._history.settled_at) for work in commands),
         }
+
+    def has_failed(self, model, arrival):
+        """Return whether the reason is true for which a model's host has ended an attempt."""
+        task = next((one for one in model.attempts if one.arrival is arrival), None)
+        if task is None:  # it was killed before it had read it
+            return any(arrival.at <= at <= arrival.ended_at for at in model.kills)
+        how = next((how for how, reason in END_REASONS.items() if reason == arrival.reason), arrival.reason)
+        return self._causes(model, task, arrival.ended_at).get(how) or self._may_be_withdrawn(model, task, how)
+
+    def _may_be_withdrawn(self, model, task, reason):
+        """Return whether a pool may have taken a task from an agent that was unavailable for this reason."""
+        sent = self._history.tasks.get(task.row.msg_id)
+        return bool(sent) and sent.attempts > 1 and any(one.outage.reason == reason for one in model.client.outages)
 
     def _outages(self, model, turns, at):
         """Return the reasons of the outages that may have ended the task of these turns."""
@@ -180,6 +202,8 @@ class Checker:
         earlier = (task for task in parents if task.row.msg_id < msg_id)
         times = [self.interrupted_at(task.row.msg_id, task.row.sender) for task in earlier]
         times += [turn.ended_at for task in parents for turn in task.turns if turn.how == INTERRUPT]
+        withdrawn = (one for one in parents if self._may_be_withdrawn(self._models[sender], one, one.arrival.reason))
+        times += [task.arrival.ended_at for task in withdrawn]
         return min([self._history.interrupts.get((sender, msg_id), math.inf), *times])
 
     def _check_reason(self, model, status):
@@ -193,7 +217,7 @@ class Checker:
         causes = self._causes(model, task, max(status.at, task.at)) if task else {}
         if how == STILL_RUNNING and task:  # the receipt may be late
             causes = self._causes(model, task, status.changed_at - 1.0 if self._has_true_clocks else task.at + 1.0)
-        if not (causes | self._losses(model, status)).get(how):
+        if not ((causes | self._losses(model, status)).get(how) or (task and self._may_be_withdrawn(model, task, how))):
             self.violations.append(
                 f"T3 {self._name(status.msg_id)} ended at {status.at:.1f} with the false reason {how}"
             )
@@ -256,10 +280,16 @@ class Checker:
             if self.interrupted_at(task.row.msg_id, task.row.sender) < math.inf:
                 continue
             for viewer in (host for host in self._world.hosts if host.name not in (model.host.name, *history.cut_off)):
-                listed = viewer.process.executor.gateway.roster.remote_entities.get(model.party.gid)
+                listed = viewer.process and viewer.process.executor.gateway.roster.remote_entities.get(model.party.gid)
                 self._counts["announcement-checked"] += 1
                 if listed and listed.status == "idle" and not viewer.sees_offline(model.host.name):
                     self.violations.append(f"T7 {viewer.name} lists {model.party.address} as idle during {task.name}")
+
+
+def _may_join(model, task):
+    """Return whether a task may have joined a typed turn, whose end a restarted daemon cannot match with its tasks."""
+    typed = (one for one in model.attempts if one.turns[-1].is_typed and one.row.from_host != task.row.from_host)
+    return task.row.when == "now" and any(one.at < task.at < one.arrival.ended_at < math.inf for one in typed)
 
 
 def _has_gap(model, turn):

@@ -49,7 +49,7 @@ class _Report:
     prompt: str = ""
     work: WorkReport | None = None
     event: object = None
-    """What it says about an outage."""
+    """What it says about an outage or the client's session."""
     applied_by: object = None
 
 
@@ -67,6 +67,8 @@ class Client:
         self.is_receiving = False
         self.unreported = ()
         """The messages that a stream has received, until its transport has said so."""
+        self.unreported_at_a_crash = set()
+        """A request is stored with its task only once that is known to be delivered, so these may have lost some."""
 
     @property
     def is_blocked(self):
@@ -98,6 +100,9 @@ class Client:
     def resumed(self, turn):
         event = TurnResumed(self._gid, self._name(turn))
         self._report(EventType.PROMPT, turn, prompt="<system_notification>", work=WorkReport(), event=event)
+
+    def killed(self, turn):
+        self._report(None, turn, may_be_lost=False, work=WorkReport(), event=AgentSeen(self._gid, "away"))
 
     def report_event(self, event):
         self._report(None, None, work=WorkReport(), event=event)
@@ -144,7 +149,7 @@ class Client:
                 return
             if gateway.store_error:
                 self._unsaved.append((process, report.at))
-            if report.kind in ENDS:
+            if report.kind in ENDS or (report.turn and report.kind is None):
                 self._applied_at[report.turn] = self._world.now
             self._reports.popleft()
         if self._model.style == REWAKE and self._listening_at is not process and not self._model.running:
@@ -160,6 +165,7 @@ class Client:
     async def on_started(self, process):
         """Catch up, as a daemon does before it serves anyone."""
         if self.unreported:
+            self.unreported_at_a_crash.update(self.unreported)
             await process.executor.handle(HookDeliveryObserved(self._gid, self.unreported))
             self.unreported = ()
         await self.flush(process)
@@ -266,18 +272,22 @@ class ModelTransport(AgentTransport):
         model = self._agent
         await model.client.flush(self._process)
         if not model.client.has_reports:
-            await self._process.executor.handle(AgentSeen(model.party.gid, str(model.state), observed=True))
+            status = "away" if model.state is AgentState.GONE else str(model.state)
+            await self._process.executor.handle(AgentSeen(model.party.gid, status, observed=True))
 
     async def reserve(self, when):
         self._process.step()
         await self._agent.client.flush(self._process)
+        if self._agent.state is AgentState.GONE:
+            return NotReady(AgentState.GONE, "it has exited", gone=True)
         return (
             Reserved("1", self._agent.state) if self._is_ready(when) else NotReady(AgentState.WORKING, "it is working")
         )
 
     def _is_ready(self, when):
         model = self._agent
-        return not model.client.has_reports and (model.running is None or (when == "now" and model.style != STREAM))
+        is_there = model.state is not AgentState.GONE and not model.client.has_reports
+        return is_there and (model.running is None or (when == "now" and model.style != STREAM))
 
     def glance(self):
         return super().glance() if self._is_ready("idle") else None
@@ -312,6 +322,13 @@ class ModelTransport(AgentTransport):
         if not self._process.executor.gateway.store_error:
             self._agent.client.unreported = ()
         await self.report_state()
+
+    async def end_conversation(self):
+        self._process.step()
+        if is_idle := self._is_ready("idle"):
+            self._agent.renew()
+            self._process.step()
+        return is_idle
 
     async def interrupt(self, is_running):
         await self._world.pass_time(self._world.rng.choice((0.01, 0.3)))

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from fleettrio.core.model.rows import Conversation
 from fleettrio.daemon.api.hooks.background import BackgroundWork
 from fleettrio.daemon.api.hooks.turn_tracker import TurnTracker
 from fleettrio.daemon.runtime.tasks import steering
@@ -65,4 +66,5 @@ class ModelHost(Host):
         if (style := self._styles.get(entity.name)) is None:
             return entity
         transport, session = "stream" if style == STREAM else "tmux", SESSION if style in (HOOKS, REWAKE) else ""
-        return msgspec.structs.replace(entity, harness="claude", transport=transport, session=session)
+        fields = {"wakes": True, "conversation": Conversation.EMPTY if style == STREAM else Conversation.UNTRACKED}
+        return msgspec.structs.replace(entity, harness="claude", transport=transport, session=session, **fields)

@@ -8,16 +8,17 @@ import itertools
 import math
 
 from fleettrio.core.model.calls import Accepted
-from fleettrio.core.model.events import COMMAND, SUBAGENT
-from fleettrio.core.model.requests import ReplyRequested
+from fleettrio.core.model.events import COMMAND, SUBAGENT, AgentSeen
+from fleettrio.core.model.requests import FailureReported, ReplyRequested
 from fleettrio.ids import short_id
 from fleettrio.transports.base import AgentState
 from tests.sim.agent import Agent
 from tests.sim.checker import NOT_DELIVERED
 from tests.sim.files.workload import fail_store
+from tests.sim.tasks.attempts import KILL
 from tests.sim.tasks.client import TYPED, Client, ModelTransport
 from tests.sim.tasks.provider import Provider
-from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, REWAKE, SCREEN, Request, Task, Turn, Work
+from tests.sim.tasks.records import DONE, ERROR, HOOKS, INTERRUPT, KILLED, REWAKE, SCREEN, Request, Task, Turn, Work
 
 STEP_S = (0.1, 0.3, 1.2)
 WORK_S = {SUBAGENT: (0.2, 2.0, 4.0, 9.0), COMMAND: (1.0, 8.0, 50.0, math.inf)}
@@ -33,6 +34,13 @@ class Model(Agent):
         self.host, self.style, self.reports_turns = host, style, style != SCREEN
         self.client, self._rng, self._counts = Client(self), world.rng, world.faults.fault_counts
         self.turns, self.running, self.tasks, self.work, self.requests = [], None, {}, [], {}
+        self.attempts = []
+        """All tasks, including the earlier attempts at those in `tasks`."""
+        self.kills = []
+        """When its client was killed."""
+        self.renewals = []
+        """When it began a new conversation."""
+        self.restarted_at = 0.0
         self.provider = Provider(self, world)
         self.texts = []
         """What the daemon has added to its conversation, each with the time at which that was composed."""
@@ -72,7 +80,12 @@ class Model(Agent):
 
     def _read_task(self, turn, arrival):
         name = f"{arrival.text.partition(' ')[0]} of {self.party.address}"
-        task = self.tasks.setdefault(arrival.row.msg_id, Task(arrival.row, name, self._world.now))
+        task = self.tasks.get(arrival.row.msg_id)
+        if task is None or task.row.leaf != arrival.row.leaf:
+            if task:
+                task.is_over = True
+            task = self.tasks[arrival.row.msg_id] = Task(arrival, name, self._world.now)
+            self.attempts.append(task)
         task.reads += 1
         self._counts["task-joined"] += bool(turn.tasks)
         turn.tasks.append(task)
@@ -185,6 +198,37 @@ class Model(Agent):
         else:
             self.client.work_ended(self._take_finished())
 
+    async def kill(self):
+        """Kill the client with its background work, and start it again later with the same conversation."""
+
+        async def relaunch():
+            self.state = AgentState.IDLE
+            self.client.report_event(AgentSeen(self.party.gid, "idle", observed=True))
+
+        world, turn = self._world, self.running
+        if self.client.is_receiving or self.state is AgentState.GONE or not world.faults.fires_scheduled(KILL):
+            return
+        self.kills.append(world.now)
+        self.running, self.state = None, AgentState.GONE
+        if turn:
+            turn.how, turn.ended_at = KILLED, world.now
+        self._end_process()
+        self.client.killed(turn)
+        world.after(world.rng.uniform(1.0, 8.0), relaunch)
+
+    def renew(self):
+        """Start the client again without its conversation."""
+        self._counts["conversation-renewed"] += 1
+        self.renewals.append(self._world.now)
+        self._end_process()
+
+    def _end_process(self):
+        self._finished, self.restarted_at = [], self._world.now
+        for work in self.work:
+            work.ended_at = min(work.ended_at, self._world.now)
+        for task in self.attempts:
+            task.is_over = True
+
     def resume_by_itself(self, tasks, concerns):
         """Start a turn without a message, because a usage limit has been reset."""
         turn = self._begin()
@@ -198,7 +242,7 @@ class Model(Agent):
         if self._world.faults.is_healed and self._world.history.healed_at:
             return
         self._world.after(self._rng.uniform(6.0, 30.0), self.change_state)
-        if self.style not in (HOOKS, REWAKE) or self.client.is_receiving:
+        if self.style not in (HOOKS, REWAKE) or self.client.is_receiving or self.state is AgentState.GONE:
             return
         if self.running and self._rng.random() < 0.3:
             self.end(INTERRUPT)
@@ -218,12 +262,16 @@ class Model(Agent):
             started.append(self._start(turn, action))
         elif action == "reply":
             await self._reply(self._rng.choice(tasks))
+        elif action == "fail":
+            await self._fail(self._rng.choice(tasks))
         elif action and action not in WORK_S:
             await self._send(turn, action, tasks)
         self.client.used_tool(turn, started, finished)
 
     def _start(self, turn, kind):
         async def finish():
+            if work.ended_at < math.inf:  # it was killed
+                return
             self._finished.append(work)
             if self._wakes_itself and not self.running and self._rng.random() < 0.3:
                 work.ended_at = self._world.now
@@ -279,6 +327,24 @@ class Model(Agent):
         if process := self.host.process:
             task.is_over = task.tried_to_reply = True
             self._counts["task-replied"] += 1
+            self._is_calling = lambda: not (results or process.is_dead)
+            await process.enter(step)
+
+    async def _fail(self, task):
+        async def on_result(result):
+            results.append(result)
+
+        async def step():
+            (row,) = await process.store.lookup_inbox([task.row.key])
+            if row is None:
+                await on_result(None)
+                return
+            process.calls.callbacks[call := process.calls.new()] = on_result
+            await process.executor.handle(FailureReported(call, row, "it cannot be done"))
+
+        results = []
+        if process := self.host.process:
+            task.is_over, task.failed_at = True, self._world.now
             self._is_calling = lambda: not (results or process.is_dead)
             await process.enter(step)
 

@@ -3,6 +3,7 @@
 Invariants. `tests.sim.tasks.checker` also requires the answer of a task that an outage has only stalled.
 U1. No task is written to an agent whose client has reported an outage, until there is a reason to try it again.
 U2. Whatever a model receives after one of its tasks has failed says that the task is withdrawn, unless it knows that.
+    A task that returns to the model is not called withdrawn.
 U3. Only a model that has not responded since an outage is probed, and at growing intervals.
 U4. Once its outages are over, no host lists an agent as unavailable.
 
@@ -81,7 +82,7 @@ class Outages:
         return [violation for model in self._models for check in checks for violation in check(model)]
 
     def _arrivals(self, model):
-        return [one for one in self._history.arrivals.values() if one.row.gid == model.party.gid]
+        return [one for one in self._history.copies if one.row.gid == model.party.gid]
 
     def _resumes(self, model):
         """Return when the agent's host got a request to pause or resume, which may have made the agent available."""
@@ -106,15 +107,21 @@ class Outages:
                 yield f"U1 {task.text} was written to {model.party.address} in spite of {last.outage.reason}"
 
     def _check_withdrawals(self, model):
-        ended = {one.msg_id for one in self._history.statuses if one.is_ended and one.reason in WITHDRAWN}
-        for task in (task for msg_id, task in model.tasks.items() if msg_id in ended):
-            ended_at = self._history.arrivals[task.row.key].ended_at
+        for task in model.attempts:
+            ended_at, mention = task.arrival.ended_at, re.compile(f"withdrawn: [^;]*{short_id(task.row.msg_id)}")
+            withdrawn_at = [at for at, text in model.texts if mention.search(text)]
+            if any(task.arrival.taken_at[-1] <= at <= task.at for at in withdrawn_at):
+                yield f"U2 {task.name} was withdrawn as it was delivered"
             next_at = min((at for at, _ in model.texts if at > ended_at), default=math.inf)
-            if next_at == math.inf or any(task.at < at < next_at for at in model.host.stores_lost_at):
+            has_returned = any(
+                one.row.key == task.row.key and ended_at < one.arrival.taken_at[-1] <= next_at for one in model.attempts
+            )
+            if task.arrival.reason not in WITHDRAWN or next_at == math.inf or has_returned:
+                continue
+            if any(task.at < at <= next_at for at in (*model.host.stores_lost_at, *model.renewals)):
                 continue
             self._counts["withdrawal-checked"] += 1
-            mention = re.compile(f"withdrawn: [^;]*{short_id(task.row.msg_id)}")
-            if not any(at <= next_at and mention.search(text) for at, text in model.texts):
+            if not any(task.at < at <= next_at for at in withdrawn_at):
                 yield f"U2 {task.name} failed at {ended_at:.1f}, but was not withdrawn at {next_at:.1f}"
 
     def _check_probes(self, model):

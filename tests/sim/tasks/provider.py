@@ -81,7 +81,7 @@ class Provider:
     async def _resume(self, turn):
         """Continue the latest work that was refused, unless anything has happened since `turn`."""
         model = self._model
-        if model.turns[-1] is not turn or model.client.is_receiving:
+        if model.turns[-1] is not turn or model.client.is_receiving or model.restarted_at >= turn.ended_at:
             return
         self.responses.append(self._world.now)
         last = max((index for index, one in enumerate(self._refused) if one.tasks or one.is_typed), default=0)

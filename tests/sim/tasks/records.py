@@ -5,16 +5,16 @@ import math
 
 HOOKS, REWAKE, STREAM, SCREEN = "hooked", "rewake", "stream", "terminal"
 """How a client reports: by hooks, by hooks that also fetch messages, by a stream of events, or not at all."""
-DONE, ERROR, INTERRUPT = "done", "error", "interrupt"
+DONE, ERROR, INTERRUPT, KILLED = "done", "error", "interrupt", "killed"
 TRANSIENT = ("usage-limit", "overloaded")
 """The outages that a task must outlive."""
 
 
 @dataclasses.dataclass(eq=False)
 class Task:
-    """A message that wants a reply, and that the model has read."""
+    """A message that wants a reply, and that the model has read. Each attempt at a pool task is one."""
 
-    row: object
+    arrival: object
     name: str
     at: float
     turns: list = dataclasses.field(default_factory=list)
@@ -27,6 +27,12 @@ class Task:
     is_replied: bool = False
     tried_to_reply: bool = False
     """Whether the daemon has accepted an explicit reply."""
+    failed_at: float = math.inf
+    """When the model reported that it cannot do it."""
+
+    @property
+    def row(self):
+        return self.arrival.row
 
 
 @dataclasses.dataclass(eq=False)

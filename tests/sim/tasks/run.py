@@ -1,6 +1,6 @@
 """Operators, scripts and agents give tasks to models, which work on them over several turns and pass some on.
 
-`tests.sim.tasks.checker` and `tests.sim.tasks.outages` list the invariants.
+The modules `checker`, `outages`, `attempts` and `fresh` list the invariants.
 """
 
 import functools
@@ -17,7 +17,9 @@ from tests.sim.feature import Feature
 from tests.sim.history import Party
 from tests.sim.pausing import Pauses
 from tests.sim.run import run_features
+from tests.sim.tasks.attempts import ATTEMPTS, KILL, Attempts
 from tests.sim.tasks.checker import Checker
+from tests.sim.tasks.fresh import FRESH, Fresh
 from tests.sim.tasks.host import BATCH, ModelHost
 from tests.sim.tasks.losses import REBUILD, RESTORE, Losses
 from tests.sim.tasks.outages import OUTAGE, Outages
@@ -54,24 +56,26 @@ CASES = (
 
 def run_tasks(seed, faults=None):
     """Run the preset. `faults` replaces the kinds that the seed would choose."""
-
-    class Preset(Tasks):
-        def __init__(self, stage):
-            super().__init__(stage)
-            stage.world.faults.enabled = stage.world.faults.enabled if faults is None else set(faults)
-
-    return run_features(World(seed, has_files=False), (Preset,), hosts=2)
+    return _run(seed, faults, ())
 
 
 def run_outages(seed, faults=None):
     """Run the preset with outages, and in every third seed with pauses."""
+    return _run(seed, faults, (OUTAGE,), *([Pauses] if seed % 3 == 0 else []))
 
+
+def run_attempts(seed, faults=None):
+    """Run the preset with tasks that may be repeated, and with the failures that lead to that."""
+    return _run(seed, faults, (ATTEMPTS, OUTAGE, KILL))
+
+
+def _run(seed, faults, required, *others):
     class Preset(Tasks):
         def __init__(self, stage):
             super().__init__(stage)
-            stage.world.faults.enabled = {OUTAGE, *(stage.world.faults.enabled if faults is None else faults)}
+            stage.world.faults.enabled = {*required, *(stage.world.faults.enabled if faults is None else faults)}
 
-    return run_features(World(seed, has_files=False), (Preset, Pauses) if seed % 3 == 0 else (Preset,), hosts=2)
+    return run_features(World(seed, has_files=False), (Preset, *others), hosts=2)
 
 
 class Tasks(Feature):
@@ -82,8 +86,8 @@ class Tasks(Feature):
         super().__init__(stage)
         rng = self.world.rng
         self.world.faults.enabled |= {kind for kind in (*TASK_CHANCES, RESTORE, REBUILD) if rng.random() < 0.35}
-        if random.Random(f"outages {self.world.seed}").random() < 0.35:
-            self.world.faults.enabled.add(OUTAGE)
+        rng = random.Random(f"outages {self.world.seed}")
+        self.world.faults.enabled |= {kind for kind in (OUTAGE, ATTEMPTS, KILL, FRESH) if rng.random() < 0.35}
         stage.cleanup.enter_context(mock.patch.object(waiting, "REMIND_S", REMIND_S))
         self.notes = set()
         self._requests = 0
@@ -98,6 +102,8 @@ class Tasks(Feature):
         self._models = [model for host in self.world.hosts for model in host.models]
         self._checker, self._losses = Checker(self.world, self._models), Losses(self.stage)
         self._outages = Outages(self.stage, self._models)
+        self._attempts = Attempts(self.stage, self._models, self._checker.has_failed)
+        self._fresh = Fresh(self.stage, self._models)
         for model in self._models:
             model.load = self
         if "relays" in self.stage.features:  # there are several brokers, and the links' queues are on them
@@ -105,7 +111,8 @@ class Tasks(Feature):
 
     def schedule(self):
         self._losses.schedule()
-        self._outages.schedule()
+        for part in (self._outages, self._attempts, self._fresh):
+            part.schedule()
         for _ in range(12 if len(self.stage.features) == 1 else 4):
             self.stage.at_random(self._give_task)
         self.stage.at_random(self._run_batch, self.world.rng.choice(self.world.hosts))
@@ -122,7 +129,8 @@ class Tasks(Feature):
     def check_expired(self):
         self._losses.exempt_forgotten()
         self._mark_abandoned()
-        return [*self._checker.check(), *self._outages.check_expired()]
+        parts = (self._outages, self._attempts, self._fresh)
+        return [*self._checker.check(), *(violation for part in parts for violation in part.check_expired())]
 
     def touches(self, message):
         model = next((model for model in self._models if model.party == message.to), None)
@@ -166,6 +174,8 @@ class Tasks(Feature):
                 )
                 await process.enter(lambda: process.executor.handle(request))
 
+        if KILL in self.world.faults.enabled and model.style in (HOOKS, STREAM) and self.world.rng.random() < 0.12:
+            self.world.after(self.world.rng.uniform(0.2, 2.0), model.kill)
         if self.world.rng.random() < 0.12:
             self.world.after(self.world.rng.uniform(0.0, 6.0), interrupt)
 
@@ -187,6 +197,8 @@ class Tasks(Feature):
         world = self.world
         if world.faults.is_healed:
             return SUBAGENT if world.now < world.history.healed_at + QUIET_S + 10.0 and world.rng.random() < 0.5 else ""
+        if self._attempts.is_enabled and world.rng.random() < 0.08:
+            return "fail"
         (action,) = world.rng.choices([*ACTIONS], [*ACTIONS.values()])
         return action if action in (SUBAGENT, COMMAND, "reply") or self._requests < MAX_REQUESTS else ""
 
@@ -211,7 +223,10 @@ class Tasks(Feature):
         self.world.faults.fault_counts[f"sent-{action}"] += 1
         lifetime_s, to = rng.choice((6, 300, 1_800)), rng.choice(choices)
         if action == "pool":
-            return await sender.send_task(me, rng.sample(choices, min(2, len(choices))), lifetime_s), True
+            send = self._attempts.send if self._attempts.is_enabled else sender.send_task
+            return await send(me, rng.sample(choices, min(2, len(choices))), lifetime_s), True
+        if action == "delegate" and self._fresh.accepts(to):
+            return await self._fresh.send(me, to, lifetime_s), True
         route = rng.choice(("", "queue"))
         fields = {"to": (to.gid,), "queue": bool(route), "wants_reply": action != "note", "is_call": action == "call"}
         message = await sender.send_with(me, to, lifetime_s, route, **fields)

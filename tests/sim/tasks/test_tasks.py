@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.sim.tasks import outages
-from tests.sim.tasks.run import CASES, run_outages, run_tasks
+from tests.sim.tasks import attempts, fresh, outages
+from tests.sim.tasks.run import CASES, run_attempts, run_outages, run_tasks
 
 MAX_SEEDS = 200
 
@@ -28,6 +28,11 @@ def test_guarantees_hold_for_tasks_under_every_kind_of_fault():
 @pytest.mark.slow
 def test_guarantees_hold_through_every_kind_of_outage():
     check_seeds(run_outages, outages.CASES, 15)
+
+
+@pytest.mark.slow
+def test_a_task_is_repeated_only_after_a_failure_and_has_one_result():
+    check_seeds(run_attempts, (*attempts.CASES, *fresh.CASES), 15)
 
 
 def test_a_run_is_deterministic():
