@@ -33,6 +33,7 @@ def test_it_is_refused_at_once_and_a_copy_that_arrives_anyway_is_unreadable(brok
 
         for options in ([], ["--fresh"]):
             new.ok("send", "job@alpha", "task", *options)
+        new.stop()
         rows = new.rows("SELECT header FROM outbox WHERE kind = 'SEND' ORDER BY msg_id")
         command, env = [sys.executable, "-c", DECODE], {"PYTHONPATH": str(released)}
         assert [subprocess.run(command, input=row["header"], env=env).returncode for row in rows] == [0, 3]
