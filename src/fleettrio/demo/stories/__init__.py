@@ -13,6 +13,7 @@ from fleettrio.demo.stories.common import Story
 from fleettrio.demo.stories.dead_letters import dead_letter
 from fleettrio.demo.stories.delegation import beta_killed, broker_killed, delegate_and_reply, late_reply
 from fleettrio.demo.stories.flows import broadcast, claimed, traced
+from fleettrio.demo.stories.night import overnight
 from fleettrio.demo.stories.pool import pooled
 from fleettrio.demo.stories.steering import steered
 from fleettrio.demo.stories.trust import fleet_file, forged_message, misaddressed_message, roster
@@ -28,6 +29,7 @@ STORIES: tuple[Story, ...] = (
     broadcast,
     claimed,
     pooled,
+    overnight,
     steered,
     drift,
     traced,
