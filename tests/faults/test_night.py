@@ -9,8 +9,10 @@ import pytest
 
 from fleettrio.testing.agents import acp
 from fleettrio.testing.agents.failures import OVERFLOW
+from fleettrio.testing.agents.model import Model, task_text
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
+from fleettrio.transports.text.frame import FrameInfo, frame
 from tests.support.e2e import night
 from tests.support.e2e.hooked_agent import HookedAgent
 from tests.support.e2e.night import ROLE, TASKS, Batch, Cast, Member
@@ -71,3 +73,15 @@ def test_a_batch_of_tasks_that_all_fail_ends(broker, attempts):
             member.model.fail(OVERFLOW)
         with Batch(hosts, "--attempts", attempts) as batch:
             assert batch.failures() == dict.fromkeys(TASKS, "error")
+
+
+@pytest.mark.parametrize(("withdrawn", "done"), [([], [1, 2]), (["00000001"], [2])])
+def test_the_model_takes_up_a_failed_task_unless_it_is_withdrawn(withdrawn, done):
+    def task(number, **fields):
+        fields |= {"sender": "human@desk", "is_person": True, "verified": False, "kind": "SEND", "intent": "directive"}
+        facts = FrameInfo(**fields, age_ms=0, short_id=f"{number:08}", nonce="abc", wants_reply=True)
+        return frame(facts, task_text(number)).framed
+
+    model = Model()
+    model.respond(f"{task(1)}\n{task(2, withdrawn=withdrawn)}")
+    assert [one.number for one in model.finished] == done
