@@ -17,7 +17,8 @@ from pathlib import Path
 from fleettrio.demo.hosts import Host
 from fleettrio.demo.lead import Lead
 from fleettrio.demo.stage import Stage
-from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal
+from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, expect_equal
+from fleettrio.schema import Unavailable
 from fleettrio.testing.agents import acp
 from fleettrio.testing.agents.failures import LOGIN, USAGE_LIMIT
 from fleettrio.testing.agents.model import Model, answer_to, task_text
@@ -50,8 +51,8 @@ def overnight(lead: Lead) -> None:
         logged_out.fail(LOGIN)
         for address, reason in (("ada@beta", USAGE_LIMIT), ("bob@beta", LOGIN)):
             outage = narrator.until(f"{address} to fail", partial(_outage, stage.alpha, address), SYNC_TIMEOUT_S)
-            expect_equal(f"why {address} is unavailable", outage["reason"], reason)
-            narrator.say(f"{address} is unavailable ({reason}): {outage['text']}")
+            expect_equal(f"why {address} is unavailable", outage.reason, reason)
+            narrator.say(f"{address} is unavailable ({reason}): {outage.text}")
         os.kill(int((_folder(stage, "cy") / acp.PID_FILE).read_text("utf-8")), signal.SIGKILL)
         killed.abandon()
         narrator.say("killed the program of cy@alpha (SIGKILL) in the middle of its task")
@@ -77,8 +78,8 @@ def _worker(stage: Stage, host: Host, name: str) -> Iterator[Model]:
     with model.serving() as port:
         program = (sys.executable, "-P", "-m", acp.__name__, str(port))
         try:
-            host.call("acp", "--name", name, "--role", _ROLE, "--", *program, cwd=folder)
-            stage.narrator.until(f"{name} to join", partial(agent, stage.alpha, f"{name}@{host.name}"), SYNC_TIMEOUT_S)
+            host.call("acp", "--name", name, "--role", _ROLE, "--no-wait", "--", *program, cwd=folder)
+            stage.narrator.until(f"{name} to join", partial(stage.alpha.agent, f"{name}@{host.name}"), SYNC_TIMEOUT_S)
             yield model
         finally:
             host.cli("detach", name, "--forget")
@@ -88,5 +89,6 @@ def _folder(stage: Stage, name: str) -> Path:
     return stage.folder / f"work-{name}"
 
 
-def _outage(host: Host, address: str) -> dict[str, str] | None:
-    return (agent(host, address) or {}).get("unavailable")
+def _outage(host: Host, address: str) -> Unavailable | None:
+    agent = host.agent(address)
+    return agent.unavailable if agent else None
