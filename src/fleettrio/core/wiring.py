@@ -157,6 +157,9 @@ class Components:
             self.availability.check,  # late, because its holds do not withhold a reply
             self.conversations.check,
         )
+        for_results = (self.late_replies.check, self.cascade.check, self.pending_asks.check)
+        special = (*for_results, self.file_receiver.check, self.inbox.drift_checks.check, self.claim_gate.check)
+        self.plain_policies: Sequence[Policy] = tuple(policy for policy in self.policies if policy not in special)
 
     def __iter__(self) -> Iterator[Any]:
         return iter(vars(self).values())

@@ -76,6 +76,10 @@ class DeliveryPolicies(Protocol):
     def policies(self) -> Sequence[Policy]:
         """The policies in evaluation order."""
 
+    @property
+    def plain_policies(self) -> Sequence[Policy]:
+        """Those that can apply to a message that answers nothing and has no files, claim or worktree snapshot."""
+
     def acquire_claim(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
         """Acquire the message's claim, if it has one. Called last, immediately before delivery."""
 
@@ -118,7 +122,8 @@ class Gate:
     def check(self, row: InboxRow, now: Now) -> Decision | None:
         """Return the decision that prevents delivery of `row` now, or None if it is deliverable."""
         drift_check: NeedsDriftCheck | None = None
-        for policy in self._policies.policies:
+        is_plain = not (row.re or row.files or row.claim or row.has_causal)
+        for policy in self._policies.plain_policies if is_plain else self._policies.policies:
             decision = policy(row, now)
             if decision is None:
                 continue

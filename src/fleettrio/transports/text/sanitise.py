@@ -48,12 +48,6 @@ _BMP_BYTES = bytes(range(0xF0))
 _removed, _removed_astral = re.compile(f"[{REMOVED}]+"), re.compile(f"[{REMOVED_ASTRAL}]+")
 _surrogates = re.compile("[\ud800-\udfff]")
 _joiner_run = re.compile(f"([{JOINERS}]{{2}})[{JOINERS}]+")
-_tag = re.compile(
-    r"<(?:(?<=  <)|(?<=\t<))system>[\w.-]{1,20}(?: [\w.-]{1,20})?</system>|"  # Maven: <system>GitHub Issues</system>
-    r"(?P<bracket>[<＜﹤‹〈〈&](?:(?<!&)|(?<=&)(?:amp;)*(?:lt|LT|#0*60|#[xX]0*3[cC]);?))"
-    rf"(?P<gap>[\s/／{_INVISIBLE}]*)"
-    rf"(?P<name>[|｜][\w▁{_INVISIBLE}]{{1,80}}[|｜](?=[>＞&])|[\w{_INVISIBLE}:.\-－‐-―−]{{1,80}})"
-)
 _instruction_mark = re.compile(r"([\[［])(?=\s{0,4}[/／]?\s{0,4}INST\s{0,4}[\]］])")
 _unprintable = re.compile(rb"[^\t\n -\[\]-~]|\n\Z")
 _dashes = re.compile("[_‐-―−]")
@@ -62,6 +56,12 @@ _bracket = re.compile(r"[\[［]")
 _own_notice = re.compile(r"(fleettrio)(: message\b)", re.IGNORECASE)
 
 # Few texts contain a tag, so these patterns are compiled on first use rather than by every command at start-up.
+_TAG = (
+    r"<(?:(?<=  <)|(?<=\t<))system>[\w.-]{1,20}(?: [\w.-]{1,20})?</system>|"  # Maven: <system>GitHub Issues</system>
+    r"(?P<bracket>[<＜﹤‹〈〈&](?:(?<!&)|(?<=&)(?:amp;)*(?:lt|LT|#0*60|#[xX]0*3[cC]);?))"
+    rf"(?P<gap>[\s/／{_INVISIBLE}]*)"
+    rf"(?P<name>[|｜][\w▁{_INVISIBLE}]{{1,80}}[|｜](?=[>＞&])|[\w{_INVISIBLE}:.\-－‐-―−]{{1,80}})"
+)
 _TAG_END = rf"[\s/／{_INVISIBLE}]*(?:[>＞﹥›\u232a\u3009]|&(?:amp;)*(?:gt|GT|#))|\s+[\w-]+\s*=\s*[\"']"
 _CONTROL_TAG = r"""(?x)
     # Models and chat templates
@@ -133,7 +133,7 @@ def _sanitise(data: bytes | str) -> tuple[str, list[str]]:
     visible = _without_removed(unix)
     if not visible.isascii():
         visible = _joiner_run.sub(lambda found: found[1], visible)
-    inert = _instruction_mark.sub(lambda found: found[1] + MARK, _tag.sub(_neutralise_tag, visible))
+    inert = _instruction_mark.sub(lambda found: found[1] + MARK, re.sub(_TAG, _neutralise_tag, visible))
     text = inert.rstrip("\n")
     applied = {
         "invalid UTF-8 replaced": data != (decoded.encode() if isinstance(data, bytes) else decoded),
