@@ -199,7 +199,8 @@ class Checker:
     def interrupted_at(self, msg_id, sender):
         """Return when an interrupt was requested for a message, or for a task that it may have been sent for."""
         parents = self._models[sender].tasks_around(msg_id) if sender in self._models else ()
-        earlier = (task for task in parents if task.row.msg_id < msg_id)
+        sent_at = next((one.sent_at for one in self._history.messages.values() if one.msg_id == msg_id), 0.0)
+        earlier = (task for task in parents if task.at < sent_at)
         times = [self.interrupted_at(task.row.msg_id, task.row.sender) for task in earlier]
         times += [turn.ended_at for task in parents for turn in task.turns if turn.how == INTERRUPT]
         withdrawn = (one for one in parents if self._may_be_withdrawn(self._models[sender], one, one.arrival.reason))
