@@ -25,7 +25,7 @@ FAILURES = ("error", "session-ended", "worker-failed", "deliveries", *REASONS)
 LIFETIME_S = 1_800
 CASES = (
     *(f"repeated-after-{reason}" for reason in ("error", "session-ended", "worker-failed", "login", "usage-limit")),
-    *("repeated-task-answered", "attempts-used-up", "returned-to-a-member", "deliveries-used-up"),
+    *("repeated-task-answered", "attempts-used-up", "returned-to-a-member", "task-given-up"),
 )
 """What the seeds must cover."""
 

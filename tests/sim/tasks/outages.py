@@ -34,7 +34,7 @@ OVERRUN_S = 5.0
 WITHDRAWN = (ERROR, INTERRUPTED, SESSION_ENDED, *REASONS)
 CASES = (
     *(f"outage-{kind}" for kind in (*REASONS, ENDS_TURN, RESUMES, RETRIES)),
-    *("resumed-itself", "stalled-task-answered", "task-ended-login", "task-given-up"),
+    *("resumed-itself", "stalled-task-answered", "task-ended-login"),
     *("task-held-by-an-outage", "withdrawal-checked", "probe", "probe-paused"),
 )
 """What the seeds must cover."""
