@@ -99,7 +99,7 @@ class Model:
         with self._changed:
             if refusal := self._refusal():
                 return refusal
-            if subtask := "[fleettrio " not in conversation and _SUBTASK.search(conversation):
+            if subtask := not _TASK.search(conversation) and _SUBTASK.search(conversation):
                 return self._work([Task(int(subtask[1]), subtask[2])], f"worked out {subtask[2]}")
             withdrawn = " ".join(_WITHDRAWAL.findall(conversation))
             tasks = dict.fromkeys(Task(int(number), short) for number, short in _TASK.findall(conversation))
