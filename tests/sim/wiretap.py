@@ -63,8 +63,15 @@ class Wiretap:
         elif outer.get("kind") in ALWAYS_SEALED:
             self.violations.append(f"E1 {name} is not sealed")
         elif b"refused: conflict" in message.body and any(leaf in message.body for leaf in self._wire_leaves):
-            self.violations.append(f"E4 {name} refuses a genuine message as a conflict")
+            self._check_conflict(name, message.body)
         return outer.get("kind")
+
+    def _check_conflict(self, name, body):
+        """Allow only the refusal of a delayed copy of a pool task, which has since returned to the same member."""
+        history = self._world.history
+        replaced = (one.row for one in history.copies if history.arrivals[one.row.key].row.leaf != one.row.leaf)
+        if not any(row.msg_id in history.tasks and row.msg_id.encode() in body for row in replaced):
+            self.violations.append(f"E4 {name} refuses a genuine message as a conflict")
 
     def _check_sealed(self, name, outer, header, body):
         self._wire_leaves.add(sealed.leaf(header, body))
