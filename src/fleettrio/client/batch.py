@@ -34,7 +34,7 @@ from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.schema import InboxMessage, MessageView, NotSent
 from fleettrio.schema.messages import Ack, Watch, Watched
 
-__all__ = ("MAX_BYTES", "MAX_MESSAGES", "WINDOW", "Batch", "Task", "not_sent", "status_request")
+__all__ = ("MAX_BYTES", "MAX_MESSAGES", "WINDOW", "Batch", "Task", "not_sent", "numbered_key", "status_request")
 
 WINDOW = 500
 _WINDOW_BYTES = 32 * 1024 * 1024
@@ -66,6 +66,10 @@ class Task:
 def not_sent(problem: FleetTrioError, reason: str) -> schema.Sent:
     """Return the result of a request that failed with `problem`."""
     return schema.Sent(error=NotSent(reason, str(problem), problem.hint, problem.exit_code))
+
+
+def numbered_key(prefix: str, number: int) -> str:
+    return f"{prefix}-{number}"
 
 
 def status_request(ids: list[str]) -> schema.Wait:
@@ -107,7 +111,7 @@ class Batch:
 
     def add(self, number: int, request: schema.Send, until: str = "answer") -> Task:
         """Add a request, which a later step sends."""
-        request.key = request.key or f"{self.key}-{number}"
+        request.key = request.key or numbered_key(self.key, number)
         task = Task(number, Tracker(until), request, len(msgspec.json.encode(request)) + len(',"queue":true,'))
         if task.size > MAX_BYTES:
             text = f"the request is too large: {task.size} bytes (maximum {MAX_BYTES})"

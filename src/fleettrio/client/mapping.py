@@ -8,7 +8,7 @@ import weakref
 from collections.abc import Callable, Iterator
 
 from fleettrio import schema
-from fleettrio.client.batch import WINDOW, Batch, Task, not_sent
+from fleettrio.client.batch import WINDOW, Batch, Task, not_sent, numbered_key
 from fleettrio.client.effects import Invoke, Operation
 from fleettrio.client.errors import (
     CallFailed,
@@ -106,7 +106,7 @@ class Mapping:
             self._has_timed_out = True
 
     def _error(self, task: Task) -> ClientError:
-        key = f"{self._batch.key}-{task.number}"
+        key = numbered_key(self._batch.key, task.number)
         if error := task.sent.error:
             if error.exit_code == NO_BROKER:
                 return MessageFailed(error.message, hint=error.hint, reason=error.reason, key=key)

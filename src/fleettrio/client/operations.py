@@ -28,7 +28,8 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio.client import earlier_wait
-from fleettrio.client.batch import status_request
+from fleettrio.client.batch import numbered_key, status_request
+from fleettrio.client.earlier_runs import key_checks, require_known
 from fleettrio.client.earlier_send import adapt
 from fleettrio.client.effects import Invoke, Operation, Semaphore
 from fleettrio.client.errors import (
@@ -330,11 +331,21 @@ class Operations(Generic[M, K]):
         template = schema.Send(to=[to], body=b"", depth=self._depth, call=timeout_s != 0, **fields)
         self._check(template, key)
         outlast(template, _limit(timeout_s), in_batch=True)
+        if template.rerun_failed:
+            bodies = list(bodies)
+
+        def prepare() -> Operation[None]:
+            checked = []
+            for part in key_checks(_keyed(key, bodies)) if template.rerun_failed else ():
+                checked.append((yield from self.pool.call("check_keys", part)))
+            require_known(checked)
+            yield from self._files.attach(template, attach)
+
         return Mapping(
             self.pool.dedicated(),
             iter(bodies),
             lambda body: msgspec.structs.replace(template, body=_encode(body)),
-            prepare=lambda: self._files.attach(template, attach),
+            prepare=prepare,
             key=key,
             deadline=_deadline(timeout_s),
             on_question=(lambda question: on_question(self._message(question))) if on_question else None,
@@ -658,6 +669,13 @@ def _encode(body: str | bytes) -> bytes:
     except UnicodeEncodeError as problem:
         text = f"the body has a lone surrogate at index {problem.start}; nothing was sent"
         raise CallFailed(text, hint="pass it as bytes", reason="bad-request", exit_code=USAGE) from None
+
+
+def _keyed(prefix: str, bodies: Iterable[str | bytes]) -> Iterator[tuple[str, bytes]]:
+    """Yield the key and the body of each item of a `map` that can be sent."""
+    for number, body in enumerate(bodies):
+        with contextlib.suppress(CallFailed):
+            yield numbered_key(prefix, number), _encode(body)
 
 
 def _binary_warning(body: str | bytes) -> list[str]:

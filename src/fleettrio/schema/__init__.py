@@ -20,6 +20,7 @@ from fleettrio.schema import (
     fleet,
     history,
     hooks,
+    keys,
     mcp,
     messages,
     metrics,
@@ -168,6 +169,7 @@ __all__ = (
 METHODS: base.Methods = {
     **base.METHODS,
     **sends.METHODS,
+    **keys.METHODS,
     **messages.METHODS,
     **files.METHODS,
     **history.METHODS,

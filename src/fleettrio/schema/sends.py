@@ -63,6 +63,7 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """With `key`: if all of the key's messages are `rerunnable`, send again, and move the key to the new ones.
 
     Otherwise the result is that of the earlier messages. The recipients may differ from theirs, but not the body.
+    `send` refuses a new key with `unknown-key`. `send_many` takes it as a new item, so call `check_keys` first.
     """
     after_s: float = 0.0
     """Seconds to delay the send. The message is created when it is due, but its snapshot is taken now."""

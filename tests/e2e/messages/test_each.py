@@ -250,3 +250,54 @@ def test_task_that_its_worker_failed_is_sent_again_by_the_printed_key(job):
         command = hinted_command(batch.stderr.read().decode())
     with job.working():
         assert results(job.alpha.ok(*command, token=job.lead).out) == {1: "A"}
+
+
+@pytest.mark.parametrize("source", ["file", "pipe"])
+def test_rerun_of_unknown_lines_is_refused_but_new_lines_among_known_ones_are_sent(job, source):
+    def rerun(text, key, token=job.lead):
+        job.file.write_text(text)
+        command = (*job.command[:-1], "-") if source == "pipe" else job.command
+        return job.alpha.cli(*command, "--key", key, "--rerun-failed", token=token, given=text.encode())
+
+    with job.working() as received:
+        job.run("a\nb", "--key", "k")
+        refused = [rerun("a\nb", "kk"), rerun("c", "k"), rerun("a\nb", "k", new_agent(job.alpha)[1])]
+        assert [(each.code, each.out) for each in refused] == [(2, b"")] * 3
+        assert results(rerun("new\nb", "k").out) == {1: "NEW", 2: "B"}
+    assert list(received.values()) == ["a", "b", "new"]
+
+
+def test_every_interface_refuses_a_rerun_that_does_not_match_its_keys(job):
+    def lines(key, *texts):
+        given = "\n".join(json.dumps({"to": job.name, "text": t, "key": f"{key}-{n}"}) for n, t in enumerate(texts))
+        return job.alpha.cli("send", "--lines", "--rerun-failed", token=job.lead, given=given.encode()).code
+
+    with fleettrio.connect(home=job.alpha.env["FLEETTRIO_HOME"], token=job.lead) as client:
+        with job.working():
+            list(client.map(job.name, ["a", "b"], key="k"))
+        for key, reason in (("k", "key-conflict"), ("typo", "unknown-key")):
+            with pytest.raises(fleettrio.CallFailed) as refused:
+                next(client.map(job.name, iter(["new", "a", "b"]), key=key, rerun_failed=True, return_exceptions=True))
+            assert (refused.value.reason, lines(key, "new", "a", "b")) == (reason, 2)
+    assert job.alpha.cli("send", job.name, "a", "--key", "typo", "--rerun-failed", token=job.lead).code == 2
+    with raw_mcp_client(job.alpha, job.lead) as client:
+        client.initialize("test")
+        for text in ({"text": "a"}, {"texts": ["a"]}):
+            assert client.call("fleet_send", to=job.name, **text, key="typo", rerun_failed=True)["isError"]
+    assert len(job.sent()) == 2
+    assert (lines("k", "a", "b", "new"), len(job.sent())) == (0, 3)
+
+
+def test_open_task_that_is_no_longer_in_the_batch_is_named(job):
+    with job.working():
+        job.run("answered", "--key", "k")
+    job.run("other", "--key", "k-1", "--timeout", "0")
+    job.run("kept\nwrong", "--key", "k", "--timeout", "0")
+    shorts = {view.preview: view.short for view in job.sent()}
+    notes = " ".join(job.run("kept\ncorrected", "--key", "k", "--timeout", "0").err.split())
+    assert [text for text, short in shorts.items() if f"fleettrio cancel {short}" in notes] == ["wrong"]
+    with raw_mcp_client(job.alpha, job.lead) as client:
+        client.initialize("test")
+        result = client.call("fleet_send", to=job.pool, any=True, texts=["kept", "corrected"], key="k")
+    (warning,) = result["structuredContent"]["warnings"]
+    assert shorts["wrong"] in warning

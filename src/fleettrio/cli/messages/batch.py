@@ -35,6 +35,7 @@ from fleettrio.cli.messages.line_input import read_batches
 from fleettrio.cli.messages.send_lines import LineResult, bad_line, parse_line
 from fleettrio.client.batch import Batch, Task, not_sent, status_request
 from fleettrio.client.connection import CallFailed, ConnectionLost, DaemonMissing
+from fleettrio.client.earlier_runs import dropped_notes
 from fleettrio.client.earlier_send import adapt
 from fleettrio.client.effects import run
 from fleettrio.client.lifetimes import outlast
@@ -46,6 +47,7 @@ from fleettrio.errors import FAILED, UNKNOWN, WAITING
 from fleettrio.ids import MsgId, short_id
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxMessage, MessageView, NotSent, Send, SentStatus, Welcome
+from fleettrio.schema.keys import OpenTask
 
 __all__ = ("Input", "Runner", "send_and_wait", "wait")
 
@@ -57,6 +59,7 @@ _QUIET_RECONNECT_S = 5.0
 _READ_AHEAD_BYTES = 32 * 1024 * 1024
 _BAR_WIDTH = 24
 _MAX_HINTED = 5
+_HOW_TO_CANCEL = "`fleettrio cancel {id}`, with --interrupt if it has started"
 _NOT_SENT = NotSent("not-sent", "the command ended before this line was sent", "send the line again", FAILED)
 _MAYBE_SENT = NotSent(
     "unknown", "the message may or may not have been sent", "check with `fleettrio inbox --sent`", UNKNOWN
@@ -122,6 +125,8 @@ class Input:
     repeat: Repeat
     is_text: bool = False
     """Each line is a task in plain text. Such a batch waits for a stopped daemon for as long as for the answers."""
+    earlier: Sequence[OpenTask] = ()
+    """The open tasks of earlier runs. Those that the input no longer has are named when it ends."""
 
 
 class Runner:
@@ -143,6 +148,8 @@ class Runner:
         """The input, until it ends."""
         self._lines = read_batches(source.stream) if source else iter(())
         self._last_line = 0
+        self._keys: set[str] = set()
+        """The keys of the lines so far, if earlier runs have open tasks."""
         self._texts: dict[int, str] = {}
         """The plain text of the lines that have no result yet."""
         self._line = ProgressLine()
@@ -212,6 +219,8 @@ class Runner:
         while self._stream and self._wants_input and select.select([self._stream], [], [], min(limit_s, MAX_POLL_S))[0]:
             if (lines := next(self._lines, None)) is None:
                 self._stream = None
+                for text in dropped_notes(self._source.earlier if self._source else (), self._keys, _HOW_TO_CANCEL):
+                    self._note(text)
             for number, line in lines or ():
                 self.total, self._last_line = self.total + self._add(number, line), number
             if self.batch.finished:  # print invalid lines first, so that they cannot fill the memory
@@ -231,6 +240,8 @@ class Runner:
         warn_unless_utf8(request.body, f"the body on line {number}", can_attach=True)
         if self._is_text:
             self._texts[number] = clean(request.body)
+        if self._source.earlier:
+            self._keys.add(request.key)
         if not request.key:
             self._summary.has_keys = False
         outlast(request, self._timeout_s, in_batch=True)

@@ -39,6 +39,8 @@ class Summary:
         self.count = self.failed = self.cancelled = self.unknown = 0
         self.has_keys = True
         """Whether every line has a key of its own, so that the batch can be repeated."""
+        self._has_messages = False
+        """Whether any line has become a message. Otherwise there is nothing to rerun."""
         self._rerunnable: list[int] = []
         self._others: list[int] = []
         """The lines whose messages have failed or are in doubt, but would not be sent again."""
@@ -47,6 +49,7 @@ class Summary:
         """Count the result of a line, whose exit code is `code`."""
         self.count += 1
         self.codes.add(code)
+        self._has_messages |= bool(statuses)
         if code == UNKNOWN:
             self.unknown += 1
         elif not is_failure(code):
@@ -86,7 +89,8 @@ class Summary:
             why = "the work may be done or still going on, or was stopped on purpose"
             note(f"--rerun-failed does not send {name_lines(self._others)} again: {why}")
         if self._rerunnable:
-            print_command(f"to send {name_lines(self._rerunnable)} again", repeat.command("--rerun-failed"))
+            command = repeat.command("--rerun-failed") if self._has_messages else repeat.command()
+            print_command(f"to send {name_lines(self._rerunnable)} again", command)
 
 
 def _is_cancelled(status: SentStatus) -> bool:

@@ -11,7 +11,7 @@ import hashlib
 import os
 import pathlib
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, BinaryIO
 
 import click
@@ -22,11 +22,14 @@ from fleettrio.cli.common.output import note
 from fleettrio.cli.messages.batch import Input, Runner
 from fleettrio.cli.messages.batch_summary import Repeat, print_bad_lines
 from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, scan
+from fleettrio.cli.messages.reruns import checked_rerun
 from fleettrio.client.earlier_send import adapt
 from fleettrio.client.line_keys import MAX_PREFIX, LineKeys
+from fleettrio.client.tracker import is_earlier_daemon
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import USAGE
 from fleettrio.schema import Send
+from fleettrio.schema.keys import OpenKeys
 
 __all__ = ("send_each",)
 
@@ -54,29 +57,39 @@ def send_each(
     if len(key) > MAX_PREFIX:
         raise click.UsageError(f"with --each, --key can have at most {MAX_PREFIX} characters")
     template, limit = Send(body=b"", **fields), body_limit()
-    with contextlib.nullcontext(sys.stdin.buffer) if path == "-" else open(path, "rb") as stream:
+    with contextlib.ExitStack() as files:
+        stream = sys.stdin.buffer if path == "-" else files.enter_context(open(path, "rb"))
         if is_file(stream) and not _check_file(stream, limit):
             return USAGE
         with connect() as client:
             welcome = client.welcome
-        adapt(template, welcome.version)
-        saved = _note_path(welcome.gid, template.to, path) if path != "-" and is_file(stream) else None
-        if not key:
-            key = _own_key(saved)
-            arguments = [*arguments, "--key", key]
-        keys = LineKeys(key)
-
-        def parse(line: bytes) -> Send | None:
-            body = _task_of(line, limit)
-            return msgspec.structs.replace(template, body=body, key=keys.next(body)) if body else None
-
-        source = Input(stream, parse, until, Repeat(arguments, " < FILE" * (path == "-")), is_text=True)
+            adapt(template, welcome.version)
+            saved = _note_path(welcome.gid, template.to, path) if path != "-" and is_file(stream) else None
+            if not key:
+                key = _own_key(saved)
+                arguments = [*arguments, "--key", key]
+            if template.rerun_failed:
+                stream = files.enter_context(checked_rerun(client, stream, _parser(template, key, limit)))
+            earlier = [] if is_earlier_daemon(welcome.version) else client.call("open_keys", OpenKeys(key)).tasks
+        repeat = Repeat(arguments, " < FILE" * (path == "-"))
+        source = Input(stream, _parser(template, key, limit), until, repeat, is_text=True, earlier=earlier)
         runner = Runner(timeout_s, welcome, source, as_json=as_json or not sys.stdout.isatty())
         code = runner.run()
     with contextlib.suppress(OSError, ValueError):
         if saved and runner.is_complete and saved.read_text("ascii") == key:
             saved.unlink()
     return code
+
+
+def _parser(template: Send, key: str, limit: int) -> Callable[[bytes], Send | None]:
+    """Return the function that makes the requests for one pass over the lines."""
+    keys = LineKeys(key)
+
+    def parse(line: bytes) -> Send | None:
+        body = _task_of(line, limit)
+        return msgspec.structs.replace(template, body=body, key=keys.next(body)) if body else None
+
+    return parse
 
 
 def _task_of(line: bytes, limit: int) -> bytes:

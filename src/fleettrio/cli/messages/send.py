@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
 import select
@@ -170,7 +171,7 @@ def send(
 
     With --rerun-failed and the same keys, a line is sent again if it was never delivered, or its agent failed it or is
     gone. Answered lines print their stored answers. Lines that may have run, or were cancelled or interrupted, are
-    named but not sent.
+    named but not sent. Nothing is sent if no line is known under its key, or a key was used for another text.
 
     With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
     sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
@@ -246,19 +247,26 @@ def _delay_s(after: Reading) -> float:
 
 def _send_lines(wait: str | None, timeout: float, *, rerun_failed: bool) -> int:
     from fleettrio.cli.messages.batch_summary import Repeat
-    from fleettrio.cli.messages.send_lines import check_file, send_lines
+    from fleettrio.cli.messages.send_lines import check_file, parse_line, send_lines
 
     if _explicit_params() - _LINES_PARAMS:
         raise click.UsageError("--lines takes only --wait, --timeout and --rerun-failed; put the rest in the input")
     name = os.path.realpath("/dev/stdin")
     repeat = Repeat(_repeated_options(), f" < {shlex.quote(name) if os.path.isfile(name) else 'FILE'}")
-    with connect() as client:  # fail before any input is read
-        check_file(sys.stdin.buffer)
-        if not wait:
-            return send_lines(client, sys.stdin.buffer, repeat, rerun_failed=rerun_failed)
-    from fleettrio.cli.messages.batch import send_and_wait
+    with contextlib.ExitStack() as files:
+        with connect() as client:  # fail before any input is read
+            check_file(stream := sys.stdin.buffer)
+            if rerun_failed:
+                from fleettrio.cli.messages.reruns import checked_rerun
 
-    return send_and_wait(client.welcome, sys.stdin.buffer, wait, timeout, repeat, rerun_failed=rerun_failed)
+                stream = files.enter_context(
+                    checked_rerun(client, stream, lambda line: parse_line(line, rerun_failed=True))
+                )
+            if not wait:
+                return send_lines(client, stream, repeat, rerun_failed=rerun_failed)
+        from fleettrio.cli.messages.batch import send_and_wait
+
+        return send_and_wait(client.welcome, stream, wait, timeout, repeat, rerun_failed=rerun_failed)
 
 
 def _send_each(

@@ -285,6 +285,15 @@ def rows_by_key(connection: sqlite3.Connection, names: Iterable[str], sender: Gi
     return found
 
 
+_NUMBERED_KEYS = "SELECT key FROM idempotency WHERE key >= ?1 || '-0' AND key < ?1 || '-:' AND sender = ?2 ORDER BY at"
+
+
+def rows_by_prefix(connection: sqlite3.Connection, prefix: str, sender: Gid) -> dict[str, tuple[SentRow, ...]]:
+    """Return the outbox rows for each of the sender's keys of the form `PREFIX-NUMBER`."""
+    names = [name for (name,) in connection.execute(_NUMBERED_KEYS, (prefix, sender))]
+    return rows_by_key(connection, (name for name in names if name[len(prefix) + 1 :].isdecimal()), sender)
+
+
 _BY_TOKEN = f"SELECT {ENTITY.columns} FROM entity WHERE token_hash = ? AND length(token_hash) > 0"
 
 

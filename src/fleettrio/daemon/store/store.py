@@ -273,6 +273,10 @@ class Store:
         """Return the outbox rows recorded under each of the sender's idempotency keys."""
         return await self._read(partial(queries.rows_by_key, names=keys, sender=sender))
 
+    async def rows_by_prefix(self, prefix: str, sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
+        """Return the outbox rows recorded under each of the sender's keys of the form `PREFIX-NUMBER`."""
+        return await self._read(partial(queries.rows_by_prefix, prefix=prefix, sender=sender))
+
     async def entity_by_token(self, token_hash: bytes) -> Entity | None:
         return await self._read(partial(queries.entity_by_token, token_hash=token_hash))
 

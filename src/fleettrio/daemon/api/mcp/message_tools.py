@@ -6,6 +6,7 @@ import math
 from typing import Any
 
 from fleettrio.client.cancelling import cancel_exit_code, why_too_late
+from fleettrio.client.earlier_runs import dropped_notes, unknown_key
 from fleettrio.client.lifetimes import lifetime_for
 from fleettrio.client.line_keys import LineKeys
 from fleettrio.core.model.rows import InboxRow
@@ -74,6 +75,7 @@ async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
     for request in requests:  # the caller polls without a time limit
         request["key"] = params.key and keys.next(request["body"])
         request["expires_s"] = params.expires_s or lifetime_for(params.when, math.inf if is_awaited else 0.0)
+    notes = await _compare_with_earlier_runs(call, params, requests) if params.key else []
     results: list[Sent] = (await call.request("send_many", messages=requests)).results
     ids = [status.msg_id for sent in results for status in sent.messages]
     if not ids and (error := results[0].error):
@@ -89,8 +91,18 @@ async def _send_batch(call: Call, params: args.SendArgs) -> ToolResult:
         for sent in results
     ]
     text = f"ids, in the order of texts: {', '.join(batch)}\n{result.text}"
-    warnings = (warning for sent in results for warning in sent.warnings)
+    warnings = [*notes, *(warning for sent in results for warning in sent.warnings)]
     return with_warnings(ToolResult({"batch": batch, **result.data}, text, result.is_error), warnings)
+
+
+async def _compare_with_earlier_runs(call: Call, params: args.SendArgs, requests: list[dict[str, Any]]) -> list[str]:
+    """Refuse a rerun of nothing, and return warnings about the key's open tasks that are not among `requests`."""
+    items = [{"key": request["key"], "body": request["body"]} for request in requests]
+    if params.rerun_failed and not (await call.request("check_keys", items=items)).known:
+        problem = unknown_key()
+        raise Refusal(problem.reason, str(problem), problem.hint)
+    tasks = (await call.request("open_keys", prefix=params.key)).tasks
+    return dropped_notes(tasks, {item["key"] for item in items}, call.interface.qualify('fleet_cancel(id="{id}")'))
 
 
 def _send_params(call: Call, params: args.SendArgs, text: str) -> dict[str, Any]:

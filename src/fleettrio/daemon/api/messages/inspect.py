@@ -12,6 +12,7 @@ from fleettrio.core.model.kinds import RECALLABLE_KINDS
 from fleettrio.core.model.rows import InboxRow, SentRow, SentState
 from fleettrio.daemon.api.agents.steering import SteeringMethods
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.messages.keys import KeyMethods
 from fleettrio.daemon.api.messages.send import SendMethods
 from fleettrio.daemon.api.messages.wait import WaitMethods
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
@@ -58,6 +59,7 @@ class InspectMethods:
     def methods(self) -> dict[str, Handler]:
         return {
             **self.sending.methods(),
+            **KeyMethods(self._executor).methods(),
             "inbox": self.inbox,
             "show": self.show,
             "body": self.body,

@@ -14,6 +14,7 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio._accel import leaf_of
+from fleettrio.client.earlier_runs import unknown_key
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
@@ -118,6 +119,9 @@ class SendMethods:
     # --- direct messages
 
     async def send(self, params: schema.Send, caller: Caller, connection: Connection) -> schema.SendResult:
+        if params.rerun_failed and params.key and not await self.rows_for_key(params.key, identity_of(caller)):
+            problem = unknown_key()
+            raise CallError(problem.exit_code, problem.reason, str(problem), problem.hint)
         found: list[schema.SendResult | FleetTrioError] = []
         await self._send_batch([BatchItem(params, found.append)], caller, connection)
         (result,) = found

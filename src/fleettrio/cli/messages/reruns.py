@@ -1,0 +1,37 @@
+"""Check the whole input of `send --rerun-failed` before any of it is sent."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
+from typing import BinaryIO
+
+from fleettrio.cli.messages.line_input import is_file, scan
+from fleettrio.client.connection import Client
+from fleettrio.client.earlier_runs import key_checks, require_known
+from fleettrio.client.earlier_send import adapt
+from fleettrio.schema import Send
+
+__all__ = ("checked_rerun",)
+
+
+@contextlib.contextmanager
+def checked_rerun(client: Client, stream: BinaryIO, parse: Callable[[bytes], Send | None]) -> Iterator[BinaryIO]:
+    """Yield the input, or a copy if it cannot be read twice. Raise `CallFailed` if it is not a rerun of anything."""
+
+    def items() -> Iterator[tuple[str, bytes]]:
+        for _, line in scan(stream):
+            with contextlib.suppress(ValueError):  # it is reported in its turn
+                if request := parse(line):
+                    adapt(request, client.welcome.version)
+                    yield request.key, request.body
+
+    with contextlib.ExitStack() as files:
+        if not is_file(stream):
+            shutil.copyfileobj(stream, copy := files.enter_context(tempfile.TemporaryFile(prefix="fleettrio-")))
+            copy.seek(0)
+            stream = copy
+        require_known([client.call("check_keys", part) for part in key_checks(items())])
+        yield stream
