@@ -301,3 +301,23 @@ def test_open_task_that_is_no_longer_in_the_batch_is_named(job):
         result = client.call("fleet_send", to=job.pool, any=True, texts=["kept", "corrected"], key="k")
     (warning,) = result["structuredContent"]["warnings"]
     assert shorts["wrong"] in warning
+
+
+def test_tool_poll_reports_once_a_task_that_ended_without_an_answer(solo):
+    def poll():
+        with raw_mcp_client(solo, lead) as client:
+            client.initialize("test")
+            return client.call("fleet_poll", wait_s=0)["structuredContent"].get("not_answered", [])
+
+    (name, worker), (_, lead) = new_agent(solo), new_agent(solo)
+    for restarts in (False, True):
+        (sent,) = call(solo, "send", lead, to=[name], body=b"job").messages
+        (task,) = take(solo, worker)
+        solo.ok("reply", task.msg_id, "--failed", "no disk", token=worker)
+        pulled = call(solo, "pull", lead)
+        assert (pulled.messages, pulled.failed) == ([], [])
+        if restarts:
+            solo.stop()
+            solo.up()
+        (line,) = poll()
+        assert (sent.short in line, "no disk" in line, poll()) == (True, True, [])

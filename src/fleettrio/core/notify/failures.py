@@ -8,6 +8,8 @@ Rules:
    model gets a notice (`core.notify.outcomes`), or whose notice the operator has fetched.
 2. Only the newest 32 failures per sender are kept. Older ones still appear in `inbox --sent --all`.
 3. Each failure is reported once, even across restarts: the store holds the time of the newest one reported.
+4. *Endings*, the delivered requests that get no answer, are kept apart under the same rules. Only `fleet_poll` takes
+   them. An interrupt is not among them: the sender has caused it, or gets a message.
 """
 
 from __future__ import annotations
@@ -19,22 +21,29 @@ from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
-from fleettrio.core.model.rows import InboxState, Key, SentRow
+from fleettrio.core.model.rows import Answer, InboxState, Key, SentRow
 from fleettrio.core.notify.operator import is_new_failure, reported_keys
 from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.tasks.states import INTERRUPTED, end_reason
 from fleettrio.ids import Gid, Now, WallMs
 
-__all__ = ("REPORTED_PREFIX", "Failures", "FailuresReported")
+__all__ = ("ENDINGS_PREFIX", "MAX_PER_SENDER", "REPORTED_PREFIX", "Failures", "FailuresReported")
 
 REPORTED_PREFIX = "failures-told."
 """Prefix of the store setting that holds the time of a sender's newest reported failure. The gid follows it."""
+ENDINGS_PREFIX = "endings-told."
 MAX_PER_SENDER = 32
+
+_ENDED = Answer.ENDED
+_Queue = tuple[Gid, bool]
+"""A sender, and whether these are its endings."""
 
 
 class FailuresReported(Event, frozen=True):
     """An agent has been shown its unreported failures."""
 
     gid: Gid
+    endings: bool = False
 
 
 class Failures:
@@ -43,16 +52,19 @@ class Failures:
     def __init__(self, gateway: Gid, outbox: Outbox, restored: Iterable[SentRow]) -> None:
         self._gateway = gateway
         self._outbox = outbox
-        self._rows: dict[Gid, dict[Key, SentRow]] = {}
-        self._reported_until: dict[Gid, WallMs] = {}
+        self._rows: dict[_Queue, dict[Key, SentRow]] = {}
+        self._reported_until: dict[_Queue, WallMs] = {}
         """Time of the newest reported failure, for senders that still have unreported ones."""
         for row in sorted(restored, key=lambda row: row.at):
-            self._track(row)
+            if has_failed(row) or _is_ending(row):
+                self._track(row)
         self.handlers: Handlers = {FailuresReported: self._on_reported}
 
-    def unreported(self, sender: Gid) -> list[SentRow]:
-        """Return a sender's unreported failures, oldest first."""
-        tracked = self._rows.get(sender, {})
+    def unreported(self, sender: Gid, *, endings: bool = False) -> list[SentRow]:
+        """Return a sender's unreported failures, or else its endings, oldest first."""
+        tracked = self._rows.get((sender, endings), {})
+        if endings:
+            return [*filter(_is_ending, map(self._outbox.latest, tracked.values()))]
         rows = [self._outbox.get(key) or row for key, row in tracked.items()]
         return [row for row in rows if has_failed(row)]
 
@@ -61,7 +73,9 @@ class Failures:
         failed = [
             action.row
             for action in records
-            if type(action) is RecordSent and action.row.state in UNDELIVERED_STATES and is_new_failure(action)
+            if type(action) is RecordSent
+            and (action.row.state in UNDELIVERED_STATES or action.row.answer is _ENDED)
+            and (is_new_failure(action) or _is_new_ending(action))
         ]
         if not failed and not self._rows:
             return []
@@ -82,23 +96,38 @@ class Failures:
     def _mark_reported(self, rows: Sequence[SentRow]) -> list[Action]:
         """Mark failures as reported. Store a sender's high-water mark once it has no unreported failures left."""
         for row in rows:
-            self._rows.get(row.sender, {}).pop(row.key, None)
-            self._reported_until[row.sender] = max(row.at, self._reported_until.get(row.sender, row.at))
-        caught_up = [sender for sender in dict.fromkeys(row.sender for row in rows) if not self._rows.get(sender)]
-        for sender in caught_up:
-            self._rows.pop(sender, None)
-        return [_high_water_mark(sender, self._reported_until.pop(sender)) for sender in caught_up]
+            self._rows.get(queue := _queue_of(row), {}).pop(row.key, None)
+            self._reported_until[queue] = max(row.at, self._reported_until.get(queue, row.at))
+        caught_up = [queue for queue in dict.fromkeys(map(_queue_of, rows)) if not self._rows.get(queue)]
+        for queue in caught_up:
+            self._rows.pop(queue, None)
+        return [_high_water_mark(queue, self._reported_until.pop(queue)) for queue in caught_up]
 
     def _track(self, row: SentRow) -> None:
-        rows = self._rows.setdefault(row.sender, {})
+        rows = self._rows.setdefault(_queue_of(row), {})
         rows[row.key] = row
         if len(rows) > MAX_PER_SENDER:
             del rows[next(iter(rows))]
 
     def _on_reported(self, event: FailuresReported, _: Now) -> list[Action]:
-        return self._mark_reported([*self._rows.get(event.gid, {}).values()])
+        return self._mark_reported([*self._rows.get((event.gid, event.endings), {}).values()])
 
 
-def _high_water_mark(sender: Gid, until: WallMs) -> RecordSetting:
+def _is_ending(row: SentRow) -> bool:
+    if row.answer is not _ENDED or row.answered_by or row.state in UNDELIVERED_STATES:
+        return False
+    return row.wants_reply and end_reason(row.reason, row.detail) != INTERRUPTED
+
+
+def _is_new_ending(action: RecordSent) -> bool:
+    return _is_ending(action.row) and not (action.before and _is_ending(action.before))
+
+
+def _queue_of(row: SentRow) -> _Queue:
+    return row.sender, not has_failed(row)
+
+
+def _high_water_mark(queue: _Queue, until: WallMs) -> RecordSetting:
     """Return the action that records a sender's failures up to `until` as reported."""
-    return RecordSetting(f"{REPORTED_PREFIX}{sender}", str(until))
+    sender, endings = queue
+    return RecordSetting(f"{ENDINGS_PREFIX if endings else REPORTED_PREFIX}{sender}", str(until))

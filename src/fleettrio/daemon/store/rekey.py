@@ -24,7 +24,7 @@ import msgspec
 
 from fleettrio.core.control import pause
 from fleettrio.core.control.claims import split_key
-from fleettrio.core.notify.failures import REPORTED_PREFIX
+from fleettrio.core.notify.failures import ENDINGS_PREFIX, REPORTED_PREFIX
 from fleettrio.core.outbound.pool import TASK
 from fleettrio.core.outbound.scheduler import REMIND, SEND
 from fleettrio.core.outbound.stored_send import load_request
@@ -200,7 +200,8 @@ def _rekey_settings(connection: sqlite3.Connection, names: _Names) -> None:
         pauses = [[names[target], names.address(by), at] for target, by, at in json.loads(stored)]
         write_setting(connection, pause.SETTING, json.dumps(pauses))
     for old, new in names.items():
-        if (until := read_setting(connection, REPORTED_PREFIX + old)) is not None:
-            later = max(int(until), int(read_setting(connection, REPORTED_PREFIX + new) or 0))
-            write_setting(connection, REPORTED_PREFIX + new, later)
-            connection.execute("DELETE FROM setting WHERE key = ?", (REPORTED_PREFIX + old,))
+        for prefix in (REPORTED_PREFIX, ENDINGS_PREFIX):
+            if (until := read_setting(connection, prefix + old)) is not None:
+                later = max(int(until), int(read_setting(connection, prefix + new) or 0))
+                write_setting(connection, prefix + new, later)
+                connection.execute("DELETE FROM setting WHERE key = ?", (prefix + old,))

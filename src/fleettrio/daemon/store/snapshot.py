@@ -25,7 +25,7 @@ from fleettrio.core.model.rows import (
     SentRow,
     SpawnRow,
 )
-from fleettrio.core.notify.failures import REPORTED_PREFIX
+from fleettrio.core.notify.failures import ENDINGS_PREFIX, REPORTED_PREFIX
 from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.core.state.open_requests import FOLLOW_MS, MAX_REQUESTS
 from fleettrio.daemon.store import queries
@@ -113,8 +113,9 @@ _LAST_TWO = (
     " ) WHERE number <= 2) ORDER BY at, seq"
 )
 _UNREPORTED = (
-    f"SELECT {OUTBOX.columns} FROM outbox WHERE ts > ? AND {OUTCOME} IN ('failed', 'expired') AND at > coalesce("
-    "(SELECT CAST(value AS INTEGER) FROM setting WHERE key = ? || outbox.sender), 0) ORDER BY at"
+    f"SELECT {OUTBOX.columns} FROM outbox WHERE ts > ? AND (answer = 'ended' OR {OUTCOME} IN ('failed', 'expired'))"
+    " AND at > coalesce((SELECT CAST(value AS INTEGER) FROM setting"
+    f" WHERE key = iif({OUTCOME} IN ('failed', 'expired'), ?, ?) || outbox.sender), 0) ORDER BY at"
 )
 _PENDING_KEYS = "SELECT msg_id, gid FROM outbox WHERE owes <> ''"
 
@@ -138,7 +139,9 @@ def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
             spawns=tuple(map(SPAWN.row, run(_SPAWNS))),
             jobs=tuple(map(JOB.row, run(_JOBS))),
             claims=tuple(map(CLAIM.row, run(_CLAIMS))),
-            unreported=tuple(map(OUTBOX.row, run(_UNREPORTED, (now - REPORT_WINDOW_MS, REPORTED_PREFIX)))),
+            unreported=tuple(
+                map(OUTBOX.row, run(_UNREPORTED, (now - REPORT_WINDOW_MS, REPORTED_PREFIX, ENDINGS_PREFIX)))
+            ),
             resend_bodies=_resend_bodies(connection),
             settings=settings,
             created_at=WallMs(int(settings[CREATED_SETTING])),

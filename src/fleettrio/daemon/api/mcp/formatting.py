@@ -24,6 +24,7 @@ from fleettrio.wire.envelope import Kind
 
 __all__ = (
     "MIN_MESSAGE_BUDGET",
+    "NOT_ANSWERED",
     "NOT_DELIVERED",
     "POLL_AGAIN",
     "all_failed",
@@ -43,6 +44,8 @@ __all__ = (
 POLL_AGAIN = "nothing yet, call again"
 NOT_DELIVERED = "not_delivered"
 """Result key for the caller's failed messages, which come first in the text."""
+NOT_ANSWERED = "not_answered"
+"""Likewise for its delivered requests that have ended without an answer."""
 DEFAULT_BUDGET = 60_000
 """Size of all messages in one result (see `size_of`) for a client whose limit is not known."""
 MIN_MESSAGE_BUDGET = 1_000
@@ -198,7 +201,7 @@ def all_failed(views: Sequence[MessageView]) -> bool:
 
 
 def _failure_lines(data: dict[str, Any]) -> list[str]:
-    return [f"not delivered: {line}" for line in data.get(NOT_DELIVERED, ())]
+    return [f"{key.replace('_', ' ')}: {line}" for key in (NOT_DELIVERED, NOT_ANSWERED) for line in data.get(key, ())]
 
 
 def _lines(data: dict[str, Any]) -> list[str]:

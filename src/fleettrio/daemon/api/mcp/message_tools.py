@@ -14,6 +14,7 @@ from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp import file_tools, history
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.api.mcp.formatting import (
+    NOT_ANSWERED,
     NOT_DELIVERED,
     POLL_AGAIN,
     all_failed,
@@ -28,6 +29,7 @@ from fleettrio.daemon.api.mcp.formatting import (
     with_warnings,
 )
 from fleettrio.daemon.api.mcp.waiting import own_task_warnings, wait_for
+from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.errors import FAILED
@@ -143,17 +145,20 @@ async def poll(call: Call, params: args.PollArgs) -> ToolResult:
 async def fetch(call: Call, *, sender: str, limit: int, wait_s: float) -> ToolResult:
     """Fetch the caller's queued messages, waiting up to `wait_s` if there are none."""
     pulled, failed_before = Pulled([], 0), list[str]()
+    digests, gid = Digests(call.context.executor), Gid(call.caller.gid)
 
     async def attempt(limit_s: float) -> bool:
         nonlocal pulled
+        limit_s = 0.0 if digests.endings(gid) else limit_s
         pulled = await call.request("pull", sender=sender, limit=max_messages(call, limit), wait_s=limit_s)
         failed_before.extend(call.interface.qualify(line) for line in pulled.failed)
-        return bool(pulled.messages or failed_before)
+        return bool(pulled.messages or failed_before or digests.endings(gid))
 
     if wait_s:
         await call.checkpoint({"from": sender, "limit": limit, "wait_s": wait_s}, "answer")
     await call.poll_with_progress(wait_s, attempt)
-    extra = {NOT_DELIVERED: failed_before} if failed_before else {}
+    reports = {NOT_DELIVERED: failed_before, NOT_ANSWERED: await digests.take_endings(gid, call.interface)}
+    extra = {key: lines for key, lines in reports.items() if lines}
     if not pulled.messages:
         next_step = "No messages. You can end your turn; new messages will wake you." if wakes(call) else POLL_AGAIN
         return timeout_result({"messages": [], **extra}, next_step)

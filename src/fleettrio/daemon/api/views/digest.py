@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from fleettrio.client.tracker import losers
 from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.model.rows import AUTO, CALL, Entity, PeerEntity, SentRow
-from fleettrio.core.notify.failures import FailuresReported
+from fleettrio.core.notify.failures import MAX_PER_SENDER, FailuresReported
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause, unavailable_view
 from fleettrio.daemon.api.views.status_text import sent_status_text
@@ -25,6 +25,7 @@ __all__ = ("Digests", "waiting_by_sender")
 
 _ABSENT = ("away", "stopping", "gone", "starting")
 _MAX_LINE = 200
+_MAYBE_MORE = "earlier requests may have ended too; pass their ids to fleet_poll in `re`"
 
 
 class Digests:
@@ -78,6 +79,16 @@ class Digests:
             if not await self._lost_to_a_copy(row):
                 return True
         return False
+
+    def endings(self, gid: Gid) -> list[SentRow]:
+        """Return the delivered requests of `gid` that get no answer, and have not been reported."""
+        return self._gateway.components.failures.unreported(gid, endings=True)
+
+    async def take_endings(self, gid: Gid, interface: Interface) -> list[str]:
+        """Return one sanitised line for each of the `endings`, and mark them as reported."""
+        if rows := self.endings(gid):
+            await self._executor.handle(FailuresReported(gid, endings=True))
+        return self._lines(rows, interface) + [interface.qualify(_MAYBE_MORE)] * (len(rows) >= MAX_PER_SENDER)
 
     async def framed_failures(self, gid: Gid) -> str:
         """Return the result of `take_failures` framed as hook output, or an empty string if nothing failed."""
