@@ -78,7 +78,8 @@ def outage_text(agent: str, reason: str, text: str = "", until: str = "") -> str
 
 def outage_advice(agent: str, reason: str, *, tools: bool = False) -> str:
     """Say what to do about an unavailable agent. With `tools` the reader is a model, which can do neither."""
-    fix, resume = OUTAGE_FIXES.get(reason), f"run `fleettrio resume {agent}`"
+    host = agent.partition("@")[2] or "its host"  # any other would need the `pause` grant
+    fix, resume = OUTAGE_FIXES.get(reason), f"run `fleettrio resume {agent}` on {host}"
     if tools:
         return f"its operator must {fix}" if fix else "it is tried again automatically"
     return f"{fix}, then {resume}" if fix else f"it is tried again automatically; to try now, {resume}"

@@ -57,6 +57,7 @@ from fleettrio.schema.asks import Answer, Ask
 from fleettrio.schema.base import DEPTH_LIMIT
 from fleettrio.schema.claims import Claim, Claimed, Release
 from fleettrio.schema.history import MAX_LIMIT
+from fleettrio.schema.keys import KeysChecked
 from fleettrio.schema.messages import Ack
 from fleettrio.schema.steering import Decide, Interrupt, Interrupted, Peek, Peeked
 
@@ -335,9 +336,9 @@ class Operations(Generic[M, K]):
             bodies = list(bodies)
 
         def prepare() -> Operation[None]:
-            checked = []
+            checked: list[KeysChecked] = []
             for part in key_checks(_keyed(key, bodies)) if template.rerun_failed else ():
-                checked.append((yield from self.pool.call("check_keys", part)))
+                checked += [(yield from self.pool.call("check_keys", part))]
             require_known(checked)
             yield from self._files.attach(template, attach)
 

@@ -167,6 +167,8 @@ class AgentView(msgspec.Struct, kw_only=True):
     """Set while the agent's model cannot be used. Its `status` is then `blocked`."""
     resting: Resting | None = None
     """Set while it gets no pool tasks from this host, because it has failed too many."""
+    fresh: bool = False
+    """Whether each of its tasks starts a new conversation."""
 
 
 METHODS: Methods = {

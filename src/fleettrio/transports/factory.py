@@ -183,14 +183,18 @@ def _configured_transport(
             return HerdrTransport(entity.target, harness, session=entity.session, echoes=echoes)
         case "process":
             output = resolve_paths(env).state_dir / "output" / f"{entity.gid}.log"
-            return ProcessTransport(_argv(entity), env=_child_env(env, token), cwd=entity.cwd, output=output)
+            return ProcessTransport(
+                _argv(entity), env=_child_env(env, token, entity.name), cwd=entity.cwd, output=output
+            )
         case "stream" if harness.stream == ACP:
             command, folder = AcpCommand.from_words(_argv(entity)), _stream_folder(entity, env)
-            return AcpTransport(command, entity.session, env=_child_env(env, token), cwd=entity.cwd, folder=folder)
+            return AcpTransport(
+                command, entity.session, env=_child_env(env, token, entity.name), cwd=entity.cwd, folder=folder
+            )
         case "stream":
             return StreamTransport(
                 _argv(entity),
-                env=_child_env(env, token),
+                env=_child_env(env, token, entity.name),
                 cwd=entity.cwd,
                 folder=_stream_folder(entity, env),
                 dialect=dialect_of(harness.stream),
@@ -238,9 +242,10 @@ async def _terminate(folder: Path) -> None:
     child.remove_files()
 
 
-def _child_env(env: Mapping[str, str], token: str = "") -> dict[str, str]:
+def _child_env(env: Mapping[str, str], token: str = "", name: str = "") -> dict[str, str]:
     """Build a child's environment, without the daemon's secrets or the identity of an agent that started it."""
-    return without_secrets(inheritable(env)) | ({"FLEETTRIO_TOKEN": token, **agent_path(env)} if token else {})
+    identity = {"FLEETTRIO_TOKEN": token, "FLEETTRIO_NAME": name, **agent_path(env)} if token else {}
+    return without_secrets(inheritable(env)) | identity
 
 
 def _argv(entity: Entity) -> list[str]:

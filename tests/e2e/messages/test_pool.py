@@ -136,3 +136,25 @@ def test_failed_task_goes_to_another_member_and_show_lists_its_attempts(fleet, t
     assert [(one["member"], one["reason"]) for one in attempts] == [("broken@beta", "error"), ("busy@beta", "")]
     assert attempts[0]["text"].endswith("7")
     assert "broken@beta" in alpha.ok("show", task).text
+    steps = [line for line in alpha.ok("show", task, "--json").json()["journal"] if line["what"] == "accepted"]
+    assert [line["who"] for line in steps] == ["broken@beta", "busy@beta"]
+
+
+@pytest.mark.slow
+def test_rest_of_another_hosts_member_ends_without_a_grant(fleet, tmp_path):
+    alpha, beta = fleet["alpha"], fleet["beta"]
+    start_worker(fleet, "alpha", "good", tmp_path)
+    wait_state(alpha, send(alpha, "role:worker", "task 1", any=True).msg_id, "answered")
+    script = "sh -c 'cat >/dev/null; echo \"I am $FLEETTRIO_NAME\" >&2; exit 7'"
+    beta.ok("attach", "--name", "bad", "--role", "worker", "--fresh", "--command", script)
+    assert wait_until("alpha lists it", lambda: alpha.agent("bad@beta")).fresh
+    assert (beta.agent("bad@beta").fresh, alpha.agent("good@alpha").fresh) == (True, False)
+
+    def rests():
+        wait_state(alpha, send(alpha, "role:worker", "task 2", any=True).msg_id, "answered", "ended")
+        return alpha.agent("bad@beta").resting
+
+    wait_until("it rests", rests)
+    assert any("I am bad" in view.detail for view in inbox(alpha, alpha.operator_token, sent=True))
+    assert alpha.ok("resume", "bad@beta", "--json").json()["resumed"]
+    assert alpha.agent("bad@beta").resting is None

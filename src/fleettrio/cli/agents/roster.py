@@ -69,7 +69,7 @@ def _print_agents(agents: list[AgentView]) -> None:
             )
             for agent in agents
         ),
-        keep_whole=("AGENT", "SINCE"),
+        keep_whole=("AGENT", "STATE", "SINCE"),
         wide_in_pipe=True,
     )
     for agent in agents:
@@ -79,7 +79,7 @@ def _print_agents(agents: list[AgentView]) -> None:
 
 def _format_role(agent: AgentView) -> str:
     groups = f"groups: {', '.join(agent.groups)}" if agent.groups else ""
-    return " · ".join(filter(None, (agent.harness, agent.role, groups))) or "-"
+    return " · ".join(filter(None, (agent.harness, agent.role, groups, "fresh" * agent.fresh))) or "-"
 
 
 def _print_hosts(hosts: list[HostView]) -> None:

@@ -129,7 +129,7 @@ def _print_host(host: HostView, agents: list[AgentView]) -> None:
             for agent in agents
         ),
         indent="  ",
-        keep_whole=("AGENT", "SINCE"),
+        keep_whole=("AGENT", "STATE", "SINCE"),
     )
 
 

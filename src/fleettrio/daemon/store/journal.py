@@ -8,6 +8,7 @@ A message's history is kept in the `steps` column of its own row, one JSON array
 
 Each line records a state change or another event, such as a sent receipt (`told`). The fields are time, name, reason,
 detail and a duration in milliseconds, which defaults to the time since the message arrived. Lines are append-only.
+When a pool task leaves a member, a `left` line gives that member's host and gid, to which the lines before it belong.
 
 Events without a message row, such as alarms and changes to agents or claims, go into the `journal` table. When a ledger
 row is pruned, its lines move to that table as one entry named `steps`.
@@ -25,12 +26,13 @@ import msgspec
 
 from fleettrio.core.model.rows import JournalRow
 from fleettrio.daemon.store.tables import JOURNAL
-from fleettrio.ids import Gid, MsgId, TraceId, WallMs
+from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
 
-__all__ = ("STEPS", "encode_step", "journal", "removed_agents")
+__all__ = ("LEFT", "STEPS", "encode_step", "journal", "removed_agents")
 
 STEPS = "steps"
 """Name of a journal entry that holds all history lines of one message."""
+LEFT = "left"
 
 
 class _Step(msgspec.Struct, array_like=True):
@@ -56,10 +58,15 @@ def encode_step(at: int, what: str, reason: str = "", detail: str = "", ms: int 
 
 def _expand_steps(row: JournalRow) -> Iterator[JournalRow]:
     """Expand a `steps` entry, whose `detail` holds the lines and whose `ms` is the message's arrival time."""
-    for line in _without_implied_delivery(_decode(row.detail)):
+    lines = _without_implied_delivery(_decode(row.detail))
+    members = iter([(HostId(line.reason), Gid(line.detail)) for line in lines if line.what == LEFT])
+    peer, gid = next(members, (row.peer, row.gid))
+    for line in lines:
+        if line.what == LEFT:
+            peer, gid = next(members, (row.peer, row.gid))
+            continue
         ms = max(0, line.at - row.ms) if line.ms is None else line.ms
-        at, reason, detail = WallMs(line.at), line.reason, line.detail
-        yield JournalRow(at, line.what, row.msg_id, row.gid, row.trace_id, row.peer, reason, detail, ms)
+        yield JournalRow(WallMs(line.at), line.what, row.msg_id, gid, row.trace_id, peer, line.reason, line.detail, ms)
 
 
 def _without_implied_delivery(lines: list[_Step]) -> list[_Step]:

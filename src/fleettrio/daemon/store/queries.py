@@ -42,6 +42,8 @@ __all__ = (
     "received",
     "replies",
     "reply_target",
+    "rows_by_key",
+    "rows_by_prefix",
     "sent",
     "sent_rows",
     "unanswered",

@@ -45,7 +45,7 @@ from fleettrio.core.notify.nudges import NUDGE
 from fleettrio.core.outbound.pool import TASK
 from fleettrio.core.state.outcomes import is_refusal
 from fleettrio.daemon.store.inserts import insert_many
-from fleettrio.daemon.store.journal import encode_step
+from fleettrio.daemon.store.journal import LEFT, encode_step
 from fleettrio.daemon.store.schema import REPLY_TEXT, SENT_TEXT
 from fleettrio.daemon.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
@@ -118,7 +118,8 @@ class Statements:
         for action in transaction.actions:  # message actions dominate, so they bypass the slower `match`
             if type(action) is RecordSent:
                 if action.before and action.before.gid != action.row.gid:
-                    self._sent.move(action.row, action.before, _sent_steps(action.row, action.before, at))
+                    steps = _left_step(action.before, at) + _sent_steps(action.row, action.before, at)
+                    self._sent.move(action.row, action.before, steps)
                 else:
                     self._sent.put(action.row, action.before, _sent_steps(action.row, action.before, at))
                 if action.body and action.row.kind in MESSAGE_KINDS:
@@ -312,6 +313,10 @@ def _inbox_steps(row: InboxRow, before: InboxRow | None, at: WallMs) -> str:
     if row.notified and not before.notified:
         return encode_step(at, "told", row.state, ms=at - row.at)
     return ""
+
+
+def _left_step(before: SentRow, at: WallMs) -> str:
+    return "" if before.is_unassigned else encode_step(at, LEFT, before.to_host, before.gid)
 
 
 def _sent_steps(row: SentRow, before: SentRow | None, at: WallMs) -> str:

@@ -95,7 +95,7 @@ export function outageText({ reason, text, until }) {
   const fix = lookUp(OUTAGE_FIXES, reason, "");
   return [
     " is unavailable", until && [" until ", time(until)], " (", name(reason), ")", text && [": ", name(text)],
-    h("div", { class: "hint" }, fix ? `${sentence(fix)}, then resume it.` : "It is tried again automatically. Resume it to try now."),
+    h("div", { class: "hint" }, fix ? `${sentence(fix)}, then resume it on its host.` : "It is tried again automatically. To try now, resume it on its host."),
   ];
 }
 

@@ -76,6 +76,8 @@ class PauseMethods:
         trace_id = self._executor.new_trace_id()
         remote = "" if target == ALL or is_trace_id(target) else label.removeprefix("host ")
         was_resting = not on and self._gateway.pools.members.resting(Gid(target), self._executor.clock.now())
+        if was_resting and not self._is_held(Gid(target), hosts[-1]):
+            hosts = hosts[:1]  # only this host knows of the rest, so the other one need not grant anything
         results = [
             await self._send_to(
                 host,
@@ -98,6 +100,11 @@ class PauseMethods:
                 result.sentence = f"it still holds a message, so run this command there; {result.sentence}"
         resumed = any(each.state == "done" and not each.sentence.startswith(NOTHING_TO_RESUME) for each in results)
         return schema.Paused(label, results, resumed=resumed and not on)
+
+    def _is_held(self, gid: Gid, host: HostId) -> bool:
+        """Return whether an agent is known to be paused or unavailable."""
+        agent, pauses = self._gateway.roster.find(gid), self._gateway.pauses
+        return bool((agent and agent.unavailable) or pauses.for_agent(gid) or pauses.on_peer(host, gid))
 
     def _holders(self, target: str) -> set[str]:
         """Return the hosts that are known to hold a message from this one, in the trace `target` or in any."""

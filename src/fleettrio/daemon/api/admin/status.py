@@ -170,6 +170,7 @@ class FleetView:
             has_tools=acp is not None and self._executor.tools.has_listed(entity.gid),
             unavailable=unavailable_view(entity, gateway, now.wall),
             resting=resting_view(entity.gid, gateway, now),
+            fresh=entity.fresh,
         )
 
     def _remote_agent(self, remote: PeerEntity, now: Now) -> schema.AgentView:
@@ -194,6 +195,7 @@ class FleetView:
             head=remote.head,
             unavailable=unavailable_view(remote, self._gateway, now.wall),
             resting=resting_view(remote.gid, self._gateway, now),
+            fresh=remote.fresh,
         )
 
 

@@ -5,12 +5,13 @@ Ordinary waiting has no reason: the message is on its way or queued behind other
 
 from __future__ import annotations
 
+from fleettrio.core.control.pause import PAUSED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR, hold_of, with_hold
 from fleettrio.daemon.api.views.members import PoolState, pool_state
-from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause, unavailable_view
+from fleettrio.daemon.api.views.outages import UNAVAILABLE, is_paused_in_task, outage_cause, unavailable_view
 from fleettrio.daemon.api.views.status_text import NO_BROKER, why_unreachable
 from fleettrio.ids import Now
 from fleettrio.schema import MessageView
@@ -75,7 +76,9 @@ class Awaited:
             return "blocked", ""
         if agent and agent.takes == "push" and agent.status == "away" and outcome is Outcome.PENDING:
             return "away", ""
-        return "pending-work" if row.waits_for else "", ""
+        if row.waits_for:
+            return PAUSED if is_paused_in_task(row, self._gateway) else "pending-work", ""
+        return "", ""
 
     def _why_not_sent(self, row: SentRow) -> tuple[str, str]:
         gateway = self._gateway

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.outage import MAX_TEXT
-from fleettrio.core.model.rows import Entity, PeerEntity
+from fleettrio.core.model.rows import Entity, InboxRow, PeerEntity, SentRow
 from fleettrio.daemon.api.views.times import dated
 from fleettrio.ids import WallMs
 from fleettrio.schema import CLOCK_WARN_MS, Unavailable
 from fleettrio.states import outage_advice, outage_text
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("UNAVAILABLE", "outage_cause", "outage_sentence", "unavailable_view", "until_text")
+__all__ = ("UNAVAILABLE", "is_paused_in_task", "outage_cause", "outage_sentence", "unavailable_view", "until_text")
 
 UNAVAILABLE = "unavailable"
 """Reason code: the message waits until its recipient's model can be used."""
@@ -20,7 +20,10 @@ _SHORT_TEXT = 160
 
 
 def unavailable_view(agent: Entity | PeerEntity | None, gateway: Gateway, now: WallMs) -> Unavailable | None:
-    """Return an agent's outage, by this host's clock. If the agent is away or its host offline, it may have ended."""
+    """Return an agent's outage, by this host's clock. If the agent is away or its host offline, it may have ended.
+
+    A reset time that has passed is left out: the client may still take a while to continue.
+    """
     if agent is None or (outage := agent.unavailable) is None or agent.status in ("away", "stopping"):
         return None
     until: int = outage.until
@@ -30,7 +33,15 @@ def unavailable_view(agent: Entity | PeerEntity | None, gateway: Gateway, now: W
         offset_ms = gateway.roster.peers[agent.host].offset_ms
         if until and abs(offset_ms) > CLOCK_WARN_MS:  # a smaller one varies with each heartbeat's delay
             until -= round(offset_ms, -3)
-    return Unavailable(outage.reason, one_line(outage.text, MAX_TEXT), until or None)
+    return Unavailable(outage.reason, one_line(outage.text, MAX_TEXT), until if until > now else None)
+
+
+def is_paused_in_task(row: SentRow | InboxRow, gateway: Gateway) -> bool:
+    """Return whether a task is between turns, and a pause keeps its next one from starting."""
+    agent, pauses = gateway.roster.find(row.gid) if row.waits_for else None, gateway.pauses
+    if isinstance(agent, PeerEntity):
+        return pauses.on_peer(agent.host, agent.gid) is not None
+    return agent is not None and pauses.for_agent(agent.gid) is not None
 
 
 def until_text(outage: Unavailable, now: WallMs) -> str:

@@ -38,7 +38,7 @@ from fleettrio.core.tasks.pending import MAX_SUMMARY
 from fleettrio.core.tasks.states import FAILURES, INTERRUPTED, WORKER_FAILED, end_reason
 from fleettrio.daemon.api.views.encryption import UNREAD, is_ciphertext, reached_old_host, rollback_hint
 from fleettrio.daemon.api.views.files import progress_text
-from fleettrio.daemon.api.views.outages import outage_sentence, unavailable_view
+from fleettrio.daemon.api.views.outages import is_paused_in_task, outage_sentence, unavailable_view
 from fleettrio.daemon.api.views.queued import queued_text
 from fleettrio.daemon.api.views.reasons import (
     ENDED,
@@ -197,7 +197,7 @@ def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools
         doing = "working on it" if agent.status == "working" else "blocked at a dialog"
         since = max(agent.since, row.at)
         return f"{recipient} is {doing} ({ago(since, now)}){_peek_hint(recipient, agent, since, now, tools)}"
-    return _unfinished(row, recipient) if row.waits_for else _delivered(row, recipient)
+    return _unfinished(row, recipient, gateway) if row.waits_for else _delivered(row, recipient)
 
 
 def _unanswered(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
@@ -391,7 +391,7 @@ def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *
             }
             return f"{_delivered(row, name)}; {outcomes.get(row.answer, f'not answered: {row.detail}')}"
         case InboxState.INJECTED:
-            return _unfinished(row, name) if row.waits_for else _delivered(row, name)
+            return _unfinished(row, name, gateway) if row.waits_for else _delivered(row, name)
         case InboxState.DRAINED:
             return f"{name} reported a failure: {row.detail}" if row.answer else f"read by {name} at {clock(row.at)}"
         case InboxState.UNCONFIRMED:
@@ -483,7 +483,9 @@ def _delivered(row: SentRow | InboxRow, name: str) -> str:
     return f"delivered to {name} at {clock(row.at)}" + (f" by {via_label(row.via)}" if row.via else "")
 
 
-def _unfinished(row: SentRow | InboxRow, name: str) -> str:
+def _unfinished(row: SentRow | InboxRow, name: str, gateway: Gateway) -> str:
+    if is_paused_in_task(row, gateway):
+        return f"{name} has not finished it, and is paused until its operator runs `fleettrio resume`"
     return f"{name} has not finished it, and waits for {one_line(row.waits_for, MAX_SUMMARY)}"
 
 

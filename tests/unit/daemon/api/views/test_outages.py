@@ -85,13 +85,30 @@ def test_probes_are_no_news_and_a_pause_is(scene):
     assert scene.news() == ["paused"]
 
 
+def test_a_pause_is_the_cause_once_the_limit_is_reset(scene):
+    scene.worker.fail(USAGE_LIMIT, 60)
+    beta = scene.beta
+    target = {"sender": beta.gateway.settings.me.human, "host": beta.name, "target": scene.worker.gid}
+    beta.run(PauseRequested(call=beta.call(), **target, on=True, msg_id=beta.new_id(), trace_id=scene.view().trace_id))
+    assert scene.news() == ["unavailable"]
+    scene.worker.wait(60 + RESET_MARGIN_S)
+    assert scene.news() == ["paused"]
+    assert USAGE_LIMIT not in scene.view().sentence
+
+
+def test_a_reset_time_that_has_passed_is_not_shown(scene):
+    scene.worker.fail(USAGE_LIMIT, 60, resumes=True)
+    scene.worker.wait(70)
+    assert (scene.view().wait_reason, scene.view().detail) == ("unavailable", USAGE_LIMIT)
+
+
 def test_a_withdrawn_task_has_its_reason_and_promises_no_reply(scene):
     scene.worker.fail(LOGIN)
     scene.worker.wait(2)
     view = scene.view()
     assert (view.state, view.reason, view.wait_reason) == ("ended", LOGIN, "")
     assert "later reply" not in view.sentence
-    assert "fleettrio resume worker@beta" in view.sentence
+    assert "`fleettrio resume worker@beta` on beta" in view.sentence
 
 
 @pytest.mark.parametrize("how", ["interrupt", "typed"])
