@@ -49,7 +49,7 @@ FIRST_WAIT_S, MAX_WAIT_S = 30.0, 1_800.0
 MAX_TRIES = 5
 RESET_MARGIN_S = 2.0
 RESUME_S = 150.0
-"""How long after the reset a client may take to continue by itself. Claude Code takes about a minute."""
+"""How long after the reset a client may take to continue a task by itself. Claude Code takes about a minute."""
 MIN_OUTAGE_S = 20.0
 """A client that retries sooner than this within its turn is only slow."""
 MAX_RESET_MS = 32 * 86_400_000
@@ -153,7 +153,11 @@ class Availability:
         self._returned.discard(gid)
         if entity is None or (outage := entity.unavailable) is None:
             return []
-        if self._stalled(gid) or 0 < outage.until <= now.wall:
+        stalled, left_s = self._stalled(gid), RESUME_S - (now.wall - outage.until) / 1_000
+        if stalled and outage.resumes and not has_returned and 0 < left_s <= RESUME_S:
+            self._timers.set((_TIMER, gid), Seconds(now.mono + left_s))
+            return []
+        if stalled or 0 < outage.until <= now.wall:
             return self._set(entity, None, entity.outage_tries + 1, now)
         is_ready = has_returned or entity.status == "idle"
         if not is_ready or any(row.subject == PROBE for row in self._inbox.ledger.queue(gid)):
@@ -180,7 +184,7 @@ class Availability:
             return
         due = now.mono + min(FIRST_WAIT_S * 4 ** min(entity.outage_tries, MAX_TRIES), MAX_WAIT_S)
         if outage.until:  # a provider that keeps naming a time just ahead is not tried at that pace for ever
-            reset = at_wall(outage.until, now) + (RESUME_S if outage.resumes else RESET_MARGIN_S)
+            reset = at_wall(outage.until, now) + RESET_MARGIN_S
             due = reset if entity.outage_tries < MAX_TRIES else max(reset, due)
         self._timers.set((_TIMER, entity.gid), Seconds(due))
 

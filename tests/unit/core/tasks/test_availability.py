@@ -77,6 +77,18 @@ def test_a_client_that_continues_by_itself_gets_no_prompt(scene):
     assert scene.answer == b"done"
 
 
+def test_a_client_without_a_task_to_continue_is_available_at_the_reset(scene):
+    scene.worker.end(b"done")
+    scene.worker.run(ev.TurnSeen(scene.worker.gid, "typed"))
+    scene.worker.turn = "typed"
+    scene.worker.fail(USAGE_LIMIT, 10, resumes=True)
+    later = scene.alpha.send("worker@beta")
+    scene.worker.wait(9)
+    assert deliverable(scene) == []
+    scene.worker.wait(1 + RESET_MARGIN_S)
+    assert [row.msg_id for row in deliverable(scene)] == [later]
+
+
 def test_a_client_that_fails_to_continue_is_prompted(scene):
     scene.worker.fail(USAGE_LIMIT, 10, resumes=True)
     scene.worker.wait(10 + availability.RESUME_S)
