@@ -7,7 +7,8 @@ reported, unless it cannot arrive or none will come.
 A RECALL that is unresolved after a minute is repeated with exponential backoff, because the request or its answer may
 have hit a full queue and a session can last for weeks. A QUERY about an open question or answer is repeated too: after
 a connection failure, it is the only way for the waiting caller to learn that the message was lost. So is a QUERY that
-was answered `absent`, since the message may only have been waiting in the broker's queue.
+was answered `absent`, since the message may only have been waiting in the broker's queue, and one that was not answered
+at all, since a host that has lost its store sends no receipt unasked.
 
 A receipt is sent only once. If this host refuses one, as it can during a key change, it queries that host later.
 
@@ -117,7 +118,10 @@ class Reconciler:
     def query(self, host: HostId, now: Now) -> list[Action]:
         """Send a QUERY for the open messages addressed to `host`."""
         self._retry_delays["live", host] = LIVE_FIRST_S
-        return self._query(host, self._outbox.to_query(host), now)
+        rows = self._outbox.to_query(host)
+        if rows and host not in self._roster.bridged:
+            self._outbox.queried[host] = {row.key for row in rows}
+        return self._query(host, rows, now)
 
     def query_replies(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
         """Send a QUERY for the replies to these delivered requests."""
@@ -129,7 +133,10 @@ class Reconciler:
             self._timers.set_if_unset(("query-due", host), Seconds(now.mono + REFUSED_DELAY_S))
 
     def _query_again(self, host: HostId, now: Now) -> list[Action]:
-        rows = [row for row in self._outbox.to_query(host) if row.kind in LIVE_KINDS or self._outbox.is_absent(row)]
+        outbox, rows = self._outbox, self._outbox.to_query(host)
+        if unanswered := outbox.queried.pop(host, set()).intersection(row.key for row in rows):
+            outbox.queried[host] = unanswered
+        rows = [row for row in rows if row.kind in LIVE_KINDS or outbox.is_absent(row) or row.key in unanswered]
         return self._query(host, rows, now)
 
     def _query(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:

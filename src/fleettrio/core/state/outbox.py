@@ -148,6 +148,8 @@ class Outbox:
         self._timers = timers
         self._progress: dict[Key, tuple[str, str]] = {}
         """The note and detail from each row's latest QUERY response. They are displayed but not stored."""
+        self.queried: dict[HostId, set[Key]] = {}
+        """The messages that each host was asked about when it came online, and has sent no receipt for since."""
         self._bridge_stages: dict[Key, BridgeStage | None] = {}
         self._earlier_reports: dict[Key, WallMs] = {}
         """The time in the refusal or report that preceded each retry, by which a duplicate of it is recognised."""
@@ -464,6 +466,8 @@ class Outbox:
 
     def apply_receipt(self, row: SentRow, receipt: Receipt, source: Source, now: Now) -> list[Action]:
         """Apply a receipt from the recipient's host, a dead-letter reporter or this gateway."""
+        if row.to_host in self.queried:
+            self.queried[row.to_host].discard(row.key)
         if row.said_by in _IGNORES_RECEIPTS:
             return []
         is_followed = row.state in MAY_BE_DELIVERED and source is Source.PEER and awaits_reply(row)

@@ -414,3 +414,15 @@ def test_bridged_host_resends_a_lost_reply_when_the_courier_connects():
     alpha.wait(3)
     exchange()
     assert result(alpha, task) == ("answered", "")
+
+
+def test_query_about_a_held_message_is_repeated_until_it_is_answered():
+    world, alpha, beta = reader_pair()
+    task = alpha.send("reader@beta", sender="lead")
+    pass_time(world, 2)
+    assert alpha.sent(task).state is SentState.HELD
+    alpha.open()
+    beta.run(ev.HeartbeatDue())
+    world.route(beta, *beta.pop_publishes())
+    assert withhold(world, alpha, Kind.QUERY)
+    assert [publish.envelope.kind for publish in pass_time(world, 40)].count(Kind.QUERY) == 1
