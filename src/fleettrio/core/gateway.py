@@ -97,6 +97,7 @@ class Gateway:
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
         actions += [*self.pools.start(now, restored.sent), *self.files.start(now), *self.components.cascade.start(now)]
         self.components.listeners.start(now)
+        self.components.connections.start(now)
         self.components.alerts.start(now)
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
         actions += self.components.inbox.intake.mark_stored(restored.unmarked_replies, now)
@@ -440,6 +441,8 @@ class Gateway:
 
     def _pull(self, event: requests.PullRequested, now: Now) -> list[Action]:
         withdrawn = [] if event.msg_id else self.components.outcome_notices.before_pull(event.gid, now)
+        if event.session not in self.components.connections.sessions:
+            withdrawn += self.components.connections.on_first_pull(event.session, event.gid, now)
         return withdrawn + self.components.long_polls.pull(event, now)
 
     def _reply(self, event: requests.ReplyRequested, now: Now) -> list[Action]:

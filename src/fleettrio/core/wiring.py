@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from fleettrio.core.agents.cascade import CASCADE, Cascade
+from fleettrio.core.agents.connections import Connections
 from fleettrio.core.agents.listeners import Listeners
 from fleettrio.core.agents.registry import AgentRegistry
 from fleettrio.core.agents.spawn import Spawns
@@ -74,6 +75,7 @@ from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
 from fleettrio.core.notify.outages import OutageAlerts
 from fleettrio.core.notify.outcomes import OutcomeNotices
 from fleettrio.core.notify.rights import RightsNotices
+from fleettrio.core.notify.stalls import Stalls
 from fleettrio.core.outbound.attempts import TAKES_ATTEMPTS
 from fleettrio.core.outbound.backlog import Backlog
 from fleettrio.core.outbound.broadcast import Broadcasts
@@ -284,12 +286,14 @@ class Components:
 
     def _build_agents(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
+        self.connections = Connections(me.human, self.roster, self.presence, self.ledger, self.timers)
         self.agents = AgentRegistry(
             self.roster,
             self.inbox,
             self.presence,
             self.depths,
             on_gone=self.claims.release_all,
+            on_attached=self.connections.on_attached,
             on_returned=self._agent_returned,
             callbacks=self,
         )
@@ -515,7 +519,7 @@ class Components:
             self.responder,
             on_waiting_pull=self.listeners.on_pull,
             on_answer_wait=self.task_requests.on_wait,
-            on_call_ended=(self.rpc.call_ended, self.traces.call_ended),
+            on_call_ended=(self.rpc.call_ended, self.traces.call_ended, self.connections.call_ended),
         )
 
     def _build_receipts(self, settings: Settings) -> None:
@@ -584,6 +588,7 @@ class Components:
         self.alerts = OperatorAlerts(
             settings.me, self.roster, self.link, self.file_receiver, self.timers, outages, settings.notify_on
         )
+        self.stalls = Stalls(self.roster, self.pools, self.outbox, self.timers, notify=self.alerts.on_stall)
         self.failures = Failures(settings.me.gid, self.outbox, restored.unreported)
         self.outcome_notices = OutcomeNotices(
             settings.me,

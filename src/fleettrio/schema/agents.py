@@ -169,6 +169,8 @@ class AgentView(msgspec.Struct, kw_only=True):
     """Set while it gets no pool tasks from this host, because it has failed too many."""
     fresh: bool = False
     """Whether each of its tasks starts a new conversation."""
+    disconnected: bool = False
+    """Whether a pull client has had no connection for a minute. A script may still be working between two commands."""
 
 
 METHODS: Methods = {

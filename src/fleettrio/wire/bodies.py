@@ -140,6 +140,8 @@ class EntityPresence(Body, frozen=True, kw_only=True):
     """Each of its tasks starts a new conversation."""
     renewal: Annotated[str, a_word] = ""
     """`able` or `doubtful` if it takes tasks that need a new conversation."""
+    disconnected: Annotated[bool, a_flag] = False
+    """It is a pull client that has had no connection for a while."""
 
     def lives_on(self, fleet_id: FleetId, host: HostId) -> bool:
         """Return whether the entity belongs to `host`, that is, whether its gid derives from that host and its salt."""

@@ -11,8 +11,8 @@ from tests.support.core.models import Model
 class ModelPool:
     """The role `pool`, whose tasks the pull client `lead` on alpha sends. Each member is an attribute."""
 
-    def __init__(self, *addresses):
-        self.world = World("alpha", "beta")
+    def __init__(self, *addresses, **options):
+        self.world = World("alpha", "beta", **options)
         self.alpha, self.beta = self.world.hosts
         self.members = {}
         self.world.open()

@@ -40,7 +40,7 @@ def fresh_setting(fresh: bool | None) -> bool | msgspec.UnsetType:
     "  fleettrio attach --name worker --here\n"
     "  fleettrio attach --name worker --pane %3\n"
     "  fleettrio attach --name reviewer --herdr w2:p1\n"
-    "  fleettrio attach --name batch --command './work.sh --quiet'\n"
+    "  fleettrio attach --name batch --command 'fleettrio reply --exec ./work.sh'\n"
     "  fleettrio attach --name aide --command 'python aide.py' --stream\n"
     "  fleettrio attach --name old --transport screen --target work",
 )

@@ -136,7 +136,8 @@ def _print_host(host: HostView, agents: list[AgentView]) -> None:
 def format_state(agent: AgentView) -> str:
     """Describe an agent's state for a table: `idle, paused`, `blocked (login)`."""
     cause = f" ({one_line(agent.unavailable.reason, 40)})" if agent.unavailable else ""
-    return agent.status + cause + (", resting" if agent.resting else "") + (", paused" if agent.paused else "")
+    status = "disconnected" if agent.disconnected and agent.status == "idle" else agent.status
+    return status + cause + (", resting" if agent.resting else "") + (", paused" if agent.paused else "")
 
 
 def format_outage(address: str, outage: Unavailable) -> tuple[str, str]:

@@ -29,6 +29,7 @@ from fleettrio.cli.common.options import (
 )
 from fleettrio.cli.common.times import Reading
 from fleettrio.cli.messages.attaching import attach_options, check_attach_options, read_and_upload
+from fleettrio.cli.messages.program_reply import reply_with_output
 from fleettrio.cli.messages.sending import (
     conclude,
     follow_files,
@@ -362,19 +363,21 @@ def _split(arguments: tuple[str, ...], *, has_file: bool, is_retry: bool) -> tup
     "  fleettrio reply @last 'done: 3 findings, see below'\n"
     "  fleettrio reply 9f31c2d4 'fixed' --attach-git --attach test.log\n"
     "  fleettrio reply 9f31c2d4 --failed 'the build does not compile'\n"
-    "  ./review.sh | fleettrio reply 9f31c2d4 -",
+    "  fleettrio reply 9f31c2d4 --exec './review.sh --quiet'",
 )
-@click.argument("message_id", metavar="ID")
+@click.argument("message_id", metavar="ID", required=False)
 @click.argument("body", cls=BodyArgument, required=False, metavar="[BODY|-]")
 @file_option
+@click.option("--exec", "program", metavar="COMMAND", help="Reply with COMMAND's output, or report its failure.")
 @attach_options
 @click.option("--failed", is_flag=True, help="Report that the task failed, with BODY as the cause.")
 @key_option
 @json_option
 def reply(
-    message_id: str,
+    message_id: str | None,
     body: str | None,
     file: str | None,
+    program: str | None,
     attach: tuple[str, ...],
     attach_git: bool,
     base: str,
@@ -385,7 +388,16 @@ def reply(
     """Reply to a message.
 
     ID is the id shown with the message, a unique suffix of it, or @last. Attachments work as for `send`.
+
+    Use --exec rather than a pipe, which hides a program's exit code, so that its error message would count as the
+    answer. ID then defaults to FLEETTRIO_MSG_ID.
     """
+    if message_id is None and (program is None or not (message_id := os.environ.get("FLEETTRIO_MSG_ID"))):
+        raise click.UsageError("missing argument 'ID'")
+    if program is not None:
+        if body is not None or file or failed or attach or attach_git or base:
+            raise click.UsageError("--exec cannot be combined with BODY, --file, --failed or attachments")
+        return reply_with_output(message_id, program, key, as_json=as_json)
     if not check_attach_options(attach, attach_git, base, [body] if body else []):
         fields = {"failed": True} if failed else {}  # the daemon of an earlier release refuses it
         return report(send_reply(connect, message_id, read_body(body, file, True), key, **fields), as_json=as_json)

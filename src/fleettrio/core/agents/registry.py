@@ -51,9 +51,11 @@ class AgentRegistry:
         depths: Depths,
         *,
         on_gone: Callable[[Gid, Now], list[Action]],
+        on_attached: Callable[[Entity, Now], None],
         on_returned: Callable[[Entity, Now], None],
         callbacks: CoreCallbacks,
     ) -> None:
+        self._on_attached = on_attached
         self._on_returned = on_returned
         self._roster = roster
         self._inbox = inbox
@@ -77,6 +79,7 @@ class AgentRegistry:
         if known is not None and known.status == "stopping":
             return [_stopping_error(event.call, known)]
         entity = self._roster.put(_returning(entity, known) if known else entity)
+        self._on_attached(entity, now)
         if known is not None and known.status == "away":
             self._on_returned(entity, now)
         self._presence.changed(entity.gid, now)
@@ -109,23 +112,24 @@ class AgentRegistry:
         if entity.status == "stopping":
             return [_stopping_error(call, entity)]
         if not event.forget:
-            observed = self._callbacks.agent_seen(entity, AgentSeen(gid, "away"), now)
+            seen = AgentSeen(gid, "away", may_be_running=event.may_be_running)
+            observed = self._callbacks.agent_seen(entity, seen, now)
             # `wakes=False`: a detached agent is not watched for its return, even after a restart.
             away = self._roster.put(msgspec.structs.replace(entity, status="away", since=now.wall, wakes=False))
             self._presence.changed(gid, now)
             return [*observed, RecordEntity(away), WatchEntity(away, present=False), Resolve(call, AttachedAs(away))]
         return [
-            *self.remove(entity, now),
+            *self.remove(entity, now, may_be_running=event.may_be_running),
             WatchEntity(entity, present=False),
             CloseInbox(queue_owner(entity)),
             *self._presence.announce_removal(entity, now),
             Resolve(call, AttachedAs(msgspec.structs.replace(entity, status="gone"))),
         ]
 
-    def remove(self, entity: Entity, now: Now) -> list[Action]:
+    def remove(self, entity: Entity, now: Now, *, may_be_running: bool = False) -> list[Action]:
         """Drop an agent from the roster, end its tasks, asks and queued messages, and release its claims."""
         gid = entity.gid
-        ended = self._callbacks.agent_seen(entity, AgentSeen(gid, "gone"), now)
+        ended = self._callbacks.agent_seen(entity, AgentSeen(gid, "gone", may_be_running=may_be_running), now)
         ended += self._inbox.close(gid, "recipient-gone", now)
         self._roster.drop(gid)
         self._depths.forget(gid)

@@ -15,7 +15,8 @@ Rules:
    the id of the newest such task stands for a turn, which comprises all those that the requester may end.
 7. The requests of a task end with it (`core.agents.cascade`).
 8. A *withdrawal* is an interrupt that applies only to an unavailable agent, and only to the requester's own task. That
-   task ends with the outage's reason, which is stored first (`core.outbound.attempts`).
+   task ends with the outage's reason, which is stored first (`core.outbound.attempts`). It also ends a task
+   that a disconnected pull client has fetched and not acknowledged.
 """
 
 from __future__ import annotations
@@ -141,7 +142,7 @@ class Steering:
         return self._ask(_Request(row.to_host, msg_id, row.trace_id, body, NO_CALL, then), now)
 
     def withdraw_request(self, row: SentRow, msg_id: MsgId, now: Now) -> list[Action]:
-        """Ask for a task to be withdrawn from an unavailable agent. Only its receipt says whether it was."""
+        """Ask for a task to be withdrawn from an agent that cannot work. Only its receipt says whether it was."""
         body = SteerBody(op=INTERRUPT, agent=row.gid, by=row.sender, task=row.msg_id, withdraw=True)
         return self._ask(_Request(row.to_host, msg_id, row.trace_id, body, NO_CALL, lambda _, __: []), now)
 
@@ -190,6 +191,9 @@ class Steering:
         return self._serve(_Request(envelope.host, envelope.msg_id, envelope.trace_id, body), now)
 
     def _serve(self, request: _Request, now: Now) -> list[Action]:
+        row = self._inbox.rows.get((request.body.task, request.body.agent)) if request.body.withdraw else None
+        if row and _is_own(row, request, is_operator=False) and (ended := self._inbox.withdraw_deserted(row, now)):
+            return [*ended, *self._respond(request, SteeredBody(result={"tasks": [row.msg_id]}), now)]
         try:
             turn = self._authorise(request, now)
             marked = self._begin_withdrawal(request.body, turn, now) if request.body.withdraw else []

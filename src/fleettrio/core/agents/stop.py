@@ -98,7 +98,7 @@ class Stops:
         closed = self._inbox.close(gid, GONE, now)  # a message is requeued if none of it was written
         if spawn := self._spawns.active_row(gid):
             return [*closed, EndAgent(spawn)]
-        return [*closed, *self._remove(gid, _stop_detail(entity), now)]
+        return [*closed, *self._remove(gid, _stop_detail(entity), now, may_be_running=entity.outlives_detach)]
 
     # --- request handling
 
@@ -164,13 +164,13 @@ class Stops:
             for action in finish(row, now, InboxState.FAILED, reason=NOT_STOPPED, detail=event.note)
         ]
 
-    def _remove(self, gid: Gid, detail: str, now: Now) -> list[Action]:
+    def _remove(self, gid: Gid, detail: str, now: Now, *, may_be_running: bool = False) -> list[Action]:
         actions = self._spawns.change(gid, now, state=SpawnState.ENDED, reason=STOPPED, detail=detail)
         if self._roster.drop_starting(gid) is not None:
             actions.append(DropEntity(gid))
         elif entity := self._roster.entities.get(gid):
             actions += [
-                *self._registry.remove(entity, now),
+                *self._registry.remove(entity, now, may_be_running=may_be_running),
                 CloseInbox(queue_owner(entity)),
                 *self._presence.announce_removal(entity, now),
             ]

@@ -276,4 +276,5 @@ def _peer_entity(host: HostId, entry: EntityPresence) -> PeerEntity:
         unavailable=Outage(outage.reason, shorten(outage.text, MAX_TEXT), WallMs(outage.until)) if outage else None,
         fresh=entry.fresh,
         renewal=Renewal(entry.renewal) if entry.renewal in ("", Renewal.ABLE) else Renewal.DOUBTFUL,
+        disconnected=entry.disconnected,
     )

@@ -258,6 +258,7 @@ def entry_of(entity: Entity) -> EntityPresence:
         unavailable=OutageEntry(reason=outage.reason, text=outage.text, until=outage.until) if outage else None,
         fresh=entity.fresh,
         renewal=entity.renewal.value,
+        disconnected=entity.disconnected,
     )
 
 

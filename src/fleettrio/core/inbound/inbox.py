@@ -24,6 +24,7 @@ from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.inbound.selection import Selector
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, PullCall
+from fleettrio.core.model.endings import SESSION_ENDED
 from fleettrio.core.model.events import DriftChecked, MessagesUnreadable
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
@@ -234,6 +235,15 @@ class Inbox:
         actions = self.ledger.finish(row, now, state, reason=reason, send_receipt=False)
         after = msgspec.structs.replace(row, state=state, reason=reason, at=now.wall, notified=True)
         return after, [*actions, *self.ledger.check_full(row.gid, now)]
+
+    def withdraw_deserted(self, row: InboxRow, now: Now) -> list[Action]:
+        """End a task that a client fetched and did not acknowledge, if that client is still disconnected."""
+        entity = self._roster.entities.get(row.gid)
+        if not (entity and entity.disconnected and row.state is InboxState.WAITING and row.repeat):
+            return []
+        detail = "its client fetched it, disconnected and did not return"
+        ended = self.ledger.finish(row, now, InboxState.UNCONFIRMED, reason=SESSION_ENDED, detail=detail)
+        return [*ended, *self.ledger.check_full(row.gid, now)]
 
     def close(self, gid: Gid, reason: str, now: Now) -> list[Action]:
         """Finish all open messages of a permanently removed entity.

@@ -323,6 +323,8 @@ class AgentSeen(Event, frozen=True):
     observed: bool = False
     problem: str = ""
     """Why the agent is away, if its program has failed."""
+    may_be_running: bool = False
+    """It was detached or removed, but its program may go on with its tasks."""
 
 
 class SessionSeen(Event, frozen=True):

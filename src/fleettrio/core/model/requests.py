@@ -405,6 +405,8 @@ class DetachRequested(Request, frozen=True):
 
     gid: Gid
     forget: bool
+    may_be_running: bool = False
+    """Its program has not exited, and this does not end it."""
 
 
 class HookDeliveryRequested(Request, frozen=True, kw_only=True):

@@ -538,6 +538,8 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     fresh: bool = False
     """Whether each of its tasks starts a new conversation."""
     conversation: Conversation = Conversation.UNTRACKED
+    disconnected: bool = False
+    """Whether this pull client has had no connection for a while (`core.agents.connections`)."""
 
     @property
     def renewal(self) -> Renewal:
@@ -567,6 +569,11 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
         """Whether this agent was detached or has exited, so that only an attach can bring it back."""
         has_program = self.pid > 0 or self.transport in COMMAND_TRANSPORTS
         return self.status == "away" and not self.wakes and self.takes == "push" and has_program
+
+    @property
+    def outlives_detach(self) -> bool:
+        """Whether a detach leaves its program running. Only that of a stream or ACP agent is ended."""
+        return self.transport != "stream"
 
     @property
     def process(self) -> int:
@@ -619,6 +626,7 @@ class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
     unavailable: Outage | None = None
     fresh: bool = False
     renewal: Renewal = Renewal.UNABLE
+    disconnected: bool = False
 
 
 class SpawnState(enum.StrEnum):

@@ -188,6 +188,10 @@ class OperatorAlerts:
                 self._notified_at.pop(("blocked", subject), None)
             yield from self._notify("blocked", subject, text, now)
 
+    def on_stall(self, subject: str, text: str, now: Now) -> Iterator[Action]:
+        """Report pool tasks that wait for a person (`core.notify.stalls`)."""
+        return self._notify("blocked", subject, text, now)
+
     def _announce(self, row: InboxRow, now: Now) -> Iterator[Action]:
         if not self._files.hold_reason(row):
             subject = row.turn_id if row.kind == Kind.ASK and task_of(row) else row.sender  # its task waits for it

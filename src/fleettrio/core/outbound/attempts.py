@@ -6,7 +6,8 @@ Rules:
 2. The row goes from the failed attempt straight back to the queue (`core.outbound.pool`). Nothing that reads rows can
    therefore take the failure for the outcome.
 3. A member that is unavailable is asked to *withdraw* the task. Its host then ends the task with the outage's reason,
-   like any failure, so this host need not remember that it asked.
+   like any failure, so this host need not remember that it asked. So is a disconnected pull client that has not
+   acknowledged the task. One that has may be a script that is working on it.
 4. A task that gets no further attempt ends as its last attempt did, and never as undelivered.
 """
 

@@ -12,7 +12,8 @@ Invariants:
 1. A task returns to the queue only if no copy of it can be delivered any more: a timeout never suffices.
 2. A task that has waited in a member's inbox for `OVERDUE_S` is withdrawn with a recall, if a member that is known to
    be running has nothing to do. One that a client has ever fetched stays, so that it is still redelivered there. So
-   does one whose files are on their way. It waits longer each time before it goes back to an earlier member.
+   does one whose files are on their way. It waits longer each time before it goes back to an earlier member. A task
+   with attempts also leaves a client that has fetched it and is disconnected, once that client's host has ended it.
 3. A task that has left a member ends as soon as no other can take it (`core.outbound.takers`).
 4. A task whose publish has no result, or that the broker lost, is resent to the same member.
 5. The wait for the reply to an `unconfirmed` task ends when its member is seen not to work on it, so that a batch
@@ -59,7 +60,7 @@ from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.kinds import longest_lifetime_ms
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("MAX_BYTES", "MAX_TASKS", "NO_MEMBER", "OVERDUE_S", "TASK", "Pools")
+__all__ = ("MAX_BYTES", "MAX_TASKS", "NO_MEMBER", "OVERDUE_S", "STALL_CHECK_S", "STALL_TIMER", "TASK", "Pools")
 
 TASK = "task"
 MAX_TASKS, MAX_BYTES = 10_000, 256 * 1024 * 1024
@@ -70,6 +71,8 @@ SETTLE_S = 10.0
 """How long after start-up the members' stored statuses may be out of date."""
 NO_MEMBER = "no-member"
 """The reason on an undelivered task that no member can take any more."""
+STALL_TIMER, STALL_CHECK_S = ("stalls",), 60.0
+"""The timer of `core.notify.stalls`, which any task starts."""
 _TIMER = ("pools",)
 _MEMBER_GONE = ("recipient-gone", "stopped")
 _MEMBER_UNFIT = (FILES_QUOTA, NOT_FRESH)
@@ -146,6 +149,7 @@ class Pools:
             self._note_doubt(task, now)
             if awaits_reply(task):
                 self.members.rests.on_task_changed(task, now)
+                self._timers.set_if_unset(STALL_TIMER, Seconds(now.mono + STALL_CHECK_S))
         self.queues, self._handed_out, self._returned, self._is_suspended = {}, {}, {}, False
         self._settled_at = Seconds(now.mono + SETTLE_S)
         self.members.clear()
@@ -278,13 +282,14 @@ class Pools:
     def _is_hopeless(self, queued: SentRow, now: Now) -> bool:
         task = self._tasks[queued.msg_id]
         is_settled = now.mono >= self._settled_at
-        return is_settled and self._takers.is_hopeless(self.members.of(*task.pool), task.needs, queued)
+        return is_settled and self._takers.is_hopeless(self.members.of(*task.pool), task.needs, queued, now)
 
     def on_changed(self, row: SentRow, now: Now) -> list[Action]:
         """Follow a change to a task's row."""
         self._seen = None
         self._note_doubt(row, now)
         self.late_replies.on_changed(row, now)
+        self._timers.set_if_unset(STALL_TIMER, Seconds(now.mono + STALL_CHECK_S))
         if self._tasks:
             self._timers.set_if_unset(_TIMER, Seconds(now.mono + TICK_S))
         if not row.is_unassigned:
@@ -359,6 +364,8 @@ class Pools:
             return False
         row, allows = self._row(task.job.id), self._takers.allows
         assert row is not None
+        if self.members.is_disconnected(member) and attempts_of(row):  # it would only be recalled again
+            return False
         return not any(allows(other, task.needs, row) for other in instead) and allows(member, task.needs, row)
 
     def _send(self, task: _Task, member: Target, now: Now) -> list[Action]:
@@ -391,7 +398,7 @@ class Pools:
                 continue
             if held is None or (held.expires_at <= now.wall and not held.recalling):
                 actions += self.release(msg_id)
-            elif now.mono >= check_at and not held.recalling and self.members.is_reachable(held, now):
+            elif now.mono >= check_at and self.members.is_reachable(held, now):
                 check = self._check_undelivered if is_open(held) else self._check_delivered
                 actions += check(self._tasks[msg_id], held, reserved, now)
         return actions
@@ -402,8 +409,13 @@ class Pools:
         self._handed_out[row.msg_id] = Seconds(now.mono + OVERDUE_S)
         received = self._ledger.get(row.key)
         is_transferring = bool(row.files) and not row.files_sent
-        must_stay = row.reason == LOOP or (received.may_be_seen if received else is_transferring)
-        is_stranded = bool(attempts_of(row)) and not self.members.may_become_free(row)
+        must_stay = row.reason == LOOP or (not received and is_transferring)
+        is_stranded = bool(attempts_of(row)) and not self.members.may_become_free(row, now)
+        if row.recalling or (received and received.may_be_seen):  # a recall does not end one that a client has fetched
+            is_deserted = task.needs.attempts > 1 and self.members.is_disconnected(row)
+            if is_deserted and (is_stranded or self._has_taker(task, row, reserved, now)):
+                return self._ask_to_withdraw(row, now)
+            return []
         if not must_stay and (is_stranded or self._has_taker(task, row, reserved, now)):
             return self._outbound.cancel(CancelRequested(NO_CALL, row), now)
         if row.state is SentState.OUTCOME_UNKNOWN or self._outbox.is_absent(row):
@@ -414,6 +426,9 @@ class Pools:
         member = self._roster.find(row.gid)
         if member is None or not member.unavailable or not self._has_taker(task, row, reserved, now):
             return []
+        return self._ask_to_withdraw(row, now)
+
+    def _ask_to_withdraw(self, row: SentRow, now: Now) -> list[Action]:
         self._handed_out[row.msg_id] = Seconds(now.mono + WITHDRAW_AGAIN_S)
         return self._withdraw(row, new_msg_id(now.wall, hashlib.blake2b(row.leaf, digest_size=10).digest()), now)
 
@@ -422,7 +437,7 @@ class Pools:
         earlier, holder = [handoff.gid for handoff in handoffs_of(row)], self._roster.find(row.gid)
         # Two members that both look free but take nothing would otherwise pass a task back and forth.
         overdue_s = min(OVERDUE_S * 4 ** min(len(earlier), 8), MAX_OVERDUE_S)
-        is_stuck = holder is None or holder.unavailable or not self.members.may_become_free(row)
+        is_stuck = holder is None or holder.unavailable or not self.members.may_become_free(row, now)
         passed_over = {row.gid, *reserved, *(() if is_stuck or now.wall >= row.at + 1_000 * overdue_s else earlier)}
         for member in self.members.free(*task.pool, now):
             is_ready = member.gid not in passed_over and self.members.is_running(member, now)

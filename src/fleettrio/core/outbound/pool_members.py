@@ -31,9 +31,12 @@ from fleettrio.core.state.outcomes import is_open
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("HOLD_S", "Members")
+__all__ = ("DISCONNECTED", "HOLD_S", "Members")
 
+DISCONNECTED = "disconnected"
 HOLD_S = 10.0
+RETURN_S = 60.0
+"""How long a disconnected client may take to fetch again after it has finished a task."""
 MAX_BACKOFF_S = 60.0
 STATUS_LAG_S = DEBOUNCE_S + 0.5
 """The time after a receipt for which a remote agent's announcement may be out of date."""
@@ -80,12 +83,28 @@ class Members:
         free.sort(key=lambda one: (not self.is_running(one, now), self.waits(one), self._record(one).busy_until))
         return sorted(free, key=lambda one: self.rests.is_suspect(one.gid))
 
-    def may_become_free(self, member: Target | SentRow) -> bool:
+    def may_become_free(self, member: Target | SentRow, now: Now) -> bool:
         """Return whether a member needs nobody's help to take a task, however long that may take."""
         entity = self._roster.find(member.gid)
-        if entity is None or entity.status in _ABSENT or self._roster.is_cut_off(_host(member)):
+        if entity is None or self.absence(member.gid, now) or self._roster.is_cut_off(_host(member)):
             return False
         return entity.unavailable is None or entity.unavailable.is_transient
+
+    def absence(self, gid: Gid, now: Now) -> str:
+        """Return a word for why a member's program is not expected to take a task, if that is so.
+
+        A disconnected client is expected back while it may be working on a task from this host.
+        """
+        entity = self._roster.find(gid)
+        if entity is None or entity.status in _ABSENT:
+            return entity.status if entity else "gone"
+        if not entity.disconnected or self.rests.is_busy(gid, now):
+            return ""
+        return "" if now.mono < self._records.get(gid, _NO_RECORD).finished_at + RETURN_S else DISCONNECTED
+
+    def is_disconnected(self, member: Target | SentRow) -> bool:
+        entity = self._roster.find(member.gid)
+        return entity is not None and entity.disconnected
 
     def is_leaving(self, target: Target) -> bool:
         return self._entity(target).status in ("stopping", "gone")
@@ -114,7 +133,7 @@ class Members:
     def _works(self, target: Target, now: Now) -> bool:
         is_present = self.is_running(target, now) or not self.is_reachable(target, now)
         is_succeeding = self.rests.has_answered(target.gid) and is_present
-        return (is_succeeding or self.rests.is_busy(target.gid, now)) and self.may_become_free(target)
+        return (is_succeeding or self.rests.is_busy(target.gid, now)) and self.may_become_free(target, now)
 
     def waits(self, target: Target) -> bool:
         """Return whether a member has pending work."""

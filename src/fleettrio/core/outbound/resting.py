@@ -74,6 +74,10 @@ class Rests:
     def is_busy(self, gid: Gid, now: Now) -> bool:
         return any(now.mono < until for until in self._tasks.get(gid, {}).values())
 
+    def holders(self) -> list[Gid]:
+        """Return the members that have a task without a result."""
+        return [*self._tasks]
+
     def has_answered(self, gid: Gid) -> bool:
         return gid in self._standings and not self._standings[gid].failures
 

@@ -21,7 +21,7 @@ from fleettrio.core.model.rows import Renewal, SentRow, SentState
 from fleettrio.core.outbound.attempts import TAKES_ATTEMPTS
 from fleettrio.core.outbound.handoffs import attempts_of, handoffs_of
 from fleettrio.core.outbound.pool_members import Members
-from fleettrio.ids import Gid, HostId
+from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.kinds import Kind
 
 __all__ = ("Needs", "Takers", "replaced_leaf")
@@ -70,14 +70,14 @@ class Takers:
         entity = self._roster.find(member.gid)
         return entity is not None and (needs.fresh or entity.fresh) and entity.renewal is not Renewal.ABLE
 
-    def is_hopeless(self, members: list[Target], needs: Needs, row: SentRow) -> bool:
+    def is_hopeless(self, members: list[Target], needs: Needs, row: SentRow, now: Now) -> bool:
         """Return whether a task that has left a member should end instead of waiting for one of `members`.
 
         One that was never delivered waits as a new task does: also for an absent member, or for the pool's first.
         """
         allowed = [member for member in members if self.allows(member, needs, row)]
         if attempts_of(row):
-            return not any(map(self._members.may_become_free, allowed))
+            return not any(self._members.may_become_free(member, now) for member in allowed)
         return not allowed and not all(map(self._members.is_leaving, members))
 
 

@@ -16,6 +16,7 @@ import msgspec
 from fleettrio.core.fleet.link import ForReceipt
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, OpenInbox, PauseInbox, RecordInbox
+from fleettrio.core.model.endings import SESSION_ENDED
 from fleettrio.core.model.rows import CALL, Answer, Entity, InboxRow, InboxState, Key
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
@@ -34,6 +35,7 @@ LOOKAHEAD = 256
 
 _Queue = OrderedDict[Key, InboxRow]
 
+_NOBODY_WORKS = (LEDGER_LOST, DELIVERIES, SESSION_ENDED)
 RESUME_BELOW = 0.8
 UNDO_RETRY_S = 5.0
 ANNOUNCE_S = 1.0
@@ -273,7 +275,7 @@ class Ledger:
         self.rows.pop(key, None)
         self.recent.put(key, done)
         if state is InboxState.UNCONFIRMED:
-            if reason in (LEDGER_LOST, DELIVERIES) and row.wants_reply and not row.answer:  # nobody works on it
+            if reason in _NOBODY_WORKS and row.wants_reply and not row.answer:
                 self.recent.put(key, done := msgspec.structs.replace(done, answer=Answer.ENDED))
             self._on_unconfirmed(done, now)
         if not send_receipt:

@@ -115,6 +115,7 @@ END_DETAILS = {
     "typed": "the operator typed during the turn",
     "joined": "the message joined another host's turn, whose final message is private; send it again with --when idle",
     "session": SESSION_ENDED_DETAIL,
+    "detached": "the agent was detached, but its program was not ended and may still do the task",
     "unreported": "the turn was interrupted, or its end was not reported",
     "unproven": "no turn reported receiving the message",
     STILL_RUNNING: "a background command is still running, and the agent did not reply to three reminders",

@@ -77,6 +77,8 @@ class _Agent(msgspec.Struct):
     """The owner of the running turn, if that began under an earlier daemon."""
     has_hooks: bool = False
     is_working: bool = False
+    is_left_running: bool = False
+    """Its latest absence is a detach that did not end its program."""
 
 
 class TaskTracker:
@@ -265,6 +267,8 @@ class TaskTracker:
             task = self._open(row)
             if self._tasks.advance(task, Trigger.DOUBT) and entity.status == "idle":
                 self._on_idle(task, now)
+            elif entity.is_detached and self._agents[row.gid].is_left_running:  # or a pool would take it for dead
+                self._set_deadline(task, 0.0, now)
 
     def _open(self, row: InboxRow, state: TaskState = TaskState.INJECTING) -> Task:
         task = self._tasks.open(row, state)
@@ -435,7 +439,9 @@ class TaskTracker:
         agent, tasks = self._agents[event.gid], self._tasks.of(event.gid)
         if event.status in ("away", "stopping", "gone"):
             del self._agents[event.gid]
-            return self._end(tasks, Trigger.ABORT, "session", now)
+            if event.may_be_running and event.status == "away":
+                self._agents[event.gid].is_left_running = True
+            return self._end(tasks, Trigger.ABORT, "detached" if event.may_be_running else "session", now)
         if event.status == "idle" and agent.inherited and not agent.inherited.turn:
             agent.inherited = None
         if event.status != "blocked":

@@ -6,6 +6,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.outage import Outage
 from fleettrio.core.outbound.late_replies import CHECK_S, MAX_HOLD_S
+from fleettrio.daemon.api.views.reruns import may_rerun
 from fleettrio.wire.bodies import INTERRUPT, SteerBody, SteeredBody
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE
@@ -140,6 +141,22 @@ def test_interrupt_is_no_failure():
     pool.alpha.run(ask.SteerRequested(pool.alpha.call(), pool.beta.name, body, pool.alpha.new_id(), TRACE))
     pool.wait(4)
     assert (pool.outcome(task), pool.second.queued()) == ("ended(interrupted)", [])
+
+
+@hosts
+@pytest.mark.parametrize("how", ["detach", "forget", "detach during the delivery"])
+def test_task_of_a_program_that_is_left_running_is_not_repeated(host, how):
+    pool = ModelPool(f"first@{host}", "second@beta")
+    first = pool.join(f"first@{host}", pid=1)
+    task, is_delivered = pool.send(attempts=2), "delivery" not in how
+    first.take() if is_delivered else first.host.ready(task, "first")
+    first.run(ask.DetachRequested(first.host.call(), first.gid, how == "forget", may_be_running=True))
+    if not is_delivered:
+        first.host.finish_write(task, "first", "unconfirmed")
+    pool.wait(16, step=4)
+    row = pool.alpha.sent(task)
+    assert (pool.holder(task), row.answer, may_rerun(row)) == ("first", "ended", False)
+    assert how == "forget" or first.entity.withdrawn == ()
 
 
 def test_cancelled_task_gets_no_further_attempt():

@@ -29,7 +29,8 @@ def outage_warnings(gateway: Gateway, now: Now) -> list[Check]:
             address = gateway.roster.address(agent.gid, HostId(""))
             detail = rest_text(address, rest.failures, dated(rest.until, now.wall))
             checks.append(Check(f"member {address}", True, detail, rest_advice(address), "resting", warning=True))
-    return checks
+    stalls = gateway.components.stalls.lasting(now)
+    return checks + [Check(one.subject, True, one.text, one.advice, one.reason, warning=True) for one in stalls]
 
 
 def _checks(agents: Iterable[Entity | PeerEntity], gateway: Gateway, now: WallMs) -> Iterable[Check]:

@@ -171,6 +171,7 @@ class FleetView:
             unavailable=unavailable_view(entity, gateway, now.wall),
             resting=resting_view(entity.gid, gateway, now),
             fresh=entity.fresh,
+            disconnected=entity.disconnected,
         )
 
     def _remote_agent(self, remote: PeerEntity, now: Now) -> schema.AgentView:
@@ -196,6 +197,7 @@ class FleetView:
             unavailable=unavailable_view(remote, self._gateway, now.wall),
             resting=resting_view(remote.gid, self._gateway, now),
             fresh=remote.fresh,
+            disconnected=remote.disconnected and not silent,
         )
 
 

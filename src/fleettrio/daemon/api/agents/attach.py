@@ -108,7 +108,7 @@ class AttachMethods:
             hint, tool_hint = f"fleettrio stop {entity.name}", f"fleet_stop with target {entity.name}"
             raise CallError(FAILED, "spawned", text, hint, tool_hint)
         waiting = self._gateway.ledger.queue(entity.gid).count
-        await self._executor.request(DetachRequested(NEW_CALL, entity.gid, params.forget))
+        await self._executor.request(DetachRequested(NEW_CALL, entity.gid, params.forget, entity.outlives_detach))
         self._executor.permissions.forget(entity.gid)
         self._environments.save(entity.gid, b"")
         if params.forget:

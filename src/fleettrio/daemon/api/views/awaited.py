@@ -9,6 +9,7 @@ from fleettrio.core.control.pause import PAUSED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Key, SentRow, SentState
+from fleettrio.core.outbound.pool_members import DISCONNECTED
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR, hold_of, with_hold
 from fleettrio.daemon.api.views.members import PoolState, pool_state
 from fleettrio.daemon.api.views.outages import UNAVAILABLE, is_paused_in_task, outage_cause, unavailable_view
@@ -78,7 +79,7 @@ class Awaited:
             return "away", ""
         if row.waits_for:
             return PAUSED if is_paused_in_task(row, self._gateway) else "pending-work", ""
-        return "", ""
+        return DISCONNECTED if agent and agent.disconnected else "", ""
 
     def _why_not_sent(self, row: SentRow) -> tuple[str, str]:
         gateway = self._gateway

@@ -64,8 +64,9 @@ def _obstacle(member: Target, gateway: Gateway, now: WallMs) -> tuple[str, int] 
     if outage := unavailable_view(agent, gateway, now):
         address = f"{member.name}@{member.host}"
         return outage_text(address, outage.reason, until=until_text(outage, now)), outage.until or 0
-    if agent and agent.status in ("away", "blocked"):
-        return f"{member.name}@{member.host} is {agent.status}", 0
-    if rest := resting_view(member.gid, gateway, Now(mono=gateway.pools.checked_at, wall=now)):
+    checked = Now(mono=gateway.pools.checked_at, wall=now)
+    if why := "blocked" if agent and agent.status == "blocked" else gateway.pools.members.absence(member.gid, checked):
+        return f"{member.name}@{member.host} is {why}", 0
+    if rest := resting_view(member.gid, gateway, checked):
         return rest_text(f"{member.name}@{member.host}", rest.failures, dated(rest.until, now)), rest.until
     return None

@@ -91,6 +91,14 @@ def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs
         text = f"{text}; also attempted by {', '.join(tried)}"
     if row.state in _AT_RECIPIENT and (silence := _why_no_reply_can_arrive(row, gateway, now)):
         text = f"{text}; {silence}"
+    elif (
+        row.state in _AT_RECIPIENT
+        and row.wants_reply
+        and may_get_reply(row)
+        and gateway.pools.members.is_disconnected(row)
+    ):
+        doubt = "" if row.state is SentState.HELD else ", so it may be working on it or have exited"
+        text = f"{text}; {recipient} is disconnected{doubt}"
     is_waiting = row.files and row.state in (SentState.CONFIRMED, SentState.HELD) and not row.recalling
     if not is_waiting or not (progress := progress_text(row, gateway)):
         return text
@@ -305,12 +313,12 @@ def _bridged(row: SentRow, gateway: Gateway, now: WallMs) -> str:
 
 
 def _held(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
-    if (local := gateway.ledger.get(row.key)) and local.state is InboxState.WAITING:
+    if (local := gateway.ledger.get(row.key)) and local.state.is_open:
         return inbox_status_text(local, recipient, gateway, now, tools=tools)
     if gateway.outbox.progress_note(row.key) in ("waiting", *HELD):  # the recipient has changed to push delivery
         return _waiting(row, recipient, gateway, now, tools)
     why = _reason(HELD, row, recipient) if row.reason else _undecided_sent_claim(row, gateway, now)
-    return f"{state_word(row.state, row.reason)} at {row.to_host}: {why or f'{recipient} has not read it yet'}"
+    return f"{state_word(row.state, row.reason)} at {row.to_host}: {why or f'{recipient} has not acknowledged it yet'}"
 
 
 def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
