@@ -101,7 +101,8 @@ def _copy_rows(
         rows = source.execute(f"SELECT * FROM {table} {clause}", tuple(values))
         copy.executemany(f"INSERT OR REPLACE INTO {table} VALUES ({', '.join('?' * len(rows.description))})", rows)
     except sqlite3.DatabaseError as error:
-        if not is_corrupt(error) and not isinstance(error, sqlite3.IntegrityError):
+        is_undefined = str(error).startswith("no such table")  # the damage is in the schema
+        if not (is_corrupt(error) or is_undefined) and not isinstance(error, sqlite3.IntegrityError):
             raise
         return False
     return True
