@@ -35,9 +35,9 @@ _RECEIVED = {
     "expired": "",
     "recalled": "",
     "superseded": "",
-    "unconfirmed": "crashed ledger-lost mid-turn not-observed offered",
+    "unconfirmed": "crashed deliveries ledger-lost mid-turn not-observed offered session-ended",
     "failed": "abandoned claim-undecided claimed-by damaged file-corrupt file-missing files-quota files-unroutable "
-    "host-revoked no-waiter recipient-gone revoked stale-dropped stopped too-late",
+    "host-revoked no-waiter not-fresh recipient-gone revoked stale-dropped stopped too-late",
 }
 """The reasons of each outcome at the recipient's host, separated by spaces."""
 _SENT = {
@@ -47,8 +47,8 @@ _SENT = {
     "unconfirmed": f"{_RECEIVED['unconfirmed']} host-removed",
     "failed": f"{_RECEIVED['failed']} bridge-full bridge-unavailable bridge-untrusted broker-blocked "
     "broker-rebuilt broker-unreachable busy crash-suspect delivery-limit host-silent inbox-full ledger-lost loop "
-    "lost-with-broker nacked no-route not-encrypted overflow queue-unavailable refused spawn-failed spawn-interrupted "
-    "store ttl unroutable",
+    "lost-with-broker nacked no-member no-route not-encrypted overflow queue-unavailable refused spawn-failed "
+    "spawn-interrupted store ttl unroutable",
 }
 
 

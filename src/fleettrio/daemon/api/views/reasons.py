@@ -139,6 +139,7 @@ UNCONFIRMED: Mapping[str, str] = {
     "mid-turn": "it was typed while the agent was working",
     "not-observed": "the agent was not seen to start a turn",
     "offered": "the client fetched it but did not acknowledge it",
+    "session-ended": "the agent's session ended before that was confirmed",
 }
 """Reasons why a delivery could not be confirmed. Such messages are never resent automatically."""
 
