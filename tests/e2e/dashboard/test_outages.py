@@ -32,6 +32,9 @@ def fleet(broker):
         for grant in ("pause", "peek"):
             fleet["alpha"].ok("host", "grant", "alpha", grant)
         yield fleet
+        for agent in call(fleet["alpha"], "list").agents:  # a stream agent outlives its daemon
+            if agent.takes == "push":
+                fleet[agent.host].ok("detach", agent.name)
 
 
 def checks(host, address):

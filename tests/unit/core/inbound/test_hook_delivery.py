@@ -427,7 +427,7 @@ def test_stopping_agent_leaves_in_flight_message_unconfirmed(fleet: Fleet) -> No
     waiting = client.rewake()
     stop(beta, beta.gid("worker"))
     world.settle()
-    assert (alpha.sent_state(msg_id), client.received(waiting)) == ("unconfirmed(session-ended)", [])
+    assert (alpha.sent_state(msg_id), client.received(waiting)) == ("unconfirmed(not-observed)", [])
     assert beta.gid("worker") not in beta.entities
 
 

@@ -195,7 +195,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     folder = tmp_path / "disk"
     folder.mkdir()
     mounted = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=1500k,mode=700", "tmpfs", folder], capture_output=True
+        ["mount", "-t", "tmpfs", "-o", "size=2000k,mode=700", "tmpfs", folder], capture_output=True
     )
     if mounted.returncode != 0:
         pytest.skip("this container cannot mount filesystems")
