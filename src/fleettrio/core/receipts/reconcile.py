@@ -119,8 +119,8 @@ class Reconciler:
         """Send a QUERY for the open messages addressed to `host`."""
         self._retry_delays["live", host] = LIVE_FIRST_S
         rows = self._outbox.to_query(host)
-        if rows and host not in self._roster.bridged:
-            self._outbox.queried[host] = {row.key for row in rows}
+        if host not in self._roster.bridged:
+            self._outbox.note_queried(host, rows)
         return self._query(host, rows, now)
 
     def query_replies(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
@@ -134,9 +134,10 @@ class Reconciler:
 
     def _query_again(self, host: HostId, now: Now) -> list[Action]:
         outbox, rows = self._outbox, self._outbox.to_query(host)
-        if unanswered := outbox.queried.pop(host, set()).intersection(row.key for row in rows):
-            outbox.queried[host] = unanswered
-        rows = [row for row in rows if row.kind in LIVE_KINDS or outbox.is_absent(row) or row.key in unanswered]
+        outbox.note_queried(host, [*filter(outbox.is_query_unanswered, rows)])
+        rows = [
+            row for row in rows if row.kind in LIVE_KINDS or outbox.is_absent(row) or outbox.is_query_unanswered(row)
+        ]
         return self._query(host, rows, now)
 
     def _query(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:

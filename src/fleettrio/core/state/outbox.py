@@ -148,7 +148,7 @@ class Outbox:
         self._timers = timers
         self._progress: dict[Key, tuple[str, str]] = {}
         """The note and detail from each row's latest QUERY response. They are displayed but not stored."""
-        self.queried: dict[HostId, set[Key]] = {}
+        self._queried: dict[HostId, set[Key]] = {}
         """The messages that each host was asked about when it came online, and has sent no receipt for since."""
         self._bridge_stages: dict[Key, BridgeStage | None] = {}
         self._earlier_reports: dict[Key, WallMs] = {}
@@ -466,8 +466,8 @@ class Outbox:
 
     def apply_receipt(self, row: SentRow, receipt: Receipt, source: Source, now: Now) -> list[Action]:
         """Apply a receipt from the recipient's host, a dead-letter reporter or this gateway."""
-        if row.to_host in self.queried:
-            self.queried[row.to_host].discard(row.key)
+        if row.to_host in self._queried:
+            self._queried[row.to_host].discard(row.key)
         if row.said_by in _IGNORES_RECEIPTS:
             return []
         is_followed = row.state in MAY_BE_DELIVERED and source is Source.PEER and awaits_reply(row)
@@ -517,6 +517,15 @@ class Outbox:
         """Return the rows whose outcome to request from `host` when it is first seen in a session."""
         queryable = [r for r in self.rows.values() if r.to_host == host and r.kind in QUERYABLE_KINDS]
         return [r for r in queryable if not r.recalling and self._awaits_receipt(r)]
+
+    def note_queried(self, host: HostId, rows: list[SentRow]) -> None:
+        """Expect a receipt from `host` for each of these rows, and no longer for any other."""
+        self._queried.pop(host, None)
+        if rows:
+            self._queried[host] = {row.key for row in rows}
+
+    def is_query_unanswered(self, row: SentRow) -> bool:
+        return row.key in self._queried.get(row.to_host, ())
 
     def to_recall(self, host: HostId) -> list[SentRow]:
         return [r for r in self.rows.values() if r.to_host == host and r.recalling and self.can_recall(r)]
