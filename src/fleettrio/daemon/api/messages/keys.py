@@ -10,6 +10,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import body_for
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.views.messages import PREVIEW
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import USAGE
 from fleettrio.ids import short_id
@@ -17,8 +18,6 @@ from fleettrio.schema import keys as schema
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("KeyMethods",)
-
-_PREVIEW = 60
 
 
 class KeyMethods:
@@ -43,7 +42,7 @@ class KeyMethods:
     async def open_keys(self, params: schema.OpenKeys, caller: Caller, connection: Connection) -> schema.OpenKeysFound:
         known = await self._store.rows_by_prefix(params.prefix, identity_of(caller))
         tasks = [
-            schema.OpenTask(key, short_id(row.msg_id), one_line(row.preview_and_size[0], _PREVIEW))
+            schema.OpenTask(key, short_id(row.msg_id), one_line(row.preview_and_size[0], PREVIEW))
             for key, rows in known.items()
             for row in map(self._gateway.outbox.latest, rows)
             if may_get_reply(row) and (row.wants_reply or outcome_of(row) is Outcome.PENDING)

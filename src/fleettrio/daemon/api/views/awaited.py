@@ -9,6 +9,7 @@ from fleettrio.core.control.pause import PAUSED
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.outcome import Outcome, may_get_reply, outcome_of
 from fleettrio.core.model.rows import Key, SentRow, SentState
+from fleettrio.core.outbound.pool import NO_MEMBER
 from fleettrio.core.outbound.pool_members import DISCONNECTED
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR, hold_of, with_hold
 from fleettrio.daemon.api.views.members import PoolState, pool_state
@@ -24,7 +25,6 @@ Status = tuple[str, ...]
 """All that a waiter is told about a message. Compare two to find a change."""
 ORDINARY: Status = ("", "", "", "")
 _KINDS = (Kind.SEND, Kind.BROADCAST, Kind.REPLY)
-_NO_MEMBER = "no-member"
 
 
 class Awaited:
@@ -54,7 +54,7 @@ class Awaited:
         view.wait_reason = status[0]
         if not view.wait_reason:
             return view
-        if view.wait_reason in (UNAVAILABLE, _NO_MEMBER):
+        if view.wait_reason in (UNAVAILABLE, NO_MEMBER):
             view.detail = status[1]
             return view
         return with_hold(view, row, self._gateway, self._now, tools=tools)
@@ -88,4 +88,4 @@ class Awaited:
             return NO_BROKER if gateway.links.link_for(row.to_host, row.kind).send_error() else "", ""
         if pool not in self._pools:
             self._pools[pool] = pool_state(row, gateway, self._now.wall)
-        return ("", "") if self._pools[pool].able else (_NO_MEMBER, self._pools[pool].summary)
+        return ("", "") if self._pools[pool].able else (NO_MEMBER, self._pools[pool].summary)
