@@ -200,7 +200,7 @@ class Backlog:
 
     def on_result(self, keys: Iterable[Key], result: str, now: Now) -> list[Action]:
         """Prepare for the result of a publish, before the outbox applies it."""
-        if not self._watched and not self._in_flight:  # the common case
+        if not (self._watched or self._stored or self._in_flight):  # the common case
             return []
         return [action for key in keys for action in self._on_result(key, result, now)]
 

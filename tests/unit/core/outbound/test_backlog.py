@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fleettrio.core.fleet.link import CONFIRM_LIMIT_S
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.requests import DetachRequested
@@ -110,13 +111,19 @@ def test_cancel_and_expiry_remove_a_queued_message() -> None:
     assert not published(alpha)
 
 
-def test_message_that_a_full_queue_refused_is_sent_again_later() -> None:
+@pytest.mark.parametrize("is_late", [False, True])
+def test_message_that_a_full_queue_refused_is_sent_again_later(is_late) -> None:
     world, alpha, beta = pair()
     alpha.run(LOST)
     msg_id = alpha.send("worker@beta", queue=True)
     alpha.open()
     (publish,) = published(alpha)
     alpha.write_publish(publish)
+    if is_late:
+        for _ in range(int(CONFIRM_LIMIT_S) + 1):
+            alpha.run(ev.LinkActive(alpha.clock.now.mono))
+            alpha.wait(1)
+        assert alpha.sent_state(msg_id) == "outcome-unknown(no-confirm)"
     alpha.settle_publish(publish, "nacked")
     assert not published(alpha)
     alpha.wait(backlog.RETRY_S)
