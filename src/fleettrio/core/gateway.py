@@ -28,7 +28,7 @@ from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.state.ledger import queue_owner
-from fleettrio.core.tasks.open_tasks import Task
+from fleettrio.core.tasks.open_tasks import Task, was_received
 from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, MsgId, Now, Seconds, WallMs
@@ -89,7 +89,7 @@ class Gateway:
         actions += self.components.responder.start((row for row in restored.inbox if row.kind in LIVE_KINDS), now)
         self.components.backlog.start(restored.sent, restored.resend_bodies)
         messages = [row for row in restored.inbox if row.gid != gateway_gid and row.kind not in LIVE_KINDS]
-        actions += [*self.components.inbox.start(messages, now), *self.components.trust.start(now)]
+        actions += [*self.components.inbox.start(messages, was_received, now), *self.components.trust.start(now)]
         self.components.task_tracker.start(messages, restored.delivered, now)
         actions += self.components.waiting_tasks.start(now)
         self.components.availability.start(now)

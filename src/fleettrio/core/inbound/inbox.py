@@ -9,7 +9,7 @@ this host's clock.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -129,7 +129,7 @@ class Inbox:
     def rows(self) -> dict[Key, InboxRow]:
         return self.ledger.rows
 
-    def start(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
+    def start(self, rows: Iterable[InboxRow], was_received: Callable[[InboxRow], bool], now: Now) -> list[Action]:
         """Restore the stored rows at start-up.
 
         Interrupted injections are never repeated; a restored store marks its queued messages as such. Unacknowledged
@@ -139,8 +139,7 @@ class Inbox:
         for row in sorted(rows, key=lambda r: r.seq):
             if row.state is InboxState.INJECTING or (row.reason == CRASHED and not row.answer):
                 self._crashed[row.gid] = row.key
-            was_seen = row.wants_reply and (row.turn_id or row.answer or row.pending)
-            if row.state is InboxState.INJECTING and was_seen:
+            if row.state is InboxState.INJECTING and row.wants_reply and was_received(row):
                 actions += self.ledger.finish(row, now, InboxState.INJECTED)
             elif row.state is InboxState.INJECTING:
                 reason = LEDGER_LOST if row.reason == LEDGER_LOST else CRASHED

@@ -283,7 +283,7 @@ class PushDelivery:
                 case "submitted":
                     actions += self._ledger.finish(row, now, InboxState.INJECTED, via=via, detail=detail)
                 case "nothing-written":
-                    actions += self._ledger.requeue(row, now, repeat=row.repeat)
+                    actions += self._ledger.requeue(row, now, repeat=row.repeat, pending="")
                 case _:
                     actions += self._ledger.finish(
                         row, now, InboxState.UNCONFIRMED, reason=self._unconfirmed_reason(row), via=via, detail=detail

@@ -37,7 +37,7 @@ from fleettrio.core.tasks.states import (
 )
 from fleettrio.ids import Gid, HostId, MsgId, Now
 
-__all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task")
+__all__ = ("LAPSE_TIMER", "MAX_OPEN_TASKS", "WAKE_TIMER", "OpenTasks", "Task", "was_received")
 
 MAX_OPEN_TASKS = 256
 """Open tasks tracked per agent. Beyond this the oldest is forgotten, first among those that are overdue."""
@@ -81,6 +81,12 @@ class Task(msgspec.Struct):
 
     def allows(self, trigger: Trigger) -> bool:
         return trigger in TRANSITIONS[self.state]
+
+
+def was_received(row: InboxRow) -> bool:
+    """Return whether a turn had reported a stored task. A request is no proof: the operator may have caused it."""
+    pending = Pending.decode(row.pending)
+    return bool(row.turn_id or row.answer or pending.withheld or pending.is_between_turns or pending.carrier)
 
 
 class OpenTasks:
@@ -167,7 +173,7 @@ class OpenTasks:
     def save(self, task: Task, now: Now, turn: str | None = None) -> list[Action]:
         """Store a task's pending work and progress. `turn` is the one that may answer it after a restart."""
         row = self.row(task)
-        if task.state is TaskState.INJECTING or row.state not in _HAS_RESULT:
+        if row.state not in _HAS_RESULT:
             return []
         pending, turn = task.pending.encode(), row.turn_id if turn is None else turn
         waits_for = (task.pending.summary() or "the agent's next turn") if task.state is TaskState.WAITING else ""

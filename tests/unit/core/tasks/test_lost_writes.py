@@ -72,6 +72,40 @@ def test_the_wake_up_names_a_request_whose_reply_may_not_have_reached_the_model(
     assert short_id(request).encode() in scene.beta.bodies[notice.key]
 
 
+def request_during_the_write():
+    """Return a stream agent that has made a request before its transport has reported the delivery of its task."""
+    world, alpha, beta = pair()
+    worker, helper = Model(world, beta, "worker", has_hooks=False), Model(world, beta, "helper")
+    task = alpha.send("worker@beta")
+    world.settle()
+    beta.run(ev.AgentReserved(worker.gid, task))
+    worker.send("helper@beta")
+    return alpha, worker, helper, task
+
+
+def test_a_request_that_was_made_during_the_write_holds_its_task_after_a_crash():
+    alpha, worker, helper, task = request_during_the_write()
+    worker.host.start()
+    worker.host.open()
+    assert worker.host.state(task, "worker") == "unconfirmed(crashed)"
+    worker.run(ev.HookDeliveryObserved(worker.gid, (task,)))
+    worker.end(b"Waiting.")
+    assert outcome_of(alpha.sent(task)) is Outcome.DELIVERED
+    helper.take()
+    helper.end(b"6 x 7")
+    worker.take()
+    worker.end(b"42")
+    assert outcome_of(alpha.sent(task)) is Outcome.ANSWERED
+
+
+def test_a_request_that_was_made_during_a_write_of_nothing_holds_no_task():
+    alpha, worker, _, task = request_during_the_write()
+    worker.run(ev.Injected(worker.gid, task, "nothing-written", "stream"))
+    worker.take()
+    worker.end(b"42")
+    assert outcome_of(alpha.sent(task)) is Outcome.ANSWERED
+
+
 @pytest.mark.parametrize("fault", ["crash", "full disk"])
 def test_a_stored_reply_answers_its_request_although_the_next_commit_was_lost(fault):
     scene = Scene()
