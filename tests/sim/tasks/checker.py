@@ -95,8 +95,6 @@ class Checker:
         """Describe the work and the requests for which the task was certainly waiting."""
         work = [one for one in task.work if one.turn.began_at < at < one.ended_at and not _has_gap(model, one.turn)]
         requests = [one for one in task.requests if one.turn.began_at < at and not _has_gap(model, one.turn)]
-        if task.row.msg_id in model.client.unreported_at_a_crash:
-            requests = [one for one in requests if one.turn is not task.turns[0]]
         awaited = (one.message for one in requests if one.is_needed and one.is_acknowledged)
         return [*(one.id for one in work), *(one.name for one in awaited if self._over_at(model, one) > at)]
 
@@ -154,7 +152,7 @@ class Checker:
             "session": any(task.arrival.at <= killed_at <= at for killed_at in model.kills),
             WORKER_FAILED: task.failed_at <= at,
             "typed": any(turn.is_typed for turn in turns),
-            "joined": (first.arrivals[0].row is not task.row and bool(hosts)) or has_gap or _may_join(model, task),
+            "joined": (first.arrivals[0].row is not task.row and bool(hosts)) or has_gap,
             "unreported": is_interrupted or has_gap,
             "unproven": has_gap,
             STILL_RUNNING: any(work.ended_at > min(at, self._history.settled_at) for work in commands),
@@ -285,12 +283,6 @@ class Checker:
                 self._counts["announcement-checked"] += 1
                 if listed and listed.status == "idle" and not viewer.sees_offline(model.host.name):
                     self.violations.append(f"T7 {viewer.name} lists {model.party.address} as idle during {task.name}")
-
-
-def _may_join(model, task):
-    """Return whether a task may have joined a typed turn, whose end a restarted daemon cannot match with its tasks."""
-    typed = (one for one in model.attempts if one.turns[-1].is_typed and one.row.from_host != task.row.from_host)
-    return task.row.when == "now" and any(one.at < task.at < one.arrival.ended_at < math.inf for one in typed)
 
 
 def _has_gap(model, turn):

@@ -67,8 +67,6 @@ class Client:
         self.is_receiving = False
         self.unreported = ()
         """The messages that a stream has received, until its transport has said so."""
-        self.unreported_at_a_crash = set()
-        """A request is stored with its task only once that is known to be delivered, so these may have lost some."""
 
     @property
     def is_blocked(self):
@@ -165,7 +163,6 @@ class Client:
     async def on_started(self, process):
         """Catch up, as a daemon does before it serves anyone."""
         if self.unreported:
-            self.unreported_at_a_crash.update(self.unreported)
             await process.executor.handle(HookDeliveryObserved(self._gid, self.unreported))
             self.unreported = ()
         await self.flush(process)

@@ -325,7 +325,8 @@ class TaskTracker:
     def _joined_by(self, row: InboxRow, turn: str) -> HostId | None:
         """Return the host whose turn a task has joined.
 
-        A hook may have failed to report that host's task, so any earlier open task of another host could be it.
+        A hook may have failed to report that host's task, so any earlier open task of another host could be it. One
+        whose turn was typed in is not: that turn has a stored owner for as long as it runs.
         """
         if host := self._inherited_host(row, turn):
             return host
@@ -333,7 +334,8 @@ class TaskTracker:
             return joined.from_host
         tasks = self._tasks.of(row.gid) if row.when == "now" else ()
         earlier = itertools.takewhile(lambda task: task.row.key != row.key, tasks)
-        hosts = (t.row.from_host for t in earlier if t.is_in_turn and t.turn in ("", turn) and not t.is_ending)
+        running = (t for t in earlier if t.is_in_turn and t.turn in ("", turn) and not t.is_ending)
+        hosts = (t.row.from_host for t in running if t.turn or t.pending.withheld != "typed")
         return next((host for host in hosts if host != row.from_host), None)
 
     def _may_read(self, task: Task, first: HostId) -> bool:

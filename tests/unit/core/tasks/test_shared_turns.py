@@ -201,6 +201,19 @@ def test_operators_turn_stays_private_after_a_restart():
     assert replies(turn.guest, continued) == [b"private"]
 
 
+def test_a_task_of_the_operators_finished_turn_does_not_own_the_next_after_a_restart():
+    turn = Turn("t1")
+    turn.receive(turn.desk, "idle")
+    turn.beta.run(ev.PromptTyped(WORKER, turn="t1"))
+    restart(turn)
+    turn.beta.run(ev.TurnSeen(WORKER, "t1"))
+    turn.end()
+    turn.name = "t2"
+    own = turn.receive(turn.guest)
+    turn.end()
+    assert replies(turn.guest, own) == [b"private"]
+
+
 @pytest.mark.parametrize("is_ended", [False, True])
 def test_queued_prompt_is_remembered_until_the_next_turn(is_ended):
     turn = Turn("t1")
