@@ -66,14 +66,15 @@ class OutageAlerts:
         if agent.unavailable is None or was_urgent or was_urgent is is_urgent:
             return None
         self._told[agent.gid] = is_urgent
-        if isinstance(agent, PeerEntity) and not (is_urgent and self._is_awaited(agent.gid)):
+        if isinstance(agent, PeerEntity) and not (is_urgent and self._is_awaited(agent)):
             return None
         return _describe(self._address(agent.gid), agent.unavailable, is_urgent, now), is_urgent
 
-    def _is_awaited(self, gid: Gid) -> bool:
+    def _is_awaited(self, agent: PeerEntity) -> bool:
         pools = {address for row in self._outbox.tasks.values() if row.is_queued for address in row.pool.split(",")}
-        is_member = any(member.gid == gid for address in pools for member in self._roster.matching(address))
-        return is_member or any(row.gid == gid for row in self._outbox.open_rows())
+        is_member = any(member.gid == agent.gid for address in pools for member in self._roster.matching(address))
+        owes_reply = agent.gid in self._outbox.requests.recipients(agent.host)
+        return is_member or owes_reply or any(row.gid == agent.gid for row in self._outbox.open_rows())
 
     def _address(self, gid: Gid) -> str:
         return self._roster.address(gid, HostId(""))

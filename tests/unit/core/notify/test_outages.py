@@ -75,6 +75,16 @@ def test_another_host_is_told_if_its_messages_wait(worker, fields):
     assert ["worker@beta" in one.text for one in alpha.notified] == [True] * (fields is not None)
 
 
+def test_another_host_is_told_if_its_delivered_task_waits(worker):
+    worker.start("subagent")
+    worker.end(b"Waiting.")
+    worker.host.send("worker@beta")
+    worker.take()
+    worker.fail(LOGIN)
+    worker.wait(2)
+    assert ["worker@beta" in one.text for one in worker.alpha.notified] == [True]
+
+
 def test_both_hosts_journal_the_start_and_the_end(worker):
     worker.fail(USAGE_LIMIT, 30)
     worker.wait(2)
