@@ -7,6 +7,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.outage import Outage
 from fleettrio.core.outbound.late_replies import CHECK_S, MAX_HOLD_S
 from fleettrio.daemon.api.views.reruns import may_rerun
+from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.wire.bodies import INTERRUPT, SteerBody, SteeredBody
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE
@@ -164,6 +165,16 @@ def test_cancelled_task_gets_no_further_attempt():
     pool.alpha.cancel(task)
     pool.first.end(None, "error")
     assert pool.outcome(task) == "ended(error)"
+
+
+def test_task_that_is_cancelled_between_attempts_names_the_member_that_had_it():
+    pool, task = started()
+    pool.send()
+    pool.second.take()
+    pool.first.end(None, "error")
+    pool.alpha.cancel(task)
+    text = sent_status_text(pool.alpha.sent(task), "role:pool", pool.alpha.gateway, pool.alpha.clock.now.wall)
+    assert (pool.outcome(task), "first@beta" in text) == ("cancelled", True)
 
 
 @hosts

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from fleettrio.core.model.outcome import Outcome, has_failed, outcome_of
 from fleettrio.core.model.rows import SentRow
+from fleettrio.core.outbound.attempts import is_failed_attempt
 from fleettrio.core.state.clock_guard import LEDGER_LOST
-from fleettrio.core.state.outcomes import RECIPIENT_GONE
-from fleettrio.core.tasks.states import FAILURES
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("may_rerun",)
-
-_ENDINGS = frozenset({*FAILURES, RECIPIENT_GONE})
 
 
 def may_rerun(row: SentRow) -> bool:
@@ -22,4 +19,4 @@ def may_rerun(row: SentRow) -> bool:
     """
     if row.kind != Kind.SEND or row.reason == LEDGER_LOST:
         return False
-    return has_failed(row) or (outcome_of(row) is Outcome.ENDED and row.reason in _ENDINGS)
+    return has_failed(row) or (outcome_of(row) is Outcome.ENDED and is_failed_attempt(row))
