@@ -41,6 +41,8 @@ def test_no_page_pipes_a_program_into_reply():
     [
         ("good", "grep -o marker", "answered", "marker"),
         ("limited", "sh -c 'cat >/dev/null; echo limit reached; exit 1'", "ended", "limit reached"),
+        ("verbose", "sh -c 'head -c 3000000 /dev/zero >&2; grep -o marker'", "answered", "marker"),
+        ("long", "sh -c 'cat >/dev/null; head -c 3000000 /dev/zero'", "ended", "1 MiB"),
         ("missing", "./no-such-program", "ended", "no-such-program"),
     ],
 )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import select
 import shlex
 import sys
 
@@ -40,14 +42,33 @@ def _run(argv: list[str]) -> tuple[bytes, str]:
     import subprocess  # slow to import
 
     try:
-        done = subprocess.run(argv, capture_output=True, check=False)
+        program = subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     except OSError as error:
         return b"", f"could not be started: {error.strerror}"
-    sys.stderr.buffer.write(done.stderr)
-    if not (code := done.returncode):
-        return done.stdout, "wrote more than the 1 MiB that a reply can hold" * (len(done.stdout) > BODY_LIMIT)
+    with program:
+        assert program.stdout
+        assert program.stderr
+        output, errors = _read(program.stdout.fileno(), program.stderr.fileno())
+    if not (code := program.returncode):
+        return output, "wrote more than the 1 MiB that a reply can hold" * (len(output) > BODY_LIMIT)
     ending = f"exited with code {code}" if code > 0 else f"was ended by signal {-code}"
-    return b"", ": ".join(filter(None, (ending, _tail(done.stdout), _tail(done.stderr))))
+    return b"", ": ".join(filter(None, (ending, _tail(output), _tail(errors))))
+
+
+def _read(stdout: int, stderr: int) -> tuple[bytes, bytes]:
+    """Read both pipes to their end, passing on the second. Keep one byte more of each than a reply can hold."""
+    kept = {stdout: bytearray(), stderr: bytearray()}
+    open_pipes = [stdout, stderr]
+    while open_pipes:
+        for pipe in select.select(open_pipes, (), ())[0]:
+            if not (chunk := os.read(pipe, 65_536)):
+                open_pipes.remove(pipe)
+            elif pipe == stderr:
+                sys.stderr.buffer.write(chunk)
+                sys.stderr.flush()
+            kept[pipe] += chunk
+            del kept[pipe][: -BODY_LIMIT - 1]
+    return bytes(kept[stdout]), bytes(kept[stderr])
 
 
 def _tail(output: bytes) -> str:
