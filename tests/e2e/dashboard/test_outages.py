@@ -4,9 +4,11 @@ import json
 import sys
 import time
 
+import msgspec
 import pytest
 from playwright.sync_api import expect
 
+from fleettrio.cli.common.fleet_view import format_state
 from fleettrio.errors import FAILED
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
@@ -108,3 +110,11 @@ def test_a_resting_member_is_shown_until_it_is_resumed(fleet, page, tmp_path):
     expect(page.locator("#detail [data-reason=resting]")).to_be_visible()
     assert alpha.ok("resume", "bad", "--json").json()["resumed"]
     assert alpha.agent("bad@alpha").resting is None
+
+
+@pytest.mark.parametrize("status", ["idle", "working"])
+@pytest.mark.parametrize("disconnected", [False, True])
+def test_a_disconnected_client_has_the_state_that_list_shows(fleet, page, status, disconnected):
+    agent = msgspec.structs.replace(fleet["alpha"].agent("human@alpha"), status=status, disconnected=disconnected)
+    script = "agent => import('./widgets.js').then(widgets => widgets.agentState(agent))"
+    assert page.evaluate(script, msgspec.to_builtins(agent)) == format_state(agent)

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { pauseOf, state } from "./state.js";
-import { age, agentLink, badge, button, count, empty, name, pauseButton, shorten } from "./widgets.js";
+import { age, agentLink, agentState, badge, button, count, empty, name, pauseButton, shorten } from "./widgets.js";
 
 const AGENTS_PER_HOST = 20;
 const OLD_MS = 60_000;
@@ -15,7 +15,7 @@ const pauseBadge = (subject, pause) =>
 /** Lower is more urgent. Short-lived states do not count, so that rows do not move under the pointer. */
 function rank(agent, queue) {
   if (agent.status === "blocked") return 0;
-  if (agent.problem || agent.full || agent.resting || (queue && ["away", "unknown"].includes(agent.status))) return 1;
+  if (agent.problem || agent.full || agent.resting || (queue && ["away", "unknown", "disconnected"].includes(agentState(agent)))) return 1;
   if (pauseOf("agent", agent.address)) return 2;
   return queue && state.now - queue.oldest_at > OLD_MS ? 3 : NORMAL;
 }
@@ -31,7 +31,7 @@ function agentRow({ agent, queue, rank }, host) {
   return h("tr", { "data-key": agent.gid, "data-agent": agent.address, class: !queue && "unqueued" },
     h("th", { scope: "row" }, agentLink(agent.address, agent.name), about && h("div", { class: "hint" }, name(about))),
     h("td", { class: "state" },
-      !isOperator && badge(agent.status, agent.unavailable?.reason), agent.resting && badge("resting"), pauseBadge(agent, pause), agent.full && badge("full"),
+      !isOperator && badge(agentState(agent), agent.unavailable?.reason), agent.resting && badge("resting"), pauseBadge(agent, pause), agent.full && badge("full"),
       !isOperator && agent.since > 0 && h("span", { class: "hint since" }, age(agent.since))),
     h("td", { class: "number depth" }, queue ? queue.count.toLocaleString("en") : "–"),
     h("td", { class: `number age${rank < NORMAL ? " old" : ""}` }, queue ? age(queue.oldest_at) : "–"),

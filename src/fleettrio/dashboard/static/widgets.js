@@ -7,7 +7,7 @@ import { OUTAGE_FIXES, WORDS, WORDS_BY_REASON } from "./states.js";
 const TONES = {
   good: "up idle connected standalone injected drained answered done ready",
   busy: "working starting injecting offered bridged",
-  warn: "paused loop away unknown outcome-unknown unconfirmed connecting suspect ended full unsupported resting",
+  warn: "paused loop away unknown outcome-unknown unconfirmed connecting suspect ended full unsupported resting disconnected",
   bad: "blocked failed expired down revoked refused-login kept-off stopped rolled-back",
 };
 
@@ -15,6 +15,9 @@ export function badge(value, label = value === "left" ? "shut down" : value) {
   const tone = Object.keys(TONES).find((name) => TONES[name].split(" ").includes(value)) ?? "";
   return h("span", { class: `badge ${tone}`, "data-value": value }, label);
 }
+
+/** A pull client is idle whether or not it is running. */
+export const agentState = (agent, status = agent.status) => (agent.disconnected && status === "idle" ? "disconnected" : status);
 
 const lookUp = (table, key, fallback) => (Object.hasOwn(table, key) ? table[key] : fallback);
 
