@@ -29,7 +29,7 @@ _TIMER = "disconnected"
 
 
 class Connections:
-    """Maintains `Entity.disconnected`."""
+    """Maintains `Entity.disconnected` and `Entity.hung_up`."""
 
     def __init__(self, human: Gid, roster: Roster, presence: HeartbeatSender, ledger: Ledger, timers: Timers) -> None:
         self._human = human
@@ -44,8 +44,8 @@ class Connections:
     def start(self, now: Now) -> None:
         """Give the clients time to reconnect. Call this after the inbox has started."""
         for entity in self._roster.entities.values():
-            if any(row.repeat for row in self._ledger.queue(entity.gid)):
-                self._expect(entity.gid, RESTART_GRACE_S, now)
+            if self._has_unacknowledged(entity.gid):
+                self._expect(entity.gid, GRACE_S if entity.hung_up else RESTART_GRACE_S, now)
             else:
                 self.on_attached(entity, now)
 
@@ -55,12 +55,23 @@ class Connections:
 
     def on_first_pull(self, session: str, gid: Gid, now: Now) -> list[Action]:
         self.sessions[session] = gid
-        return self._update(gid, now)
+        return [*self._set_hung_up(gid, hung_up=False), *self._update(gid, now)]
 
     def call_ended(self, event: CallEnded, now: Now) -> list[Action]:
         if event.gone and (gid := self.sessions.pop(event.session, None)) and event.hung_up:
             self._expect(gid, GRACE_S, now)
+            if self._has_unacknowledged(gid) and gid not in self.sessions.values():
+                return self._set_hung_up(gid, hung_up=True)
         return []
+
+    def _has_unacknowledged(self, gid: Gid) -> bool:
+        return any(row.repeat for row in self._ledger.queue(gid))
+
+    def _set_hung_up(self, gid: Gid, *, hung_up: bool) -> list[Action]:
+        entity = self._client(gid)
+        if entity is None or entity.hung_up == hung_up:
+            return []
+        return [RecordEntity(self._roster.put_unannounced(msgspec.structs.replace(entity, hung_up=hung_up)))]
 
     def _expect(self, gid: Gid, seconds: float, now: Now) -> None:
         if self._client(gid):

@@ -240,9 +240,11 @@ class Inbox:
         entity = self._roster.entities.get(row.gid)
         if not (entity and entity.disconnected and row.state is InboxState.WAITING and row.repeat):
             return []
+        return [*self._end_deserted(row, now), *self.ledger.check_full(row.gid, now)]
+
+    def _end_deserted(self, row: InboxRow, now: Now) -> list[Action]:
         detail = "its client fetched it, disconnected and did not return"
-        ended = self.ledger.finish(row, now, InboxState.UNCONFIRMED, reason=SESSION_ENDED, detail=detail)
-        return [*ended, *self.ledger.check_full(row.gid, now)]
+        return self.ledger.finish(row, now, InboxState.UNCONFIRMED, reason=SESSION_ENDED, detail=detail)
 
     def close(self, gid: Gid, reason: str, now: Now) -> list[Action]:
         """Finish all open messages of a permanently removed entity.
@@ -250,8 +252,13 @@ class Inbox:
         Their receipts are sent immediately, so that they precede the announcement of the removal.
         """
         actions: list[Action] = []
+        entity = self._roster.entities.get(gid)
+        has_left = entity is not None and (entity.hung_up or entity.disconnected)
         for row in list(self.ledger.queue(gid)):
-            actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, reason)
+            if has_left and row.repeat and row.wants_reply and row.kind != Kind.ASK:
+                actions += self._end_deserted(row, now)
+            else:
+                actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, reason)
         actions += self.hook_delivery.close(gid, now)
         actions += self.pull_delivery.finish_offered([row for row in self.rows.values() if row.gid == gid], now)
         self.ledger.drop_queue(gid)

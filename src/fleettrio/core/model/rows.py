@@ -540,6 +540,8 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     conversation: Conversation = Conversation.UNTRACKED
     disconnected: bool = False
     """Whether this pull client has had no connection for a while (`core.agents.connections`)."""
+    hung_up: bool = False
+    """Whether it has closed its last connection with a message unacknowledged, and has not fetched since."""
 
     @property
     def renewal(self) -> Renewal:

@@ -261,6 +261,7 @@ _V9: Migration = (
     "ALTER TABLE entity ADD COLUMN conversation TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE peer_entity ADD COLUMN renewal TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE entity ADD COLUMN disconnected INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE entity ADD COLUMN hung_up INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE peer_entity ADD COLUMN disconnected INTEGER NOT NULL DEFAULT 0",
     "DROP INDEX IF EXISTS ledger_unanswered",
     f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",

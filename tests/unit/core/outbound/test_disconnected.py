@@ -97,6 +97,28 @@ def test_client_that_a_restart_cut_off_has_longer():
     assert pool.holder(task) == "other"
 
 
+@pytest.mark.parametrize("returns", [False, True])
+def test_client_that_hung_up_before_a_restart_has_no_longer(returns):
+    pool, task = fetched("beta")
+    pool.hang_up()
+    if returns:
+        pool.beta.pull("script", "again")
+    pool.restart(pool.beta)
+    pool.wait(GRACE_S + 40)
+    assert [row.msg_id for row in pool.other.queued()] == [task] * (not returns)
+
+
+@hosts
+@pytest.mark.parametrize("hangs_up", [False, True])
+def test_removing_a_client_releases_the_task_that_it_has_given_up(host, hangs_up):
+    pool, task = fetched(host)
+    if hangs_up:
+        pool.hang_up()
+    pool.host.run(ask.DetachRequested(pool.host.call(), pool.host.gid("script"), forget=True))
+    pool.wait(10)
+    assert [row.msg_id for row in pool.other.queued()] == [task] * hangs_up
+
+
 @hosts
 @pytest.mark.parametrize("acknowledges", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_failed_task_waits_only_while_the_client_may_be_working(host, acknowledges):
