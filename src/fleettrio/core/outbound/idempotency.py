@@ -34,6 +34,8 @@ __all__ = ("IdempotencyKeys",)
 
 _MAX_CACHED_KEYS = 1_024
 """Far more keys than can be in flight. Older keys are read from the store."""
+_NEW_KEY = "use a new key for each new message"
+_SAME_TEXT = "name those recipients to get that message's result; a new key would send the text again"
 
 _Direct = SendRequested | ReplyRequested | AskRequested | AnswerRequested
 
@@ -61,8 +63,11 @@ class IdempotencyKeys:
         rows = self._rows(event.sender, event.key, event.known)
         if rows and isinstance(event, SendRequested) and event.replaces is not None:
             return self._rerun(event, rows)
-        same = all(to == (row.pool or row.to) and _has_content(row, event) for row in rows.values())
-        return self._answer(event.call, rows, None if same else _conflict(event, "another message")) if rows else None
+        if not all(_has_content(row, event) for row in rows.values()):
+            return [_conflict(event, "another message")]
+        if any(to != (row.pool or row.to) for row in rows.values()):
+            return [_conflict(event, f"other recipients ({_ids(rows.values())})", _SAME_TEXT)]
+        return self._answer(event.call, rows, None) if rows else None
 
     def register(self, key: str, sender: Gid, rows: dict[Key, SentRow]) -> RecordKey | None:
         """Associate `key` with `rows` and return the action that stores it, or None if `key` is empty."""
@@ -129,8 +134,13 @@ class IdempotencyKeys:
         )
         if same_recipients and same_text:
             return None
-        ids = ", ".join(sorted({short_id(row.msg_id) for row in rows}))
-        return _conflict(event, f"{'other recipients' if same_text else 'another message'} ({ids})")
+        if same_text:
+            return _conflict(event, f"other recipients ({_ids(rows)})", _SAME_TEXT)
+        return _conflict(event, f"another message ({_ids(rows)})")
+
+
+def _ids(rows: Iterable[SentRow]) -> str:
+    return ", ".join(sorted({short_id(row.msg_id) for row in rows}))
 
 
 def _has_content(row: SentRow, event: _Direct | BroadcastRequested | CoordRequested) -> bool:
@@ -138,6 +148,5 @@ def _has_content(row: SentRow, event: _Direct | BroadcastRequested | CoordReques
     return leaf_of(row.header, event.body) == row.leaf and row.files == (files or b"")
 
 
-def _conflict(event: _Direct | BroadcastRequested | CoordRequested, earlier_use: str) -> Fail:
-    text = f"key {event.key[:64]} was used for {earlier_use}"
-    return Fail(event.call, USAGE, "key-conflict", text, "use a new key for each new message")
+def _conflict(event: _Direct | BroadcastRequested | CoordRequested, earlier_use: str, hint: str = _NEW_KEY) -> Fail:
+    return Fail(event.call, USAGE, "key-conflict", f"key {event.key[:64]} was used for {earlier_use}", hint)

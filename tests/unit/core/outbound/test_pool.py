@@ -13,6 +13,7 @@ from fleettrio.core.model.outcome import Outcome, outcome_of
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.handoffs import handoffs_of
 from fleettrio.core.outbound.pool_members import HOLD_S
+from fleettrio.ids import short_id
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE, Host, World, agent, fleet_of
 from tests.support.core.following import withhold
@@ -155,6 +156,8 @@ def test_repeated_key_returns_the_task_wherever_it_is() -> None:
     assert [row.key for row in fleet.result.rows] == [(task, fleet.beta.gid("far"))]
     fleet.send(key="k", body=b"other")
     assert fleet.result.reason == "key-conflict"
+    fleet.send(to="far@beta", key="k", body=b"same")
+    assert (fleet.result.reason, short_id(task) in fleet.result.message) == ("key-conflict", True)
 
 
 def test_cancelled_task_goes_to_nobody_else() -> None:
