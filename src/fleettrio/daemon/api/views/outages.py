@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.outage import MAX_TEXT
+from fleettrio.core.model.outage import LOGIN, MAX_TEXT
 from fleettrio.core.model.rows import Entity, InboxRow, PeerEntity, SentRow
 from fleettrio.daemon.api.views.times import dated
 from fleettrio.ids import WallMs
@@ -22,9 +22,12 @@ _SHORT_TEXT = 160
 def unavailable_view(agent: Entity | PeerEntity | None, gateway: Gateway, now: WallMs) -> Unavailable | None:
     """Return an agent's outage, by this host's clock. If the agent is away or its host offline, it may have ended.
 
-    A reset time that has passed is left out: the client may still take a while to continue.
+    But a missing login can be the reason why a program does not start. A reset time that has passed is left out: the
+    client may still take a while to continue.
     """
-    if agent is None or (outage := agent.unavailable) is None or agent.status in ("away", "stopping"):
+    if agent is None or (outage := agent.unavailable) is None or agent.status == "stopping":
+        return None
+    if agent.status == "away" and not (agent.wakes and outage.reason == LOGIN):
         return None
     until: int = outage.until
     if isinstance(agent, PeerEntity):

@@ -21,8 +21,8 @@ def queued_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> 
         return f"will be sent when {recipient} is ready"
     if row.is_unassigned and not row.pool and row.state is SentState.RECALLED:
         return f"cancelled before it was sent to {recipient}"
-    if row.pool and row.state is SentState.RECALLED and (attempts := attempts_of(row)):
-        return f"cancelled after its attempt at {attempts[-1].member} had failed ({attempts[-1].reason})"
+    if row.pool and row.state is SentState.RECALLED and attempts_of(row):
+        return "cancelled before its next attempt"
     if row.is_unassigned and not row.pool and row.state is SentState.FAILED:
         return f"failed: it could not be sent when it was due: {row.detail or row.reason}"
     if not row.is_queued:

@@ -212,7 +212,7 @@ def _unanswered(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, too
     """Describe a task that has ended. A failed or interrupted one is withdrawn, so no reply follows."""
     text, reason = f"{recipient} ended its turn without answering ({row.detail})", end_reason(row.reason, row.detail)
     if reason not in FAILURES and reason != INTERRUPTED:
-        return f"{text}; a later reply will still be delivered"
+        return text if gateway.roster.is_removed(row.gid) else f"{text}; a later reply will still be delivered"
     outage = unavailable_view(gateway.roster.find(row.gid), gateway, now)
     if outage is None or outage.reason != reason:
         return text
