@@ -46,6 +46,9 @@ gc.set_threshold(50_000)  # the simulations allocate many short-lived objects
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell's background jobs ignore SIGINT and their children inherit that, but some tests send it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    # So it is with SIGHUP under nohup. Unlike an ignored signal, a handler is not inherited.
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 
 def pytest_runtest_setup(item: pytest.Function) -> None:

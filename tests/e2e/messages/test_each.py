@@ -180,12 +180,13 @@ def test_concurrent_reruns_send_each_line_once(job, crash):
     if crash:
         job.alpha.stop()
         job.alpha.up({FAILPOINT_VARIABLE: crash})
-    with job.working() as received, job.running("--rerun-failed") as one, job.running("--rerun-failed") as other:
-        if crash:
+    with job.working() as received, job.running("--rerun-failed") as one:
+        if crash:  # a command that starts without a daemon would exit
             assert job.alpha.wait_end() == FAILPOINT_EXIT
             job.alpha.up()
-        for batch in (one, other):
-            assert (results(batch.stdout.read()), batch.wait(BOUND_S)) == ({1: "A", 2: "B", 3: "C"}, 0)
+        with job.running("--rerun-failed") as other:
+            for batch in (one, other):
+                assert (results(batch.stdout.read()), batch.wait(BOUND_S)) == ({1: "A", 2: "B", 3: "C"}, 0)
     assert (sorted(received.values()), len(job.sent())) == (["a", "b", "c"], 6)
 
 
