@@ -60,9 +60,10 @@ def test_its_request_reaches_the_chosen_approver_and_stop_leaves_no_process(flee
     (agent.folder / "logged-out").touch()
     beta.up()
     result = agent.task("history", alpha)
-    wait_status_text(alpha, result.msg_id, "not logged in")
+    wait_status_text(alpha, result.msg_id, "(login")
     (agent.folder / "logged-out").unlink()
-    assert result() == (0, "mode,env SECRET,run it,history")
+    code, history = result()  # a probe comes before the task
+    assert (code, history.startswith("mode,env SECRET,run it,"), history.endswith(",history")) == (0, True, True)
     alpha.ok("stop", agent.address)
     assert agent.processes() == []
 

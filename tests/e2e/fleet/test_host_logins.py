@@ -135,6 +135,7 @@ def test_revocation_is_published_although_its_login_cannot_be_deleted(desk, box)
 
 def test_restored_owner_keeps_the_login_of_a_later_host_and_catches_up(desk, box):
     backup, broker = desk.paths.fleet_file.read_bytes(), find_broker(desk.paths)
+    wait_until("its invitation is closed", lambda: not any(user.startswith("invitation.") for user in logins(desk)))
     others = logins(desk).keys() - {box.name}
     box.ok("down")
     with joined(desk, "later") as later:
