@@ -53,10 +53,12 @@ FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/e2e/client/test_resta
 	tests/e2e/messages/test_dead_letters.py::test_reporter_crash_between_report_and_move_does_not_duplicate_report
 # The mutants test the checker, and each may search a thousand seeds.
 SIM_TESTS := tests/sim --ignore tests/sim/test_mutants.py
-MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/client/test_examples.py
+MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/test_two_machines.py tests/e2e/client/test_examples.py
 NIGHT_TESTS := tests/faults/test_night.py
-test-promises: test-tools ## run the slow tests of compatibility, fail points, overnight batches, the simulation and the manual's commands
-	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat $(FAIL_POINT_TESTS) $(NIGHT_TESTS) $(SIM_TESTS) $(MANUAL_TESTS)
+# `make test` runs only a sample of these folders; see tests/slow.txt.
+SAMPLED_TESTS := $(addprefix tests/integration/,git launch panes transports) $(addprefix tests/unit/,bridge cli daemon)
+test-promises: test-tools ## run the slow tests of compatibility, fail points, overnight batches, the simulation, the manual's commands and the sampled folders
+	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat $(FAIL_POINT_TESTS) $(NIGHT_TESTS) $(SIM_TESTS) $(MANUAL_TESTS) $(SAMPLED_TESTS)
 
 test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
 	$(BIN)/python -m pytest -p tests.support.plugins.reverse -n $(WORKERS) --maxprocesses 4 --dist loadfile -m 'not timing' $(ARGS)
