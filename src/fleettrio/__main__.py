@@ -1,7 +1,7 @@
 """The entry point of `fleettrio` and `python -m fleettrio`.
 
 `mcp`, `hook`, `--help` and the common forms of `send`, `reply` and `inbox --take` must start quickly, so they are
-dispatched before the rest of the CLI is imported.
+dispatched before the rest of the CLI is imported. So is `remote`, which must stay small.
 """
 
 from __future__ import annotations
@@ -35,6 +35,10 @@ def _run() -> None:
 
         del sys.argv[1]
         hook()
+    if sys.argv[1:2] == ["remote"]:
+        from fleettrio.ssh.remote import main as remote
+
+        sys.exit(remote(sys.argv[2:]))
     if sys.argv[1:2] in (["send"], ["reply"], ["inbox"]):
         from fleettrio.cli.quick import exit_if_handled
 

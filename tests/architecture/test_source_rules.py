@@ -22,7 +22,11 @@ NURSERY_OWNERS = {
     "daemon/broker/amqp.py",
     "daemon/runtime/relay/service.py",
     "daemon/runtime/relay/sessions.py",
+    "daemon/runtime/ssh/attempt.py",
+    "daemon/runtime/ssh/keeper.py",
     "daemon/runtime/tasks/steering.py",
+    "ssh/far_end.py",
+    "ssh/tunnel.py",
 }
 TOOLS = ("bench/", "demo/", "testing/")
 """Packages outside the daemon, which manage their own tasks."""

@@ -43,6 +43,7 @@ COMMANDS = {
     "cli.fleet.host": ("host",),
     "cli.fleet.invite": ("invite",),
     "cli.fleet.join": ("join",),
+    "cli.ssh.commands": ("connect", "disconnect"),
     "cli.admin.status": ("status",),
     "cli.admin.logs": ("logs",),
     "cli.admin.metrics": ("metrics",),

@@ -51,6 +51,8 @@ HELP_SECTIONS = {
         "ping": "Test the connection to a host or agent",
         "pause": "Pause delivery for an agent, host or conversation",
         "resume": "Resume delivery after a pause or a detected loop",
+        "connect": "Add a machine that you can reach with ssh",
+        "disconnect": "Close the ssh link to a host",
         "invite": "Invite a host to the fleet",
         "join": "Join a fleet with an invitation",
         "init": "Create this host's key and, optionally, a new fleet",

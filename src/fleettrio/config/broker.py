@@ -28,6 +28,7 @@ class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
     user: str = ""
     password_file: str = ""
     ca_file: str = ""
+    socket: str = ""
     allow_plaintext: bool = False
     heartbeat_s: int = 10
     call_limit_s: float = 4.0
@@ -62,6 +63,9 @@ class BrokerSection(msgspec.Struct, frozen=True):
     queue_type: QueueType = "classic"
     """The type of this host's durable queues. Use `quorum` on a RabbitMQ cluster, so that they survive the loss of a
     node. The type of an existing queue cannot change."""
+    socket: str = ""
+    """The path of a Unix socket that leads to the broker, which `fleettrio connect` sets. `uris` then gives only the
+    virtual host and the name that the certificate must list."""
 
     def settings(self) -> BrokerSettings | None:
         """Return the connection settings, or None if no broker is configured."""
@@ -73,6 +77,7 @@ class BrokerSection(msgspec.Struct, frozen=True):
             user=self.user,
             password_file=self.password_file,
             ca_file=self.ca_file,
+            socket=self.socket,
             allow_plaintext=self.allow_plaintext,
             heartbeat_s=self.heartbeat_s,
             fast_lane=self.fast_lane,

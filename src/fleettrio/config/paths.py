@@ -60,6 +60,21 @@ class Paths(msgspec.Struct, frozen=True):
         return self.state_dir / "amq"
 
     @property
+    def ssh_dir(self) -> Path:
+        """The saved links and their shared logins. It is not in the run folder, which sandboxes can see."""
+        return self.state_dir / "ssh"
+
+    @property
+    def broker_socket(self) -> Path:
+        """Where a link offers the broker to this host."""
+        return self.run_dir / "broker.sock"
+
+    @property
+    def down_marker(self) -> Path:
+        """Exists from `fleettrio down` until the daemon starts again, so that no link starts it."""
+        return self.state_dir / "down"
+
+    @property
     def keys_dir(self) -> Path:
         return self.state_dir / "keys"
 

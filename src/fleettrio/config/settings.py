@@ -370,7 +370,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
     files = {
         f"{name}.{key}": getattr(section, key)
         for name, section in _by_key(broker, coordinator, regions).items()
-        for key in ("password_file", "ca_file")
+        for key in ("password_file", "ca_file", "socket")
     }
     problems.extend(path_problems({**files, "bridge.root": bridge.root, "log.file": log.file}))
     if problems:
@@ -444,6 +444,7 @@ def _resolve_login(paths: Paths, section: _Section) -> _Section:
         uris=tuple(map(standard_uri, section.uris)),
         password_file=_resolve(paths, section.password_file),
         ca_file=_resolve(paths, section.ca_file),
+        socket=_resolve(paths, section.socket),
     )
 
 

@@ -73,6 +73,7 @@ from fleettrio.daemon.runtime.relaunch import ExitTracker, relaunch_at_start
 from fleettrio.daemon.runtime.relay.service import RelayService
 from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.daemon.runtime.session import Session
+from fleettrio.daemon.runtime.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.supervisor import run_supervisor
 from fleettrio.daemon.runtime.tasks.agent import AgentTask
 from fleettrio.daemon.runtime.tasks.agent_watch import watch_program, watch_session_files
@@ -201,6 +202,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
+            await local.start((links := SshLinks(config, env)).run)
             if bridge is not None:
                 await local.start(bridge.run)
             await local.start(
@@ -210,6 +212,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 trust,
                 rotator,
                 relay_admin,
+                links,
                 launches,
                 notifier,
                 sessions,

@@ -6,6 +6,7 @@ import msgspec
 
 from fleettrio.schema.agents import AgentView
 from fleettrio.schema.base import Done, Empty, Line, Methods
+from fleettrio.schema.links import LinkView
 
 __all__ = (
     "CANNOT_DECRYPT",
@@ -147,6 +148,8 @@ class Status(msgspec.Struct, kw_only=True):
     """A checksum of the daemon's source files at start-up. Empty before release 0.3.0."""
     files_bytes: int = 0
     """The space that stored attachments use."""
+    links: list[LinkView] = []
+    """The ssh links that this host opens."""
 
 
 class ForgetHost(msgspec.Struct, forbid_unknown_fields=True):

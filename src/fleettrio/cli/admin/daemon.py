@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from collections.abc import Sequence
@@ -194,7 +195,11 @@ def down(keep_broker: bool) -> int:
     Also stops the managed broker, if this host has one. Agents keep running, and their messages stay queued.
     """
     echo(stop_daemon() or "the daemon is not running")
-    if not keep_broker and stop_managed_broker(resolve_paths(os.environ)):
+    paths = resolve_paths(os.environ)
+    if paths.fleet_file.exists():
+        with contextlib.suppress(OSError):  # a full disk must not keep the broker running
+            paths.down_marker.touch(0o600)
+    if not keep_broker and stop_managed_broker(paths):
         echo("the broker has stopped")
     return 0
 

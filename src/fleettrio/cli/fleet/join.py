@@ -65,8 +65,9 @@ class JoinResult(msgspec.Struct, omit_defaults=True):
 @click.command(epilog="\b\nExamples:\n  fleettrio join ft-invite-1:…\n  fleettrio join < invitation.txt")
 @click.argument("line", metavar="[LINE]", nargs=-1)
 @click.option("--password-file", metavar="FILE", help="Read the password for an external broker from FILE.")
+@click.option("--through-link", is_flag=True, hidden=True, help="Reach the broker through the link of `connect`.")
 @json_option
-def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int:
+def join(line: tuple[str, ...], password_file: str | None, through_link: bool, as_json: bool) -> int:
     """Join a fleet with an invitation.
 
     LINE is the line that `fleettrio invite` printed on the owner's host. Without it, the line is read from standard
@@ -80,7 +81,8 @@ def join(line: tuple[str, ...], password_file: str | None, as_json: bool) -> int
     try:
         with contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout):
             invitation = read_invitation(" ".join(line)) if line not in ((), ("-",)) else _read_from_stdin()
-            _join(config, invitation, password_file)
+            socket = (config.broker_section.socket or str(config.paths.broker_socket)) if through_link else ""
+            _join(config, invitation, password_file, socket)
             echo(f"joined fleet {invitation.fleet_id} as {invitation.host}")
             _report_rights(config, invitation)
             if invitation.new_gen:
@@ -148,7 +150,7 @@ def _read_from_stdin() -> Invitation:
     return read_invitation(pasted)
 
 
-def _join(config: Config, invitation: Invitation, password_file: str | None) -> None:
+def _join(config: Config, invitation: Invitation, password_file: str | None, socket: str) -> None:
     paths = config.paths
     earlier = read_progress(paths)
     if earlier == JoinProgress(invitation.id):
@@ -165,7 +167,7 @@ def _join(config: Config, invitation: Invitation, password_file: str | None) -> 
             progress = msgspec.structs.replace(progress, password=_external_password(invitation, password_file))
         elif password_file:
             raise click.UsageError("--password-file applies only to an invitation for an external broker")
-        response = _enrol(config, invitation, key, progress, earlier)
+        response = _enrol(config, invitation, key, progress, earlier, socket)
         progress = msgspec.structs.replace(progress, fleet_file=response.fleet_file, former_gids=response.former_gids)
         save_progress(paths, progress)
     failpoint("J2-accepted")
@@ -173,7 +175,7 @@ def _join(config: Config, invitation: Invitation, password_file: str | None) -> 
     with locked(paths.state_dir):  # `up` takes this lock, so no daemon starts with half of the files
         install_identity(paths, invitation, key, progress.fleet_file)
         failpoint("J3-identity")
-        _write_settings(config, invitation, progress.password)
+        _write_settings(config, invitation, progress.password, socket)
 
 
 def _check_settings(config: Config, invitation: Invitation) -> None:
@@ -207,7 +209,12 @@ def read_password_file(file: str) -> str:
 
 
 def _enrol(
-    config: Config, invitation: Invitation, key: HostKeyFile, progress: JoinProgress, earlier: JoinProgress | None
+    config: Config,
+    invitation: Invitation,
+    key: HostKeyFile,
+    progress: JoinProgress,
+    earlier: JoinProgress | None,
+    socket: str,
 ) -> JoinResponse:
     """Ask the owner to add this host, and return its acceptance. A refusal leaves the home as it was."""
     import trio  # with the AMQP libraries, too slow to import for `--help`
@@ -225,7 +232,8 @@ def _enrol(
     user, password = (invitation.user, progress.password) if invitation.user else invitation.temporary_login
     try:
         with tempfile.TemporaryDirectory() as folder:
-            settings = BrokerSettings(**_write_login(Path(folder), invitation, user, password), connect_limit_s=15)
+            login = _write_login(Path(folder), invitation, user, password, socket)
+            settings = BrokerSettings(**login, connect_limit_s=15)
             response = trio.run(
                 request_join,
                 settings,
@@ -245,7 +253,7 @@ def _enrol(
     return response
 
 
-def _write_login(folder: Path, invitation: Invitation, user: str, password: str) -> dict[str, Any]:
+def _write_login(folder: Path, invitation: Invitation, user: str, password: str, socket: str) -> dict[str, Any]:
     """Write the password and the CA certificates to `folder`, and return the `[broker]` settings that use them."""
     password_file, ca_file = folder / "broker.password", folder / "broker-ca.pem"
     write_private(password_file, f"{password}\n".encode(), replace=True)
@@ -253,6 +261,8 @@ def _write_login(folder: Path, invitation: Invitation, user: str, password: str)
     if invitation.ca:
         write_private(ca_file, "".join(map(ssl.DER_cert_to_PEM_cert, invitation.ca)).encode(), replace=True)
         settings["ca_file"] = str(ca_file)
+    if socket:
+        settings["socket"] = socket
     if invitation.allow_plaintext:
         settings["allow_plaintext"] = True
     if invitation.quorum:
@@ -260,10 +270,11 @@ def _write_login(folder: Path, invitation: Invitation, user: str, password: str)
     return settings
 
 
-def _write_settings(config: Config, invitation: Invitation, password: str) -> None:
-    settings = _write_login(config.paths.keys_dir, invitation, invitation.user or invitation.host, password)
+def _write_settings(config: Config, invitation: Invitation, password: str, socket: str) -> None:
+    settings = _write_login(config.paths.keys_dir, invitation, invitation.user or invitation.host, password, socket)
     make_private_folder(config.paths.config_dir)
     with edit_toml(config.paths.config_file) as document:
         section = subtable(document, "broker")
         section.pop("ca_file", None)
+        section.pop("socket", None)
         section.update({**settings, "uris": list(invitation.uris)})

@@ -23,6 +23,7 @@ from fleettrio.daemon.api.admin.pause import PauseMethods
 from fleettrio.daemon.api.admin.regions import RegionMethods
 from fleettrio.daemon.api.admin.relay import RelayAdmin
 from fleettrio.daemon.api.admin.rotation import RotationMethods
+from fleettrio.daemon.api.admin.ssh_links import LinkMethods
 from fleettrio.daemon.api.admin.status import StatusMethods
 from fleettrio.daemon.api.agents.attach import AttachMethods
 from fleettrio.daemon.api.agents.claims import ClaimMethods
@@ -46,6 +47,7 @@ from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import server_name
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.rotation import KeyRotator
+from fleettrio.daemon.runtime.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.daemon.store.former_gids import FormerGids
@@ -61,6 +63,7 @@ async def run_local_socket(
     trust: TrustReloader,
     rotator: KeyRotator,
     relay: RelayAdmin | None,
+    links: SshLinks,
     launches: LaunchRunner,
     notifier: Notifier,
     sessions: Sessions,
@@ -87,10 +90,11 @@ async def run_local_socket(
         files,
         attach,
         StatusMethods(
-            executor, config, executor.clock.now().wall, trust, stopping.set, notifier, hooks.last_seen, relay
+            executor, config, executor.clock.now().wall, trust, stopping.set, notifier, hooks.last_seen, relay, links
         ),
         RegionMethods(executor, relay),
         HostMethods(executor),
+        LinkMethods(links),
         RotationMethods(rotator),
         TraceMethods(executor),
         HistoryMethods(executor),

@@ -169,7 +169,7 @@ class _Link:
             None if self._fallback_reason else FastPath(self._write, self._flush_soon, self._on_protocol_error)
         )
         self.streams = Streams(
-            tls_context(settings.ca_file) if address.secure else None, self._fast_path, self._on_data
+            tls_context(settings.ca_file) if address.secure else None, self._fast_path, self._on_data, settings.socket
         )
         self._pika: _Pika | None = None
         self._serials = itertools.count(1)

@@ -174,6 +174,8 @@ def translate_connect_errors(
                 f"{address}: the port expects TLS, but the URI starts with amqp://",
                 hint="Start the URI with amqps://, and set broker.ca_file if the broker uses a private CA.",
             ) from error
+        if settings.socket and isinstance(error, FileNotFoundError | ConnectionRefusedError):
+            raise PortRefused("the ssh link to the broker's host is down") from error
         raise _connect_error(address, error) from error
 
 

@@ -14,6 +14,7 @@ from typing import Any
 import trio
 from aiormq.connection import TransportFactory
 
+from fleettrio._util.locations import SocketAddress
 from fleettrio._util.tcp import ATTEMPT_DELAY_S
 from fleettrio.daemon.broker.fast_path import FastPath
 from fleettrio.ids import Seconds
@@ -97,7 +98,11 @@ class _Writer(asyncio.StreamWriter):
 class Streams(TransportFactory):
     """Creates the TCP or TLS transport of one connection and keeps it for direct writes and aborts."""
 
-    def __init__(self, context: ssl.SSLContext | None, fast_path: FastPath | None, on_data: Callable[[], None]) -> None:
+    def __init__(
+        self, context: ssl.SSLContext | None, fast_path: FastPath | None, on_data: Callable[[], None], path: str
+    ) -> None:
+        """If `path` is not empty, connect to that Unix socket instead of the URL's port."""
+        self._path = path
         self._on_data = on_data
         self._context = context
         self._fast_path = fast_path
@@ -111,9 +116,16 @@ class Streams(TransportFactory):
         protocol = _Protocol(self.reader, self._fast_path, loop)
         # An unresponsive peer never completes the TLS shutdown handshake.
         tls: dict[str, Any] = {"ssl": self._context, "ssl_shutdown_timeout": ABORT_S} if self._context else {}
-        self.transport, _ = await loop.create_connection(
-            lambda: protocol, url.host, url.port, happy_eyeballs_delay=ATTEMPT_DELAY_S, **tls
-        )
+        if self._path:
+            with SocketAddress(self._path) as address:
+                name = url.host if self._context else None
+                self.transport, _ = await loop.create_unix_connection(
+                    lambda: protocol, address, server_hostname=name, **tls
+                )
+        else:
+            self.transport, _ = await loop.create_connection(
+                lambda: protocol, url.host, url.port, happy_eyeballs_delay=ATTEMPT_DELAY_S, **tls
+            )
         self.writer = _Writer(self.transport, protocol, self.reader, loop)
         return self.reader, self.writer
 

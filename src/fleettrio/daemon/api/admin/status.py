@@ -34,6 +34,7 @@ from fleettrio.daemon.api.views.times import clock
 from fleettrio.daemon.launch.launcher import attach_command
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport, program_problem
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.errors import FAILED, NO_BROKER
@@ -214,8 +215,10 @@ class StatusMethods:
         notifier: Notifier,
         hooks_seen: Mapping[str, WallMs],
         relay: RelayAdmin | None = None,
+        links: SshLinks | None = None,
     ) -> None:
         self._executor = executor
+        self._links = links
         self._gateway = executor.gateway
         self._diagnostics = Diagnostics(executor, config, trust, notifier, relay)
         self._view = FleetView(executor, config, trust, self._diagnostics)
@@ -271,6 +274,7 @@ class StatusMethods:
             lane=self._executor.session.broker.io_path[0] if self._executor.session else "",
             waiting=sum(gateway.ledger.queue(gid).count for gid in gateway.roster.entities),
             files_bytes=self._executor.files_bytes(),
+            links=self._links.views() if self._links else [],
             outstanding=sum(1 for _ in gateway.outbox.open_rows()),
             refused=dict(
                 gateway.refusal_counts + self._trust.distributor.refused + gateway.coordination.refusals.by_reason

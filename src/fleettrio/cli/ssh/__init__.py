@@ -1,0 +1,1 @@
+"""`fleettrio connect` and `disconnect`."""

@@ -1,0 +1,184 @@
+"""The steps of `fleettrio connect DEST`. Each looks at what is there first, so that a repeat resumes or repairs."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+
+import msgspec
+
+from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.output import ProgressLine, echo, note
+from fleettrio.cli.ssh.links import apply_link
+from fleettrio.cli.ssh.sides import Here, There
+from fleettrio.client.errors import CallFailed
+from fleettrio.config.paths import Paths
+from fleettrio.deploy.broker.ports import held_port
+from fleettrio.deploy.broker.settings import DEFAULT_PORT
+from fleettrio.deploy.services.catalogue import platform_manager
+from fleettrio.schema import Empty, Ping, Status
+from fleettrio.ssh.description import Description
+from fleettrio.ssh.install import install
+from fleettrio.ssh.links import Link, read_links
+from fleettrio.ssh.plan import Plan, Request, can_steer, grant_changes, is_newer, make_plan
+from fleettrio.ssh.probe import probe
+from fleettrio.ssh.shell import MARKER_LIMIT_S, ConnectError, Login
+from fleettrio.transports.text.sanitise import one_line
+
+__all__ = ("connect_to",)
+
+_WAIT_S = MARKER_LIMIT_S + 15
+_POLL_S = 0.1
+
+
+def connect_to(paths: Paths, request: Request) -> None:
+    """Connect, and say what the two hosts can now do. The login stays open only if a link uses it."""
+    login = Login(paths, request.destination)
+    try:
+        with login.opened():
+            _Steps(paths, request, login).run()
+    finally:
+        if not any(link.ssh == login.destination and not link.is_off for link in read_links(paths).values()):
+            login.close()
+
+
+class _Steps:
+    def __init__(self, paths: Paths, request: Request, login: Login) -> None:
+        self._paths, self._request, self._login = paths, request, login
+        self._here, self._there = Here(paths), There(login, probe(login))
+
+    def run(self) -> None:
+        note(f"{self._request.destination}: {one_line(self._there.machine.summary, 200)}")
+        me, peer = self._here.describe(), self._there.describe()
+        plan = self._plan(me, peer)
+        machine = self._there.machine
+        installs = not machine.is_users_own and peer.build != me.build and not is_newer(peer.version, me.version)
+        if installs:
+            self._there = There(self._login, install(self._login, machine))
+            if not (peer := self._there.describe()).build:
+                raise ConnectError("step-failed", f"fleettrio does not run on {plan.peer}", "run the command again")
+            plan = self._plan(me, peer)  # it may have a home from an earlier installation
+        elif is_newer(peer.version, me.version):
+            note(f"{plan.peer} has fleettrio {one_line(peer.version, 40)}, which is newer than this host's and is kept")
+        if plan.founds:
+            self._here.run("up", "--with-broker", "--host", plan.host, "--port", _free_port(), shows_progress=True)
+            me = self._here.describe()
+        else:
+            self._here.run("restart" if me.daemon == "outdated" else "up", shows_progress=True)
+        if not plan.is_owner:
+            self._there.run("restart" if peer.daemon == "outdated" else "up")
+        self._link_and_join(plan, me, peer, reopen=installs or peer.daemon == "outdated")
+        me, peer = self._here.describe(), self._there.describe()
+        owner = self._here if plan.is_owner else self._there
+        changes = grant_changes(self._request.own, plan, me, peer)
+        for change in changes:
+            owner.run("host", "grant", *["--remove"] * change.removes, "--", change.host, *sorted(change.grants))
+        _wait(f"waiting for {plan.peer}", lambda status: _ping(status, plan.peer))
+        self._report(plan, owner.describe() if changes else me if plan.is_owner else peer, peer)
+
+    def _plan(self, me: Description, peer: Description) -> Plan:
+        return make_plan(self._request, me, peer, read_links(self._paths))
+
+    def _link_and_join(self, plan: Plan, me: Description, peer: Description, *, reopen: bool) -> None:
+        """Open the link and bring the member to the broker. A link to a host that has not joined is not kept."""
+        machine, before = self._there.machine, read_links(self._paths).get(plan.peer)
+        link = Link(
+            ssh=self._request.destination,
+            command=machine.command,
+            is_users_own=machine.is_users_own,
+            token_file=peer.token_file,
+            node=peer.node,
+            fleet=peer.fleet,
+            agent=os.environ.get("SSH_AUTH_SOCK", ""),
+        )
+        member, described = (self._there, peer) if plan.is_owner else (self._here, me)
+        try:
+            apply_link(self._paths, plan.peer, link, reopen=reopen)
+            _wait("opening the link", lambda status: _link_problem(status, plan.peer))
+            if plan.joins:
+                self._join(plan, me, peer)
+        except BaseException:
+            if plan.joins:
+                apply_link(self._paths, plan.peer, before)
+            raise
+        apply_link(self._paths, plan.peer, msgspec.structs.replace(link, fleet=me.fleet or peer.fleet))
+        if not plan.joins and not described.uses_socket:
+            member.run("remote", "use-link")
+            member.run("restart")
+        elif not plan.joins and plan.is_owner and peer.daemon != "current":
+            member.run("restart" if peer.daemon == "outdated" else "up")
+
+    def _join(self, plan: Plan, me: Description, peer: Description) -> None:
+        owner, member = (self._here, self._there) if plan.is_owner else (self._there, self._here)
+        joiner, broker = (plan.peer, me.broker) if plan.is_owner else (plan.host, peer.broker)
+        with ProgressLine() as line:
+            line.show(f"adding {joiner} to the fleet")
+            owner.run("up", "--wait-ready")
+            invitation = owner.run("invite", "--broker", broker, *["--replace"] * plan.replaces, "--", joiner)
+            member.run("join", "--through-link", given=invitation)
+
+    def _report(self, plan: Plan, owner: Description, peer: Description) -> None:
+        name, destination = plan.peer, self._request.destination
+        echo(f"connected to {name}; the link returns by itself after sleep")
+        if can_steer(owner, name, plan.host):
+            echo(f"this host and {name} can start, watch and approve each other's agents")
+        else:
+            rest = f"{name} can message your agents, and with --own also steer them"
+            echo(f"you can start, watch and approve agents on {name}; {rest}")
+        if plan.joins and (others := sorted(owner.members.keys() - {plan.host, name})):
+            echo(f"note: the fleet also has {', '.join(others)}; grants other than `own` apply on every host")
+        if plan.founds and "daemon" not in platform_manager(self._paths, os.environ).installed():
+            echo("to have the link return after this machine reboots, run `fleettrio service install`")
+        if peer.profiles:
+            echo(f"next: `fleettrio spawn {one_line(peer.profiles[0], 32)}@{name} 'Run the tests.'`")
+        else:
+            echo(f"next: `ssh -t {destination} {self._there.machine.program} claude --name coder`")
+
+
+def _free_port() -> str:
+    try:
+        holder = held_port(DEFAULT_PORT)
+    except OSError:
+        holder = held_port()
+    with holder:
+        return str(holder.getsockname()[1])
+
+
+def _wait(activity: str, problem_of: Callable[[Status], str]) -> None:
+    """Poll this host's daemon until there is no problem."""
+    deadline = time.monotonic() + _WAIT_S
+    with connect() as client, ProgressLine() as line:
+        while problem := problem_of(client.call("status", Empty())):
+            if time.monotonic() > deadline:
+                raise ConnectError(
+                    "timeout", f"timed out {activity}: {problem}", "run `fleettrio doctor` on both hosts"
+                )
+            line.show(activity)
+            time.sleep(_POLL_S)
+
+
+def _link_problem(status: Status, host: str) -> str:
+    """Return why the link is not up yet. Raise `ConnectError` if waiting would not help."""
+    link = next((each for each in status.links if each.host == host), None)
+    if link is None or link.state not in ("up", "retrying"):
+        state, detail = (link.state, link.detail) if link else ("off", "")
+        raise ConnectError(state, f"the link to {host} is {state}: {detail}", "fleettrio doctor")
+    return "" if link.state == "up" else link.detail or "ssh has not connected"
+
+
+def _ping(status: Status, host: str) -> str:
+    """Ping `host` once it has this host's fleet file, so that the next command finds its grants in effect."""
+    if problem := _link_problem(status, host):
+        return problem
+    if status.broker != "connected":
+        return f"this host is not connected to the broker: {status.broker_detail}"
+    mine = next(each for each in status.fleet.hosts if each.is_self)
+    if not any((each.host, each.status, each.fleet_rev) == (host, "up", mine.fleet_rev) for each in status.fleet.hosts):
+        return f"{host} is not online with revision {mine.fleet_rev} of the fleet file"
+    try:
+        with connect() as client:
+            client.call("ping", Ping(host))
+    except CallFailed as error:
+        return str(error)
+    return ""

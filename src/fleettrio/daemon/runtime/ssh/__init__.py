@@ -1,0 +1,1 @@
+"""Keep the links of `fleettrio connect` open."""

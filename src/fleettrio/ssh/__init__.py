@@ -1,0 +1,1 @@
+"""Reach another machine through ssh: install fleettrio there, and carry its connections to the fleet's broker."""
