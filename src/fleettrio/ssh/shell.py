@@ -70,10 +70,10 @@ def is_destination(text: str) -> bool:
     return len(text) <= 255 and _DESTINATION.fullmatch(text) is not None
 
 
-def framed(script: str) -> bytes:
+def framed(script: str, *, marks_errors: bool = True) -> bytes:
     """Return the input for `sh`. It reads all of this before it prints the marker, so later input reaches `script`."""
-    mark = MARKER.decode().strip()
-    return os.fsencode(f"{{ echo {mark} >&2; echo {mark}; set -e; {script}\nexit; }}\n")
+    mark = f"echo {MARKER.decode().strip()}"
+    return os.fsencode(f"{{ {f'{mark} >&2; ' * marks_errors}{mark}; set -e; {script}\nexit; }}\n")
 
 
 def last_lines(output: str) -> str:
@@ -144,7 +144,7 @@ class Login:
             assert ssh.stdin is not None
             try:
                 with contextlib.suppress(BrokenPipeError):
-                    ssh.stdin.write(framed(script))
+                    ssh.stdin.write(framed(script, marks_errors=errors is not None))
                     ssh.stdin.flush()
                 self._await_marker(ssh, output, errors)
                 yield ssh, output
