@@ -1,4 +1,4 @@
-"""Simulate two machines on one network with Linux namespaces.
+"""Simulate machines on one network with Linux namespaces.
 
 Each machine has its own network stack, host name, mounts and process ids, and its commands run as an unprivileged
 user. Nothing outside the namespaces and one temporary directory is changed. A machine's first process waits for the end
@@ -12,62 +12,152 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
+import signal
 import stat
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import psutil
 
 from fleettrio.testing.agents.room import SOURCE
-from fleettrio.testing.hosts import clean_environment
+from fleettrio.testing.hosts import Outcome, clean_environment
 from fleettrio.testing.waiting import HostTrouble
-from tests.e2e.tutorial import Machine
+from tests.e2e.tutorial import TIMEOUT_S, Machine
 
-__all__ = ("UID", "two_machines")
+__all__ = ("IS_ROOT", "UID", "USER", "Network", "Node", "login_variables", "network", "two_machines")
 
 USER, UID = "ann", 54321
-ADDRESSES = {"desk": "192.0.2.1", "laptop": "192.0.2.2"}
-_IS_ROOT = os.geteuid() == 0
+IS_ROOT = os.geteuid() == 0
 _ADMIN_PATH = ("/usr/sbin", "/sbin")
-_AS_OWNER = () if _IS_ROOT else ("--user", "--preserve-credentials")
+_AS_OWNER = () if IS_ROOT else ("--user", "--preserve-credentials")
 _AS_USER = (
     ("setpriv", f"--reuid={UID}", f"--regid={UID}", "--clear-groups")
-    if _IS_ROOT
+    if IS_ROOT
     else ("unshare", f"--map-user={UID}", f"--map-group={UID}")
 )
 
 
-@contextlib.contextmanager
-def two_machines(host_name: str = "") -> Iterator[dict[str, Machine]]:
-    """Yield a shell on `desk` and one on `laptop`. A veth pair links them, and both resolve `NAME.example`.
+class Node(Machine):
+    """A machine of a `Network`. Besides its terminals, it runs commands without one."""
 
-    With `host_name`, both machines call themselves that instead.
-    """
+    address: str
+    init: int
+    """The pid of its first process, as the test sees it."""
+
+    @property
+    def _enter(self) -> list[str]:
+        return ["nsenter", f"--target={self.init}", *_AS_OWNER, "--net", "--uts", "--mount", "--pid"]
+
+    @property
+    def as_user(self) -> list[str]:
+        """The start of a command that runs on this machine, as its user."""
+        return [*self._enter, *_AS_USER]
+
+    def as_root(self, script: str) -> None:
+        _run(self._enter, script)
+
+    def popen(self, script: str, **env: str) -> subprocess.Popen[bytes]:
+        """Start a script in the user's home, with piped streams."""
+        command, pipe = [*self.as_user, "bash", "-ec", f"cd; {script}"], subprocess.PIPE
+        return subprocess.Popen(
+            command, env=self.env | env, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True
+        )
+
+    def sh(self, script: str, given: bytes = b"", *, check: bool = True, **env: str) -> Outcome:
+        """Run a script. With `check`, raise `HostTrouble` if it fails."""
+        started = time.monotonic()
+        with self.popen(script, **env) as process:
+            try:
+                out, err = process.communicate(given, TIMEOUT_S)
+            finally:
+                if process.poll() is None:
+                    os.killpg(process.pid, signal.SIGKILL)
+        done = Outcome(f"{self.name}$ {script}", process.returncode, out, os.fsdecode(err), time.monotonic() - started)
+        if check and done.code:
+            raise HostTrouble(f"{done.command}: exit {done.code}\n{done.text}{done.err}")
+        return done
+
+    def write(self, name: str, text: str, mode: int = 0o600) -> None:
+        """Append to a file below the home folder."""
+        path = shlex.quote(name)
+        self.sh(f'umask 077; mkdir -p "$(dirname {path})"; cat >> {path}; chmod {mode:o} {path}', text.encode())
+
+    def processes(self) -> list[psutil.Process]:
+        """Return the processes that the user runs on this machine."""
+        own, found = os.readlink(f"/proc/{self.init}/ns/pid"), []
+        for process in psutil.process_iter():
+            with contextlib.suppress(OSError, psutil.Error):
+                is_system = self.init in (process.pid, process.ppid()) and process.name() in ("bash", "cat", "sshd")
+                if os.readlink(f"/proc/{process.pid}/ns/pid") == own and not is_system:
+                    found.append(process)
+        return found
+
+    def signal_all(self, how: signal.Signals) -> None:
+        for process in self.processes():
+            with contextlib.suppress(psutil.NoSuchProcess):
+                process.send_signal(how)
+
+
+class Network:
+    """Machines on one switch. Each resolves `NAME.example` for every name in `names`."""
+
+    def __init__(self, names: Sequence[str], folder: Path, stack: contextlib.ExitStack) -> None:
+        self.folder, self._stack = folder, stack
+        self._addresses = {name: f"192.0.2.{number}" for number, name in enumerate(names, 1)}
+        owner = () if IS_ROOT else ("--map-root-user",)
+        script = "ip link add switch type bridge; ip link set switch up"
+        outer = stack.enter_context(_hold(["unshare", *owner, "--net"], script))
+        self._in_outer = ["nsenter", f"--target={outer}", *_AS_OWNER, "--net"]
+
+    def boot(self, node: Node, host_name: str = "", shell: str = "/bin/sh") -> None:
+        """Start a machine that calls itself `host_name`, and whose user has the login shell `shell`."""
+        node.address, node.env["SHELL"] = self._addresses[node.name], shell
+        unshare = ["unshare", "--net", "--uts", "--mount", "--pid", "--fork", "--mount-proc"]
+        script = _boot_script(node, host_name or node.name, self.folder, self._addresses)
+        parent = self._stack.enter_context(_hold([*self._in_outer, *unshare], script))
+        node.init = psutil.Process(parent).children()[0].pid
+        port = f"to-{node.name}"
+        self.on_switch(
+            f"ip link add {port} type veth peer name eth0 netns {node.init}; ip link set {port} master switch up"
+        )
+        node.as_root(f"ip address add {node.address}/24 dev eth0; ip link set eth0 up; ip link set lo up")
+
+    def on_switch(self, script: str) -> None:
+        """Run a script where the switch is. Its port for a machine is `to-NAME`."""
+        _run(self._in_outer, script)
+
+    @contextlib.contextmanager
+    def cut(self, node: Node) -> Iterator[None]:
+        """Drop all of a machine's packets, without telling anyone."""
+        self.on_switch(f"ip link set to-{node.name} nomaster")
+        yield
+        self.on_switch(f"ip link set to-{node.name} master switch")
+
+
+@contextlib.contextmanager
+def network(*names: str) -> Iterator[Network]:
     with tempfile.TemporaryDirectory(prefix="ft-", dir="/tmp") as temporary, contextlib.ExitStack() as stack:
-        folder = Path(temporary)
-        folder.chmod(0o711)
-        shells = stack.enter_context(contextlib.ExitStack())  # closed last, when the shells have been killed
-        owner = () if _IS_ROOT else ("--map-root-user",)
-        outer = stack.enter_context(_hold(["unshare", *owner, "--net"], "true"))
-        in_outer = ["nsenter", f"--target={outer}", *_AS_OWNER, "--net"]
-        machines, pids = {}, {}
-        for name in ADDRESSES:
-            machine = machines[name] = Machine(name, folder, _environment(folder / name))
-            unshare = ["unshare", "--net", "--uts", "--mount", "--pid", "--fork", "--mount-proc"]
-            parent = stack.enter_context(_hold([*in_outer, *unshare], _boot_script(machine, host_name or name, folder)))
-            pids[name] = psutil.Process(parent).children()[0].pid
-        _run(in_outer, "ip link add eth0 netns {desk} type veth peer name eth0 netns {laptop}".format(**pids))
-        for name, machine in machines.items():
-            enter = ["nsenter", f"--target={pids[name]}", *_AS_OWNER, "--net", "--uts", "--mount", "--pid"]
-            _run(enter, f"ip address add {ADDRESSES[name]}/24 dev eth0; ip link set eth0 up; ip link set lo up")
-            shells.enter_context(machine.log_in([*enter, *_AS_USER]))
+        Path(temporary).chmod(0o711)
+        yield Network(names, Path(temporary), stack)
+
+
+@contextlib.contextmanager
+def two_machines(host_name: str = "") -> Iterator[dict[str, Node]]:
+    """Yield a shell on `desk` and one on `laptop`. With `host_name`, both machines call themselves that instead."""
+    # The shells are closed last, when they have been killed.
+    with contextlib.ExitStack() as shells, network("desk", "laptop") as net:
+        machines = {name: Node(name, net.folder, login_variables(net.folder / name)) for name in ("desk", "laptop")}
+        for machine in machines.values():
+            net.boot(machine, host_name)
+            shells.enter_context(machine.log_in(machine.as_user))
         yield machines
 
 
-def _environment(home: Path) -> dict[str, str]:
+def login_variables(home: Path) -> dict[str, str]:
     """Return a login environment, in which fleettrio uses its default directories."""
     inherited = {key: value for key, value in clean_environment().items() if not key.startswith("XDG_")}
     path = os.pathsep.join(entry for entry in os.get_exec_path() if entry not in _ADMIN_PATH)
@@ -75,13 +165,14 @@ def _environment(home: Path) -> dict[str, str]:
     return {**inherited, **private, "PATH": path, "USER": USER, "LOGNAME": USER, "SHELL": "/bin/sh"}
 
 
-def _boot_script(machine: Machine, host_name: str, folder: Path) -> str:
+def _boot_script(machine: Machine, host_name: str, folder: Path, addresses: Mapping[str, str]) -> str:
     """Return the commands that give a machine its name, its user and its hosts file."""
     (machine.home / "run").mkdir(mode=0o700)
     files = {
         "hosts": f"127.0.0.1 localhost\n127.0.1.1 {host_name}\n"
-        + "".join(f"{address} {name}.example\n" for name, address in ADDRESSES.items()),
-        "passwd": f"root:x:0:0::/root:/bin/sh\n{USER}:x:{UID}:{UID}::{machine.home}:/bin/sh\n",
+        + "".join(f"{address} {name}.example\n" for name, address in addresses.items()),
+        "passwd": "root:x:0:0::/root:/bin/sh\nsshd:x:104:65534::/run/sshd:/usr/sbin/nologin\n"
+        f"{USER}:x:{UID}:{UID}::{machine.home}:{machine.env['SHELL']}\n",
     }
     lines = [f"hostname {host_name}"]
     for name, text in files.items():
@@ -89,7 +180,7 @@ def _boot_script(machine: Machine, host_name: str, folder: Path) -> str:
         file.write_text(text, "utf-8")
         file.chmod(0o644)
         lines.append(f"mount --bind {file} /etc/{name}")
-    if _IS_ROOT:
+    if IS_ROOT:
         lines += [f"chown -R {UID}:{UID} {machine.home}", *_expose_installation(folder / f"{machine.name}.mounts")]
     return "\n".join(lines)
 

@@ -1,0 +1,126 @@
+"""Machines that reach each other only through a real OpenSSH server, for the tests of `fleettrio connect`.
+
+with network("laptop", "box") as net:
+    laptop, box = add_machine(net, "laptop"), add_machine(net, "box")
+    allow_login(laptop, box)
+    laptop.ok("connect", "box")
+"""
+
+import os
+import shlex
+import shutil
+
+from fleettrio.testing.hosts import COMMAND
+from fleettrio.testing.waiting import wait_until
+from tests.e2e.network import IS_ROOT, Node, login_variables, network
+
+__all__ = (
+    "COMPILER",
+    "RABBITMQ",
+    "STATE",
+    "SshMachine",
+    "add_machine",
+    "allow_login",
+    "network",
+    "new_host_key",
+    "sshd_log",
+    "start_sshd",
+)
+
+RABBITMQ = ("/usr/lib/rabbitmq", "/usr/sbin/rabbitmq-server")
+COMPILER = ("/usr/bin/gcc", "/usr/bin/cc")
+STATE = ".local/state/fleettrio"
+
+
+class SshMachine(Node):
+    """A machine on which `cli` runs the user's own fleettrio, or else the one that `connect` has installed."""
+
+    def command(self, *words):
+        """Return the script that runs fleettrio as the operator."""
+        token = f"FLEETTRIO_TOKEN=$(cat ~/{STATE}/keys/operator.token 2> /dev/null || :)"
+        return f"{token} PATH=~/.fleettrio/bin:~/.local/bin:/usr/bin:/bin fleettrio {shlex.join(words)}"
+
+    def cli(self, *words, given=b"", **env):
+        return self.sh(self.command(*words), given, check=False, **env)
+
+    def ok(self, *words, given=b"", **env):
+        return self.sh(self.command(*words), given, **env)
+
+    def json(self, *words, **env):
+        return self.ok(*words, "--json", **env).json()
+
+    def link(self, host):
+        return next(each for each in self.json("connect")["links"] if each["host"] == host)
+
+    def wait_link(self, host, state, limit_s=120):
+        wait_until(f"the link to {host} is {state}", lambda: self.link(host)["state"] == state, limit_s)
+
+    def wait_ping(self, host, limit_s=120):
+        wait_until(f"{host} answers", lambda: self.cli("ping", host).code == 0, limit_s)
+
+    @property
+    def log(self):
+        return (self.home / STATE / "daemon.log").read_text()
+
+
+def add_machine(net, name, *, installed=True, hide=(), shell="/bin/sh", sshd="", env=None):
+    """Start a machine and its sshd, with the extra settings `sshd`. `hide` lists files and folders that it lacks.
+
+    If `installed`, `~/.fleettrio/bin/fleettrio` runs the working tree. `env` does not reach logins through ssh.
+    """
+    variables = login_variables(net.folder / name) | (env or {})
+    for key in ("PYTHONPATH", "SSH_AUTH_SOCK", "TMUX_TMPDIR"):
+        variables.pop(key, None)
+    machine = SshMachine(name, net.folder, variables | (env or {}))
+    (machine.bin / "fleettrio").unlink()
+    net.boot(machine, shell=shell)
+    for path in filter(os.path.exists, hide):
+        machine.as_root(f"mount {'-t tmpfs none' if os.path.isdir(path) else '--bind /dev/null'} {shlex.quote(path)}")
+    if installed:
+        machine.write(".fleettrio/bin/fleettrio", f'#!/bin/sh\nexec {shlex.join(COMMAND)} "$@"\n', 0o700)
+    start_sshd(machine, sshd)
+    return machine
+
+
+def start_sshd(node, settings=""):
+    """Start sshd on port 22. It runs as root if the tests do, and otherwise as the machine's user."""
+    folder = _sshd_folder(node)
+    folder.mkdir()
+    (folder / "config").write_text(
+        f"{settings}\nHostKey {folder}/key\nPidFile none\nPasswordAuthentication no\nKbdInteractiveAuthentication no\n"
+        f"LogLevel VERBOSE\nStrictModes {'yes' if IS_ROOT else 'no'}\n"
+    )
+    new_host_key(node)
+    sshd = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
+    start = f"{sshd} -f {folder}/config -E {folder}/log < /dev/null > /dev/null 2>&1"
+    if IS_ROOT:
+        node.as_root(f"mount -t tmpfs -o mode=755 none /run; mkdir /run/sshd; {start}")
+    else:
+        node.as_root("echo 0 > /proc/sys/net/ipv4/ip_unprivileged_port_start")
+        node.sh(start)
+    wait_until(f"sshd listens on {node.name}", lambda: "listening" in sshd_log(node))
+
+
+def new_host_key(node):
+    """Give sshd another key. It reads the file for each connection."""
+    key = _sshd_folder(node) / "key"
+    node.as_root(f"rm -f {key} {key}.pub; ssh-keygen -q -t ed25519 -N '' -f {key}")
+
+
+def sshd_log(node):
+    file = _sshd_folder(node) / "log"
+    return file.read_text() if file.exists() else ""
+
+
+def allow_login(client, server, settings="", *, alias="", passphrase=""):
+    """Make `ssh NAME` work from `client`, with the extra settings `settings` in its `~/.ssh/config`."""
+    key = f".ssh/key-{server.name}"
+    client.sh(f"mkdir -p -m 700 .ssh; [ -f {key} ] || ssh-keygen -q -t ed25519 -N {shlex.quote(passphrase)} -f {key}")
+    server.write(".ssh/authorized_keys", (client.home / f"{key}.pub").read_text())
+    client.write(".ssh/known_hosts", f"{server.name}.example {(_sshd_folder(server) / 'key.pub').read_text()}")
+    host = f"Host {alias or server.name}\nHostName {server.name}.example\nIdentityFile ~/{key}\n"
+    client.write(".ssh/config", f"{host}GSSAPIAuthentication no\n{settings}\n")
+
+
+def _sshd_folder(node):
+    return node.home.with_name(f"{node.name}.sshd")
