@@ -1,0 +1,1 @@
+"""Download Python packages with pip and programs from conda-forge, without root."""
