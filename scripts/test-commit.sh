@@ -6,6 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=$(git rev-parse --verify "$1^{commit}")
 shift
+export FLEETTRIO_TEST_MIRROR=${FLEETTRIO_TEST_MIRROR:-$PWD/.mirror}
 
 [ -d .snapshot ] || git clone --quiet --shared --no-checkout . .snapshot
 cd .snapshot

@@ -1,0 +1,106 @@
+"""Download the packages that the tests install, so that the tests themselves need no network.
+
+Usage: mirror.py [wheels] [conda]
+
+`wheels` has fleettrio's locked dependencies, the build requirements, py-rattler, uv and pipx. `conda` is a channel with
+RabbitMQ, Python and tmux from conda-forge. A part is downloaded again only when what it should hold has changed.
+"""
+
+import asyncio
+import json
+import os
+import platform
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path.insert(0, str(ROOT))
+
+from fleettrio._util.files import locked  # noqa: E402
+from fleettrio.deploy.downloads.conda import RATTLER, local_target  # noqa: E402
+from tests.support.mirror import MIRROR  # noqa: E402
+
+PYTHONS = sorted({"3.11", "3.13", f"3.{sys.version_info.minor}"})
+ENVIRONMENTS = [["rabbitmq-server 4.2.*"], ["python 3.13.*", "tmux"]]
+PIP = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
+
+
+def wanted_wheels():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    needs = [*project["project"]["dependencies"], *project["build-system"]["requires"], RATTLER, "uv", "pipx"]
+    pins = re.findall(r"^[\w.-]+==\S+", (ROOT / "requirements.lock").read_text(), re.MULTILINE)
+    # pip would evaluate markers for this interpreter, whatever --python-version says.
+    return {"needs": [need.partition(";")[0] for need in needs], "pins": pins, "pythons": PYTHONS}
+
+
+def download_wheels(folder, wanted):
+    glibc = [f"manylinux{tag}_{platform.machine()}" for tag in (*(f"_2_{n}" for n in range(28, 16, -1)), "2014")]
+    platforms = [f"--platform={tag}" for tag in glibc if platform.libc_ver()[0] == "glibc"]
+    with tempfile.NamedTemporaryFile("w") as pins:
+        print(*wanted["pins"], sep="\n", file=pins, flush=True)
+        for python in wanted["pythons"]:
+            options = ["--only-binary=:all:", f"--python-version={python}", *platforms, f"--constraint={pins.name}"]
+            subprocess.run([*PIP, "download", f"--dest={folder}", *options, *wanted["needs"]], check=True)
+
+
+def download_channel(folder, environments):
+    with tempfile.TemporaryDirectory() as tool:
+        options = ["--no-index", f"--find-links={MIRROR / 'wheels'}", "--no-compile", "--root-user-action=ignore"]
+        subprocess.run([*PIP, "install", f"--target={tool}", *options, RATTLER], check=True)
+        sys.path.insert(0, tool)
+        asyncio.run(copy_packages(folder, environments, Path(tool, "cache")))
+
+
+async def copy_packages(folder, environments, cache):
+    """Copy the packages with conda-forge's own index entries, so that their checksums are verified at each use."""
+    import rattler.package_streaming
+
+    target, client = local_target(), rattler.Client.default_client()
+    channels, gateway = os.environ.get("CONDA_CHANNELS", "conda-forge").split(","), rattler.Gateway(cache)
+    indexes = {subdir: {"packages": {}, "packages.conda": {}} for subdir in (target.subdir, "noarch")}
+    for subdir in indexes:
+        (folder / subdir).mkdir()
+    virtual = rattler.VirtualPackage.detect()
+    for specs in environments:
+        for record in await rattler.solve(channels, specs, gateway, list(indexes), virtual_packages=virtual):
+            section = indexes[record.subdir]["packages.conda" if record.file_name.endswith(".conda") else "packages"]
+            if record.file_name not in section:
+                entry = json.loads(rattler.PackageRecord.to_json(record))
+                section[record.file_name] = {key: entry[key] for key in entry if key not in ("url", "channel", "fn")}
+                path = folder / record.subdir / record.file_name
+                await rattler.package_streaming.download_to_path(client, record.url, path)
+    for subdir, index in indexes.items():
+        (folder / subdir / "repodata.json").write_text(json.dumps({"info": {"subdir": subdir}, **index}))
+
+
+def update(part, wanted, download):
+    folder, stamp = MIRROR / part, MIRROR / f"{part}.json"
+    if folder.is_dir() and stamp.exists() and json.loads(stamp.read_text()) == wanted:
+        return
+    print(f"set-up: downloading the tests' package mirror to {folder}", flush=True)
+    stamp.unlink(missing_ok=True)
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir()
+    download(folder, wanted)
+    subprocess.run(["chmod", "-R", "a+rX", folder], check=True)  # the tests' machines have another user
+    stamp.write_text(json.dumps(wanted))
+
+
+def main(parts):
+    if not set(parts) <= {"wheels", "conda"}:
+        sys.exit(__doc__)
+    with locked(MIRROR):
+        MIRROR.chmod(0o755)
+        update("wheels", wanted_wheels(), download_wheels)
+        if "conda" in parts or not parts:
+            update("conda", ENVIRONMENTS, download_channel)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
+    os._exit(0)  # py-rattler can crash while the interpreter shuts down

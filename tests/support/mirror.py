@@ -1,0 +1,28 @@
+"""The local package mirror, which `make mirror` downloads. `FLEETTRIO_TEST_MIRROR` moves it from `.mirror`."""
+
+import os
+from pathlib import Path
+
+__all__ = ("MIRROR", "mirror_variables")
+
+MIRROR = Path(os.environ.get("FLEETTRIO_TEST_MIRROR") or Path(__file__).parents[2] / ".mirror").resolve()
+
+
+def mirror_variables(*, conda=True):
+    """Return the variables that confine pip, pipx, uv and py-rattler to the mirror, which they read as files.
+
+    Without `conda`, only the wheels are needed, and the channel is one that does not exist.
+    """
+    for part in ("wheels", "conda") if conda else ("wheels",):
+        assert (MIRROR / f"{part}.json").exists(), f"{MIRROR / part} is missing: run `make mirror`"
+    wheels, nowhere = (MIRROR / "wheels").as_uri(), (MIRROR / "nothing").as_uri()
+    return {
+        "PIP_CONFIG_FILE": os.devnull,
+        "PIP_NO_INDEX": "1",
+        "PIP_FIND_LINKS": wheels,
+        "UV_NO_CONFIG": "1",
+        "UV_OFFLINE": "1",
+        "UV_FIND_LINKS": wheels,
+        "UV_PYTHON_DOWNLOADS": "never",
+        "CONDA_CHANNELS": (MIRROR / "conda").as_uri() if conda else nowhere,
+    }
