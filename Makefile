@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) -
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev test-tools demo test test-all test-promises test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
+.PHONY: help dev test-tools mirror demo test test-all test-promises test-reversed test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate timing peers bench lock clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 17
@@ -28,6 +28,9 @@ $(READY): requirements.lock pyproject.toml setup.py $(FAST) scripts/dev.sh
 test-tools: dev ## also install the system packages that only the tests need, such as Chromium
 	@bash scripts/dev.sh test-tools
 
+mirror: dev ## download the wheels and conda-forge packages that the tests install (230 MB, once)
+	@$(BIN)/python scripts/mirror.py
+
 demo: dev ## run a demo fleet on this machine
 	@$(BIN)/fleettrio demo
 
@@ -38,7 +41,7 @@ COMMIT :=
 RESUME :=
 JOURNAL = -p tests.support.plugins.journal --journal $@ $(if $(RESUME),--resume)
 ifeq ($(COMMIT),)
-test-all: test-tools ## run the quick and the slow tests; COMMIT=HEAD tests a copy of a commit, RESUME=1 continues a run
+test-all: test-tools mirror ## run the quick and the slow tests; COMMIT=HEAD tests a copy of a commit, RESUME=1 continues a run
 	$(PYTEST) $(JOURNAL) -m 'not timing' tests
 else
 test-all:
@@ -58,6 +61,7 @@ NIGHT_TESTS := tests/faults/test_night.py
 # `make test` runs only a sample of these folders; see tests/slow.txt.
 SAMPLED_TESTS := $(addprefix tests/integration/,git launch panes transports) $(addprefix tests/unit/,bridge cli daemon)
 test-promises: test-tools ## run the slow tests of compatibility, fail points, overnight batches, the simulation, the manual's commands and the sampled folders
+	@$(BIN)/python scripts/mirror.py wheels
 	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat $(FAIL_POINT_TESTS) $(NIGHT_TESTS) $(SIM_TESTS) $(MANUAL_TESTS) $(SAMPLED_TESTS)
 
 test-reversed: test-tools ## run the modules whose tests share a fleet, in reverse order; ARGS=path selects some
@@ -133,7 +137,7 @@ lock: dev ## regenerate requirements.lock from pyproject.toml
 	@bash scripts/relock.sh
 
 clean: ## remove environments, caches and build output
-	rm -rf .clients .matrix .snapshot .venv .venv-fuzz .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
+	rm -rf .clients .matrix .mirror .snapshot .venv .venv-fuzz .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
 	rm -rf .mypy_cache .pytest_cache .ruff_cache .hypothesis .import_linter_cache
 	find src -name '_fast*.so' -delete
 	find src tests benchmarks -name __pycache__ -prune -exec rm -rf {} + 2> /dev/null || true

@@ -27,6 +27,7 @@ from fleettrio.testing.agents.room import SOURCE
 from fleettrio.testing.hosts import Outcome, clean_environment
 from fleettrio.testing.waiting import HostTrouble
 from tests.e2e.tutorial import TIMEOUT_S, Machine
+from tests.support.mirror import MIRROR
 
 __all__ = ("IS_ROOT", "UID", "USER", "Network", "Node", "login_variables", "network", "two_machines")
 
@@ -191,6 +192,7 @@ def _expose_installation(staging: Path) -> list[str]:
     An empty file system covers that directory on the machine, and only the needed subdirectories are mounted in it.
     """
     needed = {Path(path).resolve() for path in (sys.base_prefix, sys.prefix, SOURCE, Path(__file__).parent)}
+    needed |= {MIRROR} if MIRROR.is_dir() else set()
     before, covers, after = [], set(), []
     for number, path in enumerate(sorted(needed)):
         if private := [parent for parent in path.parents if not parent.stat().st_mode & stat.S_IXOTH]:
