@@ -18,6 +18,7 @@ FleetTrioError
 │   ├── QueueUnavailable   a queue exists, but its cluster node is down
 │   ├── CallTimedOut       the broker accepted the login, but left a request unanswered
 │   └── PortRefused        the connection was refused; retried soon
+│       └── SshLinkDown    no ssh link offers the broker on `[broker] socket`
 └── ProtocolMisuse         a bug in fleettrio: an event that the current state does not allow
 """
 
@@ -52,6 +53,7 @@ __all__ = (
     "ProtocolMisuse",
     "QueueUnavailable",
     "SessionLost",
+    "SshLinkDown",
     "StoreError",
     "TlsMismatch",
     "TopologyMissing",
@@ -182,6 +184,10 @@ class HostNotFound(SessionLost):
 
 class PortRefused(SessionLost):
     """Nothing is listening on the broker's port. Retrying is cheap, so the supervisor does so quickly."""
+
+
+class SshLinkDown(PortRefused):
+    """Nothing is listening on the socket on which an ssh link offers the broker."""
 
 
 class TopologyMissing(SessionLost):

@@ -1,4 +1,4 @@
-"""The word that people read for each state of a message, and the words for an agent that gets no work.
+"""The word that people read for each state of a message, an agent that gets no work and an ssh link.
 
 JSON, the socket API, the wire format and the store have finer states, whose names never change. All text for people
 takes its word from here; the dashboard's page gets these tables as `/states.js`. `send` imports this module, so it
@@ -6,11 +6,15 @@ imports nothing.
 """
 
 __all__ = (
+    "LINK_NEEDS_OPERATOR",
+    "LINK_STATES",
     "OUTAGE_FIXES",
     "WORDS",
     "WORDS_BY_REASON",
     "event_word",
     "is_worth_a_peek",
+    "link_advice",
+    "link_text",
     "outage_advice",
     "outage_text",
     "rest_advice",
@@ -44,6 +48,9 @@ WORDS_BY_REASON = {
 
 OUTAGE_FIXES = {"login": "log in to its client", "credit": "add credit to its account"}
 """What a person must do for an unavailable agent. The other reasons end by themselves."""
+
+LINK_STATES = ("up", "retrying", "needs-login", "host-key", "broken", "off")
+LINK_NEEDS_OPERATOR = frozenset({"needs-login", "host-key", "broken"})
 
 _BROKER_EVENTS = ("accepted", "written", "confirmed")
 _LONG_TURN_MS = 5 * 60_000
@@ -83,6 +90,21 @@ def outage_advice(agent: str, reason: str, *, tools: bool = False) -> str:
     if tools:
         return f"its operator must {fix}" if fix else "it is tried again automatically"
     return f"{fix}, then {resume}" if fix else f"it is tried again automatically; to try now, {resume}"
+
+
+def link_text(host: str, state: str) -> str:
+    """Say what state the ssh link to a host is in."""
+    return f"the ssh link to {host} is {state if state in ('up', 'off') else f'down ({state})'}"
+
+
+def link_advice(destination: str, state: str) -> str:
+    """Say what to do about a link that is not up. A destination has nothing that a shell would interpret."""
+    connect = f"`fleettrio connect {destination}`"
+    if state == "host-key":
+        return f"verify the machine's new host key, make `ssh {destination}` accept it, then run {connect}"
+    if state == "retrying":
+        return f"it returns by itself once `ssh {destination}` works"
+    return f"run {connect}"
 
 
 def rest_text(agent: str, failures: int, until: str) -> str:

@@ -49,6 +49,7 @@ class Gateway:
         self.roster = components.roster
         self.link = components.link
         self.links = components.links
+        self.ssh = components.ssh
         self.encryption = components.encryption
         self.coordinator_encryption = components.coordinator_encryption
         self.ledger = components.ledger
@@ -316,6 +317,7 @@ class Gateway:
                 ev.SessionOpened: self._session_opened,
                 ev.Leaving: self._leaving,
                 ev.SessionClosed: self._session_closed,
+                ev.SshLinksChanged: self._ssh_links_changed,
                 ev.LinkActive: self.link.on_activity,
                 ev.LinkBlocked: self.link.blocked,
                 ev.LinkUnblocked: self._unblocked,
@@ -390,7 +392,10 @@ class Gateway:
     def _session_closed(self, event: ev.SessionClosed, now: Now) -> list[Action]:
         self.components.pending_asks.session_closed()
         self.components.peer_tracker.records.session_closed(now)
-        return self.components.confirms.session_closed(event, now)
+        return self.components.confirms.session_closed(event if self.offline_reason else self.ssh.explain(event), now)
+
+    def _ssh_links_changed(self, event: ev.SshLinksChanged, now: Now) -> list[Action]:
+        return self.components.alerts.on_links_stopped(self.ssh.update(event.links, now), now)
 
     def _unblocked(self, _: ev.LinkUnblocked, now: Now) -> list[Action]:
         self.link.unblocked()

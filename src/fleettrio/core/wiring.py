@@ -45,6 +45,7 @@ from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster, announced_limit
+from fleettrio.core.fleet.ssh import SshRoutes, announced_words
 from fleettrio.core.inbound.fleet_files import FleetFileCarrier
 from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
@@ -117,7 +118,8 @@ __all__ = ("Components",)
 
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    return *SUPPORTED_KINDS, ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, announced_limit(settings.body_limit)
+    abilities = ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, announced_limit(settings.body_limit)
+    return *SUPPORTED_KINDS, *abilities, *announced_words(settings)
 
 
 class Components:
@@ -181,7 +183,8 @@ class Components:
             settings.bridged,
         )
         self.leads = LeadDirectory(settings, self.roster)
-        self.link = BrokerLink(self.timers, standalone=settings.standalone)
+        self.link = BrokerLink(self.timers, standalone=settings.standalone, is_behind_link=settings.is_behind_link)
+        self.ssh = SshRoutes(settings, self.roster, self.link)
         self.coordinator_link = BrokerLink(self.timers, standalone=not self.leads.is_configured, is_coordinator=True)
         self._build_encryption(settings, restored)
         self.links = Links(
@@ -263,7 +266,7 @@ class Components:
     def _build_control(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
         self.control_server = ControlServer(me, self.inbox, self.receipts, self.loader)
-        self.immediate = ImmediateSender(me, self.roster, self.links, self.outbox, self.calls)
+        self.immediate = ImmediateSender(me, self.roster, self.links, self.ssh, self.outbox, self.calls)
         self.control_client = ControlClient(me, self.immediate, self.control_server)
         self.cancels = Cancels(me, self.links, self.timers, restored.jobs_of(CANCEL))
         self.rpc = Rpc(me, self.links, self.immediate, self.timers, self.control_server, self.loader, self.cancels)
@@ -421,6 +424,7 @@ class Components:
             me,
             self.roster,
             self.links,
+            self.ssh,
             self.inbox,
             self.outbox,
             self.reconciler,
@@ -586,7 +590,7 @@ class Components:
     def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
         outages = OutageAlerts(self.roster, self.outbox, self.tasks)
         self.alerts = OperatorAlerts(
-            settings.me, self.roster, self.link, self.file_receiver, self.timers, outages, settings.notify_on
+            settings.me, self.roster, self.link, self.ssh, self.file_receiver, self.timers, outages, settings.notify_on
         )
         self.stalls = Stalls(self.roster, self.pools, self.outbox, self.timers, notify=self.alerts.on_stall)
         self.failures = Failures(settings.me.gid, self.outbox, restored.unreported)
@@ -700,6 +704,7 @@ class Components:
 
     def _heartbeat_arrived(self, peer: Peer, now: Now) -> Iterable[Action]:
         self.follower.check_recipients(peer.host, now)
+        self.ssh.on_heartbeat(peer)
         return self.alerts.on_heartbeat(peer, now)
 
     def _directory_arrived(self, message: VerifiedEnvelope, now: Now) -> list[Action]:

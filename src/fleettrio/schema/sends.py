@@ -82,7 +82,10 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     fresh: bool | msgspec.UnsetType = msgspec.UNSET
     """Start a new conversation for this message, so that the model sees no earlier task."""
     queue: bool | msgspec.UnsetType = msgspec.UNSET
-    """If the broker is unreachable, store the message and send it after reconnecting, instead of failing."""
+    """If the broker is unreachable, store the message and send it after reconnecting, instead of failing.
+
+    This is the default for a message that crosses an ssh link.
+    """
     call: bool | msgspec.UnsetType = msgspec.UNSET
     """The sender will wait for the reply, so the loop guard does not count the message as part of an exchange."""
     budget: Annotated[int, Meta(ge=1, le=MAX_BUDGET)] | msgspec.UnsetType = msgspec.UNSET

@@ -178,6 +178,7 @@ class Host:
         self._entropy = itertools.count(1)
         self.epoch = 0
         self.allows_steering, self.tells_of_rights = True, False
+        self.is_behind_link = self.is_owner = False
         self.start()
 
     # --- process life cycle
@@ -207,6 +208,8 @@ class Host:
             known_rights=self.settings.get(f"rights:{FLEET}", "") if self.tells_of_rights else None,
             limits=self.limits,
             bridged=self.bridged,
+            is_behind_link=self.is_behind_link,
+            is_owner=self.is_owner,
             profiles=self.profiles,
             coordinator=self.coordinator,
             notify_on=self.notify_on,

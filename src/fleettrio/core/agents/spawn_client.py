@@ -109,7 +109,7 @@ class SpawnClient:
             spawn_id,
             msg_id=event.brief_id,
             trace_id=trace_id,
-            expires_in_ms=default_lifetime_ms(Kind.SEND),
+            expires_in_ms=self._outbound.ssh.lifetime_ms(event.host),
             now=now,
             depth=step.depth,
         )

@@ -16,6 +16,7 @@ import msgspec
 from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.links import Links, send_failure
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.fleet.ssh import SshRoutes
 from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.actions import Action, Fail, RecordKey, RecordSent
 from fleettrio.core.model.calls import CallRegistry, SendCall
@@ -38,10 +39,13 @@ LocalHandler = Callable[[VerifiedEnvelope, Now], list[Action]]
 class ImmediateSender:
     """Publishes a fail-fast message, or passes it straight to a handler if its recipient is local."""
 
-    def __init__(self, me: GatewayIdentity, roster: Roster, links: Links, outbox: Outbox, calls: CallRegistry) -> None:
+    def __init__(
+        self, me: GatewayIdentity, roster: Roster, links: Links, ssh: SshRoutes, outbox: Outbox, calls: CallRegistry
+    ) -> None:
         self._me = me
         self._roster = roster
         self._links = links
+        self._ssh = ssh
         self._outbox = outbox
         self._calls = calls
 
@@ -53,7 +57,14 @@ class ImmediateSender:
         if host == self._me.host:
             return None
         is_bridged = host in self._roster.bridged
-        if problem := self._links.link_for(host, kind).send_error():
+        problem = self._links.link_for(host, kind).send_error()
+        if (
+            (problem or is_live)
+            and not self._links.barrier(host, kind)
+            and (down := self._ssh.failure(call, host, now))
+        ):
+            return down
+        if problem:
             hint = "" if is_bridged else "run `fleettrio status` to check the broker connection"
             return send_failure(call, problem, hint)
         if is_live and self._links.knows_presence(host, now) and self._roster.is_offline(host, now.wall):

@@ -112,7 +112,9 @@ class _PendingPublish(msgspec.Struct, gc=False):
 class BrokerLink:
     """One broker connection: to the coordinator's broker if `is_coordinator`, otherwise to the fleet's."""
 
-    def __init__(self, timers: Timers, *, standalone: bool, is_coordinator: bool = False) -> None:
+    def __init__(
+        self, timers: Timers, *, standalone: bool, is_coordinator: bool = False, is_behind_link: bool = False
+    ) -> None:
         self.state = LinkState.STANDALONE if standalone else LinkState.DOWN
         self.close_cause: CloseCause = ""
         """The cause of the last disconnection. Only meaningful while the link is down."""
@@ -125,6 +127,7 @@ class BrokerLink:
         self._section, self._broker = ("[broker]", "the broker")
         if is_coordinator:
             self._section, self._broker = ("[coordinator]", "the coordinator's broker")
+        self._is_behind_link = is_behind_link
         self._pending: dict[int, _PendingPublish] = {}
         self._next_id = 1
         self._silent_since = Seconds(0.0)
@@ -164,6 +167,8 @@ class BrokerLink:
                 return "broker-unreachable", f"this host is standalone: its configuration has no {self._section}"
             case LinkState.BLOCKED:
                 return "broker-blocked", f"{self._broker} is not accepting messages ({self.detail})"
+            case LinkState.SUSPECT if self._is_behind_link:
+                return "broker-unreachable", "the broker has not answered through the ssh link for 4 s"
             case LinkState.SUSPECT:
                 return "broker-unreachable", f"{self._broker} is connected but has not answered for 4 s"
             case _:

@@ -77,6 +77,8 @@ __all__ = (
     "SpawnFailed",
     "SpawnReady",
     "Spooled",
+    "SshLink",
+    "SshLinksChanged",
     "Steered",
     "StoreFailed",
     "StoreRecovered",
@@ -120,6 +122,8 @@ CloseCause = Literal[
     "queue-unavailable",
     "queue-mismatch",
     "topology-missing",
+    "link-down",
+    "link-silent",
 ]
 """The causes of a lost session for which `doctor` has specific advice."""
 
@@ -132,6 +136,21 @@ class SessionClosed(Event, frozen=True):
     cause: CloseCause = ""
     fix: str = ""
     """The remedy, if the error came with one."""
+
+
+class SshLink(msgspec.Struct, frozen=True):
+    """An ssh link that this host opens. The fields are those of `schema.links.LinkView`."""
+
+    host: HostId
+    ssh: str
+    state: str
+    detail: str = ""
+
+
+class SshLinksChanged(Event, frozen=True):
+    """These are now all the ssh links that this host opens."""
+
+    links: tuple[SshLink, ...]
 
 
 class LinkBlocked(Event, frozen=True):

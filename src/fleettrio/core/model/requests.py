@@ -84,8 +84,8 @@ class SendRequested(Request, frozen=True, kw_only=True):
     """With `any`, the number of members that may run it, one after another."""
     fresh: bool = False
     """The task must start a new conversation."""
-    queue: bool = False
-    """Store the message if the broker is unreachable, instead of failing."""
+    queue: bool | None = None
+    """Store the message if the broker is unreachable, instead of failing. `core.fleet.ssh` has the default."""
     supersedes: MsgId | None = None
     on_stale: str | None = None
     worktree: WorktreeSnapshot | None = None

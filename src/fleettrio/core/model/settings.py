@@ -102,6 +102,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The delay of receipts that a reply may overtake (`core.state.receipt_queue`)."""
     bridged: frozenset[HostId] = frozenset()
     """The hosts that are reached through the bridge instead of the broker."""
+    is_behind_link: bool = False
+    """Whether this host reaches the broker through an ssh link (`core.fleet.ssh`)."""
+    is_owner: bool = False
     awaits_fleet_file: bool = False
     """Hold messages from other hosts until `FleetFileChecked`, because the broker may have a revocation."""
     coordinator: CoordinatorSettings | None = None

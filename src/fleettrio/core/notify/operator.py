@@ -10,6 +10,7 @@ from fleettrio.core.control.claims import CLAIMED_BY
 from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.fleet.link import SETTLING_S, BrokerLink
 from fleettrio.core.fleet.roster import OFFLINE_AFTER_MS, Roster
+from fleettrio.core.fleet.ssh import SshRoutes
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.actions import (
     Action,
@@ -26,7 +27,7 @@ from fleettrio.core.model.actions import (
 )
 from fleettrio.core.model.calls import NO_CALL, Accepted, Offered, WaitResult
 from fleettrio.core.model.envelopes import GatewayIdentity
-from fleettrio.core.model.events import Event
+from fleettrio.core.model.events import Event, SshLink
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
@@ -34,6 +35,7 @@ from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, P
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.notify.outages import OutageAlerts
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
+from fleettrio.states import link_advice, link_text
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "is_new_failure", "reported_keys")
@@ -93,6 +95,7 @@ class OperatorAlerts:
        reported instead of the individual hosts. Changes in a host's availability are also journalled.
     5. A message is announced only once its files are complete.
     6. An unavailable agent counts as blocked (`core.notify.outages`). The interval does not apply if it needs a person.
+    7. `core.fleet.ssh` limits the notifications about ssh links and the hosts behind them.
     """
 
     def __init__(
@@ -100,6 +103,7 @@ class OperatorAlerts:
         me: GatewayIdentity,
         roster: Roster,
         link: BrokerLink,
+        ssh: SshRoutes,
         files: FileReceiver,
         timers: Timers,
         outages: OutageAlerts,
@@ -109,6 +113,9 @@ class OperatorAlerts:
         self._me = me
         self._roster = roster
         self._link = link
+        self._ssh = ssh
+        self._is_cut_off = False
+        """Whether a member behind an ssh link has missed another host since it last heard one."""
         self._files = files
         self._incomplete: set[Key] = set()
         """The messages for the operator whose files are still arriving."""
@@ -223,6 +230,7 @@ class OperatorAlerts:
 
     def on_heartbeat(self, peer: Peer, now: Now) -> Iterator[Action]:
         """Report a host that has left or returned, and restart its heartbeat timeout."""
+        self._is_cut_off = False
         if peer.has_left:
             self._timers.cancel(("silent", peer.host))
             if peer.host not in self._offline:
@@ -246,14 +254,27 @@ class OperatorAlerts:
         if not self._link.is_open or self._link.is_settling(now):
             self._timers.set(("silent", host), Seconds(now.mono + SETTLING_S + OFFLINE_AFTER_MS / 1000))
             text = f"cannot reach other hosts: {self._link.detail or 'the broker is unreachable'}"
-            return [] if self._link.is_open else list(self._notify(HOST, "", text, now))
+            if self._link.is_open or self._is_cut_off or self._ssh.is_quiet(host):
+                return []
+            self._is_cut_off = self._me.host in self._ssh.members
+            return list(self._notify(HOST, "", text, now))
         text = f"{host} stopped responding; it may be asleep, powered off or disconnected"
-        return list(self._host_offline(host, "silent", text, now))
+        return list(self._host_offline(host, "silent", "" if self._ssh.is_quiet(host) else text, now))
+
+    def on_links_stopped(self, links: Iterable[SshLink], now: Now) -> list[Action]:
+        """Report ssh links that need the operator. What ssh printed is left out: a notification leaves the host."""
+        actions: list[Action] = []
+        for link in links:
+            text = f"{link_text(link.host, link.state)}; {link_advice(link.ssh, link.state)}"
+            self._notified_at.pop((HOST, f"link {link.host}"), None)
+            actions += self._notify(HOST, f"link {link.host}", text, now)
+        return actions
 
     def _host_offline(self, host: HostId, reason: str, text: str, now: Now) -> Iterator[Action]:
         self._offline.add(host)
         yield AppendJournal(HOST, None, None, None, host, reason)
-        yield from self._notify(HOST, host, text, now)
+        if text:
+            yield from self._notify(HOST, host, text, now)
 
     # --- rate limiting
 

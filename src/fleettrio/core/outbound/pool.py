@@ -168,8 +168,9 @@ class Pools:
         if error := self.check(event):
             return [error]
         step = event.step or self._outbound.next_hop(self._roster.entities[event.sender])
-        row = self._outbound.unassigned_row(event, event.msg_ids[0], step, now, state=SentState.QUEUED, pool=pool)
         members = self.members.of(event.to, event.sender)
+        event = self._outbound.ssh.with_defaults(event, (member.host for member in members))
+        row = self._outbound.unassigned_row(event, event.msg_ids[0], step, now, state=SentState.QUEUED, pool=pool)
         announced = {member.gid: self._roster.repo_and_head(member.gid) for member in members if event.worktree}
         request = dump_plain({**store_send(event, step, announced), "hosts": sorted({one.host for one in members})})
         job = ScheduledJob(

@@ -17,6 +17,7 @@ from fleettrio._util.answers import MIN_BODY_BYTES
 from fleettrio.core.control.claims import no_such_arbiter, split_key
 from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links, send_failure
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
+from fleettrio.core.fleet.ssh import SshRoutes
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.model import envelopes
@@ -74,7 +75,8 @@ def not_resent(call: int, reason: str, text: str) -> Fail:
 class Recipients:
     """Validates send requests and resolves their addresses."""
 
-    def __init__(self, roster: Roster, links: Links, body_limit: int) -> None:
+    def __init__(self, roster: Roster, links: Links, ssh: SshRoutes, body_limit: int) -> None:
+        self._ssh = ssh
         self._roster = roster
         self._links = links
         self._body_limit = body_limit
@@ -119,9 +121,12 @@ class Recipients:
         if bridged := next((target.host for target in targets if target.host in self._roster.bridged), None):
             text = f"{bridged} is bridged, so it is never known to be online"
             return Fail(call, NO_BROKER, NOT_LIVE, text, "omit --live to queue the message for the bridge")
+        targets = [target for target in targets if not self._links.barrier(target.host, Kind.SEND)]  # these fail
+        for target in targets:
+            if down := self._ssh.failure(call, target.host, now):
+                return msgspec.structs.replace(down, hint=f"{down.hint}; or omit --live to queue the message")
         if self._links.broker.is_settling(now):
             return None
-        targets = [target for target in targets if not self._links.barrier(target.host, Kind.SEND)]  # these fail
         host = next((target.host for target in targets if self._roster.is_offline(target.host, now.wall)), None)
         if host is None:
             return None
@@ -191,6 +196,7 @@ class Sender:
         me: GatewayIdentity,
         roster: Roster,
         links: Links,
+        ssh: SshRoutes,
         inbox: Inbox,
         outbox: Outbox,
         reconciler: Reconciler,
@@ -211,7 +217,8 @@ class Sender:
         self._reconciler = reconciler
         self._depths = depths
         self._backlog = backlog
-        self.recipients = Recipients(roster, links, body_limit)
+        self.ssh = ssh
+        self.recipients = Recipients(roster, links, ssh, body_limit)
         self._on_reply = on_reply
         self.keys = IdempotencyKeys(roster, outbox, calls)
         self.router = Router(me, roster, links, inbox, outbox, calls, loop_guard, self.keys, backlog)
@@ -230,7 +237,10 @@ class Sender:
             return [error]
         if event.claim and (error := self.recipients.check_claim(event, targets)):
             return [error]
-        if event.queue and not self._backlog.has_room(len(targets), len(event.body)):
+        if self.ssh.members:
+            event = self.ssh.with_defaults(event, (target.host for target in targets))
+        is_durable = event.queue is True
+        if is_durable and not self._backlog.has_room(len(targets), len(event.body)):
             text = f"this host has queued its limit of {MAX_MESSAGES} messages or {MAX_BYTES >> 20} MiB for the broker"
             return [Fail(event.call, FAILED, "too-many", text, "run `fleettrio status` to check the broker")]
         keyed = RecordKey(event.key, event.sender, event.msg_ids) if event.key else None
@@ -240,11 +250,11 @@ class Sender:
             for target, msg_id in zip(targets, event.msg_ids, strict=True)
         ]
         if not scheduled:
-            return self.router.dispatch(event.call, messages, event.body, keyed, now, is_durable=event.queue)
+            return self.router.dispatch(event.call, messages, event.body, keyed, now, is_durable=is_durable)
         return [
             action
             for row, (target, envelope) in zip(scheduled, messages, strict=True)
-            for action in self.router.release(row, target, envelope, event.body, now, is_durable=event.queue)
+            for action in self.router.release(row, target, envelope, event.body, now, is_durable=is_durable)
         ]
 
     def unassigned_row(self, event: SendRequested, msg_id: MsgId, step: HopContext, now: Now, **fields: Any) -> SentRow:

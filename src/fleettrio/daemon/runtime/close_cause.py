@@ -13,6 +13,7 @@ from fleettrio.errors import (
     HostNotFound,
     PermissionRefused,
     QueueUnavailable,
+    SshLinkDown,
     TlsMismatch,
     TopologyMissing,
     VirtualHostRefused,
@@ -31,6 +32,7 @@ _CAUSES: dict[type[BaseException], CloseCause] = {
     CallTimedOut: "queue-unavailable",
     QueueMismatch: "queue-mismatch",
     TopologyMissing: "topology-missing",
+    SshLinkDown: "link-down",
 }
 
 

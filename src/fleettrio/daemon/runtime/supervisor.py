@@ -25,7 +25,7 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
     Cancellation closes the session within a time limit. Unexpected exceptions propagate.
     """
     task_status.started()
-    backoff, epoch = Backoff(), 0
+    backoff, epoch, cause = Backoff(), 0, ""
     while not session.stopping.is_set():
         if session.realm.gateway.offline_reason:
             await _wait_offline(session, MAX_RETRY_S / 5)
@@ -38,8 +38,11 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
             lost = first_of(group)
         if lost is None:
             continue
-        log.warning("session lost", epoch=epoch, coordinator=session.is_coordinator, reason=str(lost))
-        await session.realm.handle(session_closed(epoch, lost, str(lost)))
+        closed = session_closed(epoch, lost, str(lost))
+        if not closed.cause == cause == "link-down":  # a line a second for a weekend would replace the whole log
+            log.warning("session lost", epoch=epoch, coordinator=session.is_coordinator, reason=str(lost))
+        cause = closed.cause
+        await session.realm.handle(closed)
         await _wait_offline(session, backoff.next_delay(lost))
 
 

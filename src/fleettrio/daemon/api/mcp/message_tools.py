@@ -122,7 +122,7 @@ def _send_params(call: Call, params: args.SendArgs, text: str) -> dict[str, Any]
         "any": params.any,
         "attempts": params.attempts or 1,
         "fresh": params.fresh,
-        "queue": params.queue,
+        **({"queue": True} if params.queue else {}),  # models also pass the defaults
         "key": params.key,
         "rerun_failed": params.rerun_failed,
         "call": params.wait == "answer" and params.wait_s > 0,

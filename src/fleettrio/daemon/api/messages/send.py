@@ -239,7 +239,7 @@ class SendMethods:
             any=params.any is True,
             attempts=params.attempts or 1,
             fresh=params.fresh is True,
-            queue=params.queue is True,
+            queue=None if params.queue is msgspec.UNSET else params.queue,
             supersedes=supersedes,
             on_stale="drop" if params.on_stale == "drop" else None,
             worktree=snapshot,

@@ -59,6 +59,8 @@ def _earliest_first(obstacle: tuple[str, int]) -> tuple[bool, int, str]:
 def _obstacle(member: Target, gateway: Gateway, now: WallMs) -> tuple[str, int] | None:
     """Return why a member can take no task, and until when, or 0 if that is unknown."""
     if gateway.roster.is_offline(member.host, now):
+        if down := gateway.ssh.outage(member.host, now):
+            return down.text, 0
         return f"host {member.host} is offline" if gateway.link.is_open else "this host has no broker connection", 0
     agent = gateway.roster.find(member.gid)
     if outage := unavailable_view(agent, gateway, now):

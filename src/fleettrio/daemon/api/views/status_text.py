@@ -121,7 +121,10 @@ def _why_no_reply_can_arrive(row: SentRow, gateway: Gateway, now: WallMs) -> str
     is_task = row.wants_reply and row.kind in (Kind.SEND, Kind.BROADCAST) and may_get_reply(row)
     reason = why_unreachable(row.to_host, gateway, now) if is_task else ""
     if reason == NO_BROKER:
-        return "no reply can arrive until this host is connected to the broker"
+        outage = gateway.ssh.outage(row.to_host, now)
+        return "no reply can arrive until this host is connected to the broker" + (
+            f" ({outage.text})" if outage else ""
+        )
     return reason and f"no reply can arrive until {row.to_host} is back ({_silence(row.to_host, gateway, now)})"
 
 
@@ -133,6 +136,8 @@ def _silence(host: HostId, gateway: Gateway, now: WallMs) -> str:
     if peer and abs(peer.offset_ms) > SKEW_MS:
         ahead = "ahead of" if peer.offset_ms > 0 else "behind"
         silent += f": its clock is {abs(peer.offset_ms) / 1000:.0f} s {ahead} ours"
+    elif outage := gateway.ssh.outage(host, now):
+        silent += f": {outage.text}"
     return silent
 
 
@@ -329,6 +334,8 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
         return f"no receipt from {row.to_host}, to which this host no longer has a broker or a bridge"
     if row.to_host not in gateway.roster.bridged and gateway.roster.is_offline(row.to_host, now):
         return f"queued ({row.to_host} {_silence(row.to_host, gateway, now)}, expires {dated(row.expires_at, now)})"
+    if gateway.ssh.links and (outage := gateway.ssh.outage(row.to_host, now)):  # before its heartbeats are missed
+        return f"queued ({outage.text}, expires {dated(row.expires_at, now)})"
     note = gateway.outbox.progress_note(row.key)
     if note == "absent":
         return f"not received by {row.to_host} yet: still at the broker, or lost (the outcome will be reported)"
