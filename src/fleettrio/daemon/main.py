@@ -83,6 +83,7 @@ from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
 from fleettrio.daemon.runtime.tasks.pruning import run_pruning
+from fleettrio.daemon.runtime.tasks.ssh_links import report_links
 from fleettrio.daemon.runtime.tasks.stall_watch import watch_stalls
 from fleettrio.daemon.runtime.tasks.steering import run_steering
 from fleettrio.daemon.runtime.tasks.store_reads import run_reads
@@ -202,7 +203,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
-            await local.start((links := SshLinks(config, env)).run)
+            links = await _start_links(local, config, env, executor)
             if bridge is not None:
                 await local.start(bridge.run)
             await local.start(
@@ -235,6 +236,13 @@ async def _start_disk_tasks(
 ) -> None:
     await nursery.start(run_reads, reads, executor)
     await nursery.start(executor.files.run, executor.handle)
+
+
+async def _start_links(nursery: trio.Nursery, config: Config, env: Mapping[str, str], executor: Executor) -> SshLinks:
+    links = SshLinks(config, env)
+    await nursery.start(links.run)
+    nursery.start_soon(report_links, links, executor)
+    return links
 
 
 async def _start_drift(
@@ -366,6 +374,8 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             fleet=identity.fleet,
             version=fleettrio.__version__,
             standalone=config.is_standalone,
+            is_behind_link=bool(config.broker_section.socket),
+            is_owner=is_owner,
             awaits_fleet_file=not config.is_standalone,
             epoch=max(int(contents.settings.get(epochs.SETTING, "0")) + 1, now),
             trace_id=TraceId(secrets.token_hex(16)),

@@ -33,6 +33,7 @@ from fleettrio.errors import (
     LoginRefused,
     PortRefused,
     SessionLost,
+    SshLinkDown,
     TlsMismatch,
     VirtualHostRefused,
 )
@@ -175,7 +176,9 @@ def translate_connect_errors(
                 hint="Start the URI with amqps://, and set broker.ca_file if the broker uses a private CA.",
             ) from error
         if settings.socket and isinstance(error, FileNotFoundError | ConnectionRefusedError):
-            raise PortRefused("the ssh link to the broker's host is down") from error
+            raise SshLinkDown(
+                "the ssh link to the broker's host is down", hint="`fleettrio doctor` says which host opens it"
+            ) from error
         raise _connect_error(address, error) from error
 
 

@@ -48,6 +48,8 @@ class SshLinks:
         self._start: Callable[[Callable[[], Awaitable[None]]], None]
         self.problem: ConfigError | None = None
         """Why the saved links cannot be read."""
+        self.changed = trio.Event()
+        """Set, and replaced, when `views` changes."""
 
     def views(self) -> list[LinkView]:
         return [keeper.view for _, keeper in sorted(self._keepers.items())]
@@ -82,15 +84,22 @@ class SshLinks:
         if keeper:
             self._keepers.pop(host).scope.cancel()
         if link:
-            self._keepers[host] = keeper = _Keeper(self._config, self._env, host, link)
+            self._keepers[host] = keeper = _Keeper(self._config, self._env, host, link, self._on_change)
             self._start(keeper.run)
+        self._on_change()
+
+    def _on_change(self) -> None:
+        self.changed.set()
+        self.changed = trio.Event()
 
 
 class _Keeper:
     """Opens one link again and again."""
 
-    def __init__(self, config: Config, env: Mapping[str, str], host: str, link: Link) -> None:
-        self._config, self._env, self._host = config, env, host
+    def __init__(
+        self, config: Config, env: Mapping[str, str], host: str, link: Link, on_change: Callable[[], None]
+    ) -> None:
+        self._config, self._env, self._host, self._on_change = config, env, host, on_change
         self._delay_s = _FIRST_RETRY_S
         self.link = link
         self.scope = trio.CancelScope()
@@ -162,4 +171,5 @@ class _Keeper:
         view = LinkView(self._host, self.link.ssh, state, detail)
         if view != self.view:
             (log.info if state == "up" else log.warning)("link", host=self._host, state=state, detail=detail)
+            self._on_change()
         self.view = view
