@@ -19,6 +19,8 @@ __all__ = (
 )
 
 QueueType = Literal["classic", "quorum"]
+_CONNECT_LIMIT_S, _LINK_CONNECT_LIMIT_S = 4.0, 15.0
+"""A login takes four round trips. An ssh link may be slow, reports its own failure, and has no other broker to try."""
 
 
 class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,7 +34,7 @@ class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
     allow_plaintext: bool = False
     heartbeat_s: int = 10
     call_limit_s: float = 4.0
-    connect_limit_s: float = 4.0
+    connect_limit_s: float = _CONNECT_LIMIT_S
     fast_lane: bool = True
     """If false, always use the standard path through the AMQP library."""
     queue_type: QueueType = "classic"
@@ -78,6 +80,7 @@ class BrokerSection(msgspec.Struct, frozen=True):
             password_file=self.password_file,
             ca_file=self.ca_file,
             socket=self.socket,
+            connect_limit_s=_LINK_CONNECT_LIMIT_S if self.socket else _CONNECT_LIMIT_S,
             allow_plaintext=self.allow_plaintext,
             heartbeat_s=self.heartbeat_s,
             fast_lane=self.fast_lane,

@@ -179,6 +179,11 @@ def translate_connect_errors(
             raise SshLinkDown(
                 "the ssh link to the broker's host is down", hint="`fleettrio doctor` says which host opens it"
             ) from error
+        if settings.socket and type(error) in (ConnectionResetError, BrokenPipeError):  # in the TLS handshake
+            raise PortRefused(
+                "the broker does not accept connections at the other end of the ssh link",
+                hint="Run `fleettrio doctor` on the broker's host.",
+            ) from error
         raise _connect_error(address, error) from error
 
 

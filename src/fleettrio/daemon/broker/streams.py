@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import fcntl
 import socket
 import ssl
@@ -95,6 +96,44 @@ class _Writer(asyncio.StreamWriter):
             super().close()
 
 
+class _UnixSocket(socket.socket):
+    """A connection to an ssh link, which reads no faster than it sends. No kernel counts that, so this socket does."""
+
+    def __init__(self, path: str) -> None:
+        super().__init__(socket.AF_UNIX)
+        self._written = self._refused = self._read = 0
+        try:
+            self.setblocking(False)
+            with SocketAddress(path) as address:
+                self.connect(address)  # a Unix socket connects or fails at once
+        except OSError:
+            self.close()
+            raise
+
+    def send(self, data: Any, *flags: int) -> int:  # type: ignore[override]
+        self._refused = len(data)
+        return self._count(super().send(data, *flags))
+
+    def sendmsg(self, buffers: Any, *rest: Any) -> int:  # type: ignore[override]
+        buffers = list(buffers)
+        self._refused = sum(map(len, buffers))
+        return self._count(super().sendmsg(buffers, *rest))
+
+    def _count(self, size: int) -> int:
+        self._written, self._refused = self._written + size, self._refused - size
+        return size
+
+    def byte_counts(self) -> tuple[int, int]:
+        """Return about how many bytes the link has read, and how many wait. macOS buffers only 8 KiB, uncounted."""
+        queued = _queued_bytes(self) if sys.platform == "linux" else 0
+        self._read = max(self._read, self._written - queued)  # `queued` includes the kernel's overhead
+        return self._read, queued + self._refused
+
+
+def _queued_bytes(sock: socket.socket) -> int:
+    return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+
+
 class Streams(TransportFactory):
     """Creates the TCP or TLS transport of one connection and keeps it for direct writes and aborts."""
 
@@ -103,6 +142,7 @@ class Streams(TransportFactory):
     ) -> None:
         """If `path` is not empty, connect to that Unix socket instead of the URL's port."""
         self._path = path
+        self._unix: _UnixSocket | None = None
         self._on_data = on_data
         self._context = context
         self._fast_path = fast_path
@@ -117,11 +157,10 @@ class Streams(TransportFactory):
         # An unresponsive peer never completes the TLS shutdown handshake.
         tls: dict[str, Any] = {"ssl": self._context, "ssl_shutdown_timeout": ABORT_S} if self._context else {}
         if self._path:
-            with SocketAddress(self._path) as address:
-                name = url.host if self._context else None
-                self.transport, _ = await loop.create_unix_connection(
-                    lambda: protocol, address, server_hostname=name, **tls
-                )
+            self._unix, name = _UnixSocket(self._path), url.host if self._context else None
+            self.transport, _ = await loop.create_unix_connection(
+                lambda: protocol, sock=self._unix, server_hostname=name, **tls
+            )
         else:
             self.transport, _ = await loop.create_connection(
                 lambda: protocol, url.host, url.port, happy_eyeballs_delay=ATTEMPT_DELAY_S, **tls
@@ -141,14 +180,13 @@ class Streams(TransportFactory):
     def byte_counts(self) -> tuple[int, int]:
         """Return the bytes that the peer has acknowledged and those still in the kernel, or zeros if unknown."""
         sock = self.transport.get_extra_info("socket") if self.transport and not self.transport.is_closing() else None
-        if sys.platform != "linux" or sock is None:
-            return 0, 0
-        try:
-            acked = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.stop)[_BYTES_ACKED]
-            queued = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
-        except OSError:
-            return 0, 0
-        return int.from_bytes(acked, sys.byteorder), int.from_bytes(queued, sys.byteorder)
+        with contextlib.suppress(OSError):
+            if sock is not None and self._unix is not None and self._unix.fileno() >= 0:
+                return self._unix.byte_counts()
+            if sys.platform == "linux" and sock is not None:
+                acked = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.stop)[_BYTES_ACKED]
+                return int.from_bytes(acked, sys.byteorder), _queued_bytes(sock)
+        return 0, 0
 
     def abort(self) -> None:
         if self.transport is not None:
