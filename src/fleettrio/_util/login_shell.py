@@ -20,6 +20,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from fleettrio._util.environment import AUTOSTART, LOGIN_PROBLEM, decode_environment, session_environment
+from fleettrio._util.own_copy import COMMANDS, own_copy
 
 __all__ = ("LOGIN_FIX", "LOGIN_LIMIT_S", "is_login_probe", "login_environment")
 
@@ -67,7 +68,8 @@ def login_environment(caller: Mapping[str, str], programs: Iterable[str] = ()) -
         missing = (name for name in ("tmux", "git", "fleettrio", *programs) if not shutil.which(name, path=path))
         found = (shutil.which(name, path=os.pathsep.join(folders)) for name in missing)
         folders = [os.path.dirname(program) for program in found if program]
-    env["PATH"] = os.pathsep.join(dict.fromkeys([*path.split(os.pathsep), *folders]))
+    first = [f"{copy}/{COMMANDS}"] if (copy := own_copy()) else []  # the login shell's tmux may be too old
+    env["PATH"] = os.pathsep.join(dict.fromkeys([*first, *path.split(os.pathsep), *folders]))
     source = str(Path(__file__).resolve().parents[2])
     if source in map(os.path.realpath, caller.get("PYTHONPATH", "").split(os.pathsep)):
         env["PYTHONPATH"] = source  # fleettrio runs from a checkout

@@ -9,20 +9,21 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.output import ProgressLine, echo, note
+from fleettrio.cli.common.output import ProgressLine, echo, note, warn
 from fleettrio.cli.ssh.links import apply_link
 from fleettrio.cli.ssh.sides import Here, There
 from fleettrio.client.errors import CallFailed
 from fleettrio.config.paths import Paths
 from fleettrio.deploy.broker.ports import held_port
 from fleettrio.deploy.broker.settings import DEFAULT_PORT
+from fleettrio.deploy.downloads.child import Reporter
 from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.schema import Empty, Ping, Status
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.install import install
 from fleettrio.ssh.links import Link, read_links
 from fleettrio.ssh.plan import Plan, Request, can_steer, grant_changes, is_newer, make_plan
-from fleettrio.ssh.probe import probe
+from fleettrio.ssh.probe import Machine, probe
 from fleettrio.ssh.shell import MARKER_LIMIT_S, ConnectError, Login
 from fleettrio.transports.text.sanitise import one_line
 
@@ -46,20 +47,27 @@ def connect_to(paths: Paths, request: Request) -> None:
 class _Steps:
     def __init__(self, paths: Paths, request: Request, login: Login) -> None:
         self._paths, self._request, self._login = paths, request, login
-        self._here, self._there = Here(paths), There(login, probe(login))
+        with ProgressLine() as line:
+            line.show(f"examining {request.destination}")
+            self._here, self._there = Here(paths), There(login, probe(login))
 
     def run(self) -> None:
         note(f"{self._request.destination}: {one_line(self._there.machine.summary, 200)}")
         me, peer = self._here.describe(), self._there.describe()
-        plan = self._plan(me, peer)
         machine = self._there.machine
+        if machine.is_login_unread:
+            where = self._request.destination
+            warn(f"a start-up file of your shell on {where} hangs or exits, so its variables there may be missing")
+        if peer.build or not machine.has_state:  # a host whose program is damaged cannot say who it is until the repair
+            self._plan(me, peer)
         installs = not machine.is_users_own and peer.build != me.build and not is_newer(peer.version, me.version)
         if installs:
-            self._there = There(self._login, install(self._login, machine))
+            self._there = There(self._login, _install(self._login, machine))
             if not (peer := self._there.describe()).build:
-                raise ConnectError("step-failed", f"fleettrio does not run on {plan.peer}", "run the command again")
-            plan = self._plan(me, peer)  # it may have a home from an earlier installation
-        elif is_newer(peer.version, me.version):
+                message = f"fleettrio does not run on {self._request.destination}"
+                raise ConnectError("step-failed", message, "run the command again")
+        plan = self._plan(me, peer)
+        if is_newer(peer.version, me.version):
             note(f"{plan.peer} has fleettrio {one_line(peer.version, 40)}, which is newer than this host's and is kept")
         if plan.founds:
             self._here.run("up", "--with-broker", "--host", plan.host, "--port", _free_port(), shows_progress=True)
@@ -134,6 +142,16 @@ class _Steps:
             echo(f"next: `fleettrio spawn {one_line(peer.profiles[0], 32)}@{name} 'Run the tests.'`")
         else:
             echo(f"next: `ssh -t {destination} {self._there.machine.program} claude --name coder`")
+
+
+def _install(login: Login, machine: Machine) -> Machine:
+    with ProgressLine() as line:
+
+        def say(text: str) -> None:
+            line.clear()
+            note(one_line(text, 400))
+
+        return install(login, machine, Reporter(say, line.show))
 
 
 def _free_port() -> str:
