@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import sys
 
-__all__ = ("COMMANDS", "DATA", "LINKS", "MANIFEST", "ORIGIN", "PACKAGES", "PROGRAMS", "own_copy")
+__all__ = ("COMMANDS", "DATA", "LINKS", "MANIFEST", "ORIGIN", "PACKAGES", "PROGRAMS", "own_copy", "removable_paths")
 
 DATA, LINKS = ".local/share/fleettrio", ".local/bin"
 """Relative to HOME: the folder described above, and the one with links to `PROGRAMS`."""
@@ -34,3 +34,12 @@ PROGRAMS = {
 def own_copy() -> str:
     """Return the build that this process runs from, if `connect` installed it, and otherwise an empty string."""
     return sys.prefix if os.path.exists(f"{sys.prefix}/{ORIGIN}") else ""
+
+
+def removable_paths() -> list[str]:
+    """Return all that `connect` has installed for this process's copy. A RabbitMQ beside it is not part of that."""
+    data = os.path.dirname(own_copy())
+    links = (os.path.expanduser(f"~/{LINKS}/{name}") for name in PROGRAMS)
+    paths = [link for link in links if os.path.islink(link) and os.readlink(link).startswith(f"{data}/")]
+    paths += (f"{data}/{name}" for name in ("current", "previous", "builds", "builds.lock", "runtime"))
+    return list(filter(os.path.lexists, paths))

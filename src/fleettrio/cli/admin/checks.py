@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping
 from fleettrio._util import tcp
 from fleettrio._util.locations import SocketAddress
 from fleettrio._util.locks import lock_holder
+from fleettrio._util.own_copy import own_copy
 from fleettrio.cli.admin.config import broker_config_problems
 from fleettrio.cli.admin.managed_checks import check_managed_broker
 from fleettrio.cli.admin.service_checks import check_logout
@@ -74,6 +75,8 @@ def _check_extension() -> Check:
 
     if _accel.IMPLEMENTATION == "compiled":
         return Check("extension", ok=True, detail="compiled")
+    if own_copy():
+        return Check("extension", ok=True, detail="pure Python in use: `fleettrio connect` had none for this machine")
     reason = _accel.PROBLEM or "not built"
     fix = "install a C compiler and reinstall fleettrio (it works without the extension, but more slowly)"
     return Check("extension", ok=False, detail=f"pure Python in use: {reason}", fix=fix)

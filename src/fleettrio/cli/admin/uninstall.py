@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from fleettrio._util.files import list_messages, list_names
+from fleettrio._util.own_copy import own_copy, removable_paths
 from fleettrio.bridge.amq.root import Root
 from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker
 from fleettrio.cli.admin.service import remove_services
@@ -163,4 +164,8 @@ def _print_remaining(paths: Paths) -> None:
     elif remaining:
         echo("  contains unrelated files; review them, then run:", indent="  ")
         echo(f"  rm -r {shlex.quote(str(remaining[0]))}", indent="  ")
-    echo("to remove the package: uv tool uninstall fleettrio, or pip uninstall fleettrio")
+    if own_copy():
+        echo("`fleettrio connect` installed this copy; to remove it, run `fleettrio host remove` where that ran, then:")
+        print(f"  rm -r {shlex.join(removable_paths())}")
+    else:
+        echo("to remove the package: uv tool uninstall fleettrio (or pipx or pip uninstall)")
