@@ -2,7 +2,8 @@
 # Installs the system packages, the locked Python packages and an editable fleettrio. With the argument `test-tools`, it
 # installs only system packages, including those that just the tests need.
 #
-# On Debian and its derivatives, missing packages are installed as root or with sudo. Elsewhere they are listed.
+# On Debian and its derivatives, missing packages are installed as root or with sudo. Otherwise they are listed, and only
+# Python is required: the demo downloads RabbitMQ and tmux, and the extension is optional.
 # PYTHON=/path/to/python3 chooses the interpreter; FLEETTRIO_EXTENSIONS=no leaves the compiled extension out.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -10,7 +11,10 @@ cd "$(dirname "$0")/.."
 say() { printf 'set-up: %s\n' "$*"; }
 fail() { printf 'set-up: %s\n' "$@" >&2; exit 1; }
 
-has_broker() { [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || command -v rabbitmq-server > /dev/null; }
+has_broker() {
+    local folders=/usr/lib/rabbitmq/bin:/usr/local/sbin:/opt/homebrew/sbin:$HOME/.local/share/fleettrio/rabbitmq/lib/rabbitmq/sbin
+    PATH=${RABBITMQ_SBIN:-$folders:$PATH} command -v rabbitmq-server > /dev/null
+}
 has_compiler() { command -v "${CC:-cc}" > /dev/null || command -v gcc > /dev/null; }
 has_headers() {
     "$1" -c 'import os, sys, sysconfig; sys.exit(not os.path.exists(sysconfig.get_path("include") + "/Python.h"))'
@@ -27,7 +31,7 @@ system_python() {
 
 find_python() {
     local candidate
-    for candidate in ${PYTHON:-} $(system_python) python3.13 python3.12 python3.11 python3.14 python3; do
+    for candidate in "${PYTHON:-}" $(system_python) python3.13 python3.12 python3.11 python3.14 python3; do
         if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
             command -v "$candidate"
             return
@@ -64,14 +68,19 @@ if [ "${FLEETTRIO_EXTENSIONS:-}" != no ]; then
     if [ -z "$python" ] || ! has_headers "$python"; then missing+=(python3-dev); fi
 fi
 
+# Only a member of an administrators' group is asked for a password.
+can_be_root() {
+    [ "$(id -u)" -ne 0 ] || return 0
+    command -v sudo > /dev/null || return 1
+    sudo -n true 2> /dev/null && return 0
+    id -nG | grep -qwE 'sudo|admin|wheel' && say "using sudo to install: $*" && sudo -v
+}
+
 # Debian starts a service when its package is installed. The demo and the tests run a private broker, so a temporary
 # policy-rc.d keeps the system-wide one from starting.
 install_debian() {
     local root=() policy=/usr/sbin/policy-rc.d status=0
-    if [ "$(id -u)" -ne 0 ]; then
-        command -v sudo > /dev/null || fail "missing: $*" "install them as root: apt-get install $*"
-        root=(sudo)
-    fi
+    [ "$(id -u)" -eq 0 ] || root=(sudo)
     say "installing the Debian packages: $*"
     if [ ! -e "$policy" ]; then
         # Remove the policy on any exit.
@@ -88,27 +97,37 @@ install_debian() {
 }
 
 if [ ${#missing[@]} -gt 0 ]; then
-    if [ -e /etc/debian_version ] && command -v apt-get > /dev/null; then
-        install_debian "${missing[@]}"
-        python=$(find_python)
-        [ -n "$python" ] || fail "Python 3.11 or later not found; set PYTHON=/path/to/python3"
-    else
-        # On other systems, only the compiler is optional.
+    if [ ! -e /etc/debian_version ] || ! command -v apt-get > /dev/null; then
         say "this is not Debian, so nothing is installed for you. Missing here (Debian's names): ${missing[*]}"
         case "$(uname -s)" in
             Darwin) say "on macOS: brew install python@3.13 rabbitmq tmux; a compiler: xcode-select --install" ;;
         esac
-        [ -n "$python" ] || fail "Python 3.11 or later is required"
-        has_broker && command -v tmux > /dev/null || fail "RabbitMQ and tmux are needed for the demo and the tests"
+        if [ "${1:-}" = test-tools ]; then
+            has_broker && command -v tmux > /dev/null || fail "RabbitMQ and tmux are needed for the tests"
+        fi
+    elif can_be_root "${missing[@]}"; then
+        install_debian "${missing[@]}"
+        python=$(find_python)
+    elif [ "${1:-}" = test-tools ]; then
+        fail "missing: ${missing[*]}" "install them as root: apt-get install ${missing[*]}"
+    else
+        say "continuing without the packages that only root can install: ${missing[*]}"
     fi
 fi
+[ -n "$python" ] || fail "Python 3.11 or later not found; set PYTHON=/path/to/python3" \
+    "without root, \`uv python install 3.13\` installs one"
 [ "${1:-}" != test-tools ] || exit 0
 
 # --- the environment ----------------------------------------------------------------------------
 export PIP_DISABLE_PIP_VERSION_CHECK=1
-if [ ! -x .venv/bin/python ]; then
+if ! .venv/bin/python -c 'import pip' 2> /dev/null; then
     say "creating .venv with $("$python" --version)"
-    "$python" -m venv .venv
+    if has_venv "$python"; then
+        "$python" -m venv .venv
+    else
+        "$python" -m venv --without-pip .venv
+        .venv/bin/python scripts/bootstrap_pip.py
+    fi
 fi
 say "installing the locked packages (requirements.lock, checked by hash)"
 .venv/bin/python -m pip install --quiet --require-hashes -r requirements.lock
