@@ -16,6 +16,7 @@ from pathlib import Path
 from fleettrio.demo import bridge, join, regions
 from fleettrio.demo.lead import Lead
 from fleettrio.demo.narrate import Narrator
+from fleettrio.demo.programs import ensure_programs
 from fleettrio.demo.stage import Stage
 from fleettrio.demo.stories import STORIES, Story
 from fleettrio.errors import STOPPED, FleetTrioError
@@ -34,7 +35,7 @@ def run_demo(arguments: list[str]) -> int:
     """Run every story and return the exit code: 0 if all passed, 1 if any failed, or 130 if interrupted.
 
     Invalid options exit with 2. On return, all child processes have stopped and the demo's directory has been removed,
-    unless `--keep` was given.
+    unless `--keep` was given. Programs that had to be downloaded stay.
     """
     options = _parser().parse_args(arguments)
     narrator = Narrator()
@@ -42,6 +43,8 @@ def run_demo(arguments: list[str]) -> int:
     folder = new_folder()
     (scenario, titles), passed = _SCENARIOS[options.scenario], 0
     try:
+        with stopped_by_signals():
+            ensure_programs(_PROGRAMS[options.scenario], narrator)
         narrator.title(f"Starting a fleet with the hosts alpha and beta in {folder}")
         with stopped_by_signals(), scenario(folder, narrator, not options.without_beta) as stories:
             for number, (title, story) in enumerate(zip(titles, stories, strict=True), 1):
@@ -100,6 +103,7 @@ _SCENARIOS = {
     "regions": (regions.scenario, [story.__doc__ for story in regions.STORIES]),
 }
 """The set-up and the story titles of each scenario."""
+_PROGRAMS = {"fleet": ("rabbitmq", "tmux"), "bridge": (), "join": ("rabbitmq",), "regions": ("rabbitmq",)}
 
 
 def _run_story(number: int, story: Callable[[], None], narrator: Narrator) -> bool:

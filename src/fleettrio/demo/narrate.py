@@ -61,6 +61,11 @@ class Narrator:
         """Print `text` without indentation or colour."""
         self._line(text)
 
+    def show(self, text: str) -> None:
+        """Show `text` until the next output replaces it. Nothing is printed unless the output is a terminal."""
+        if self._is_terminal:
+            self._write_progress(text)
+
     def id(self, short: str) -> str:
         """Highlight a short message id."""
         return self._paint(_CYAN, short)
@@ -94,12 +99,15 @@ class Narrator:
         started = time.monotonic()
         pause = QUIET_S
         while not finished.wait(pause):
-            text = f"   {self._paint(_DIM, f'… {what} ({time.monotonic() - started:.0f} s)')}"
-            with self._lock:
-                self._out.write(f"{_CLEAR}{text}" if self._is_terminal else f"{text}\n")
-                self._out.flush()
-                self._is_live = self._is_terminal
+            self._write_progress(f"{what} ({time.monotonic() - started:.0f} s)")
             pause = LIVE_EVERY_S if self._is_terminal else LINE_EVERY_S
+
+    def _write_progress(self, what: str) -> None:
+        text = f"   {self._paint(_DIM, f'… {what}')}"
+        with self._lock:
+            self._out.write(f"{_CLEAR}{text}" if self._is_terminal else f"{text}\n")
+            self._out.flush()
+            self._is_live = self._is_terminal
 
     def _line(self, text: str) -> None:
         with self._lock:

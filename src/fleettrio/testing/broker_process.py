@@ -20,7 +20,7 @@ from typing import Self
 
 from fleettrio._util.logfile import log_tail
 from fleettrio._util.processes import descendants_of, suspend
-from fleettrio.deploy.broker.installation import BrokerNodeError, server_folder
+from fleettrio.deploy.broker.installation import BrokerNodeError, find_installation
 from fleettrio.deploy.broker.node import Node, answers_amqp
 from fleettrio.testing import certificates
 from fleettrio.testing.ports import held_port
@@ -46,7 +46,7 @@ class BrokerProcess:
         """
         self.folder = folder.absolute()
         self.log_path = self.folder / "broker.log"
-        programs = server_folder()
+        programs, erlang = find_installation("", "")
         # Reserve the ports, so that no other process is assigned them while the node is down.
         self._reserved_ports = [held_port() for _ in range(4)]
         self.port, dist_port, epmd_port, self.tls_port = (port.getsockname()[1] for port in self._reserved_ports)
@@ -56,7 +56,7 @@ class BrokerProcess:
             folder=str(self.folder),
             name=f"fleettrio-{self.port}@localhost",
             server_folder=programs,
-            search_path=os.environ.get("PATH", os.defpath),
+            search_path=os.pathsep.join(filter(None, (erlang, os.environ.get("PATH", os.defpath)))),
             dist_port=dist_port,
             epmd_port=epmd_port if join is None else int(join.environment["ERL_EPMD_PORT"]),
         )

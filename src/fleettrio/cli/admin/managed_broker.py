@@ -77,8 +77,8 @@ def set_up_broker(
     """Found a fleet if this host has none, and write the broker's files and the `[broker]` section.
 
     An option that is None or empty keeps its earlier value. A running broker restarts by itself if one changes. All
-    checks precede the first change, and an interrupted set-up can be repeated. `host_id` renames a host that is in no
-    fleet yet, after calling `stop_daemon`.
+    checks precede the download of a missing RabbitMQ, which precedes the first change. An interrupted set-up can be
+    repeated. `host_id` renames a host that is in no fleet yet, after calling `stop_daemon`.
     """
     from fleettrio.cli.common.operator import require_operator
     from fleettrio.deploy.broker.certificates import ensure_certificates
@@ -96,6 +96,7 @@ def set_up_broker(
     record = running.read_record(files)
     if record is None or record.settings.port != settings.port or not running.live_processes(files, record):
         check_port(settings)
+    settings = _with_installation(settings)
     _rename_host(paths, settings.user, stop_daemon)
     make_private_folder(files.folder)
     with locked(files.folder):
@@ -182,15 +183,20 @@ def _choose_settings(
     key = read_host_key(config.paths)
     user = config.host_id if key is None else key.host
     settings = before or Settings(user=user)
-    server, erlang = find_installation(settings.server_folder, settings.erlang_folder)
     return msgspec.structs.replace(
-        settings,
-        user=user,
-        port=port or settings.port,
-        advertise=tuple(dict.fromkeys(names)) or settings.advertise,
-        server_folder=server,
-        erlang_folder=erlang,
+        settings, user=user, port=port or settings.port, advertise=tuple(dict.fromkeys(names)) or settings.advertise
     )
+
+
+def _with_installation(settings: Settings) -> Settings:
+    """Return `settings` with the folders of RabbitMQ and Erlang, which are downloaded if there is no RabbitMQ."""
+    from fleettrio.cli.common.downloads import reporting
+    from fleettrio.deploy.broker.download import ensure_rabbitmq
+
+    with reporting() as reporter:
+        ensure_rabbitmq(reporter, settings.server_folder)
+    server, erlang = find_installation(settings.server_folder, settings.erlang_folder)
+    return msgspec.structs.replace(settings, server_folder=server, erlang_folder=erlang)
 
 
 def _write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None:

@@ -12,8 +12,19 @@ from pathlib import Path
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("BrokerNodeError", "find_installation", "install_command", "installed_version", "server_folder")
+__all__ = (
+    "DOWNLOADED_SERIES",
+    "BrokerNodeError",
+    "RabbitMQMissing",
+    "find_installation",
+    "install_command",
+    "installed_version",
+    "own_prefix",
+    "server_folder",
+)
 
+DOWNLOADED_SERIES = "4.2"
+"""The newest RabbitMQ that has been tested."""
 _SERVER_FOLDERS = ("/usr/lib/rabbitmq/bin", "/usr/local/sbin", "/opt/homebrew/sbin")
 _INSTALL_COMMANDS = {
     "apt-get": "sudo apt-get install rabbitmq-server",
@@ -22,12 +33,23 @@ _INSTALL_COMMANDS = {
     "pacman": "sudo pacman -S rabbitmq",
 }
 _OWN_PREFIX = "~/.local/share/fleettrio/rabbitmq"
-_WITHOUT_ROOT = f"micromamba create --yes --prefix {_OWN_PREFIX} --channel conda-forge rabbitmq-server"
+_WITHOUT_ROOT = (
+    f"micromamba create --yes --prefix {_OWN_PREFIX} --channel conda-forge rabbitmq-server={DOWNLOADED_SERIES}"
+)
 _PROGRAM_LIMIT_S = 60.0
 
 
 class BrokerNodeError(FleetTrioError):
     """A private RabbitMQ node could not be started, or an administration command failed."""
+
+
+class RabbitMQMissing(BrokerNodeError):
+    """No RabbitMQ is installed, and none has been selected."""
+
+
+def own_prefix() -> Path:
+    """Return the folder of the conda environment into which RabbitMQ is downloaded."""
+    return Path(os.path.expanduser(_OWN_PREFIX))
 
 
 def server_folder(preferred: str = "") -> str:
@@ -40,15 +62,18 @@ def server_folder(preferred: str = "") -> str:
         if not _has_server(chosen):
             raise BrokerNodeError(
                 f"RABBITMQ_SBIN: there is no rabbitmq-server in {chosen}",
-                hint=f"correct or unset that variable; to install RabbitMQ: {install_command()}",
+                hint="correct or unset that variable; without it, `fleettrio up --with-broker` finds or downloads one",
             )
         return os.path.abspath(chosen)
-    for folder in (preferred, os.path.expanduser(f"{_OWN_PREFIX}/lib/rabbitmq/sbin"), *_SERVER_FOLDERS):
+    for folder in (preferred, f"{own_prefix()}/lib/rabbitmq/sbin", *_SERVER_FOLDERS):
         if folder and _has_server(folder):
             return folder
     found = shutil.which("rabbitmq-server")
     if found is None:
-        raise BrokerNodeError("RabbitMQ is not installed on this machine", hint=install_command())
+        raise RabbitMQMissing(
+            "RabbitMQ is not installed on this machine",
+            hint=f"`fleettrio up --with-broker` and `fleettrio demo` download it; to install it: {install_command()}",
+        )
     return os.path.dirname(os.path.realpath(found))
 
 

@@ -32,6 +32,10 @@ class DownloadError(FleetTrioError):
         super().__init__(message, hint=hint)
         self.reason = reason
 
+    def offering(self, alternative: str) -> DownloadError:
+        """Return this error with a hint that ends in another way to get the programs."""
+        return DownloadError(self.reason, str(self), "; or ".join(filter(None, (self.hint, alternative))))
+
 
 def run_child(command: Sequence[str], env: Mapping[str, str], on_line: Callable[[str], None]) -> int:
     """Pass each line of a program's output and errors to `on_line`, and return its exit code.

@@ -14,7 +14,7 @@ import platform
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -84,12 +84,20 @@ def local_target() -> Target:
 
 
 def install_packages(
-    folder: Path, specs: Sequence[str], target: Target, *, final_prefix: str = "", what: str, reporter: Reporter
+    folder: Path,
+    specs: Sequence[str],
+    target: Target,
+    *,
+    final_prefix: str = "",
+    what: str,
+    reporter: Reporter,
+    finish: Callable[[Path], None] = lambda _: None,
 ) -> None:
     """Create `folder` with the packages and their dependencies, to be run from `final_prefix`, or else where they are.
 
     `folder` appears complete or not at all. Nothing is done if it has contents already, as after a concurrent call.
-    Its parent holds the temporary files and a lock. `what` names the packages for the user. May raise `DownloadError`.
+    Its parent holds the temporary files and a lock. `what` names the packages for the user, and `finish` may change
+    their files before the folder appears. May raise `DownloadError`.
     """
     try:
         make_folder(folder.parent)
@@ -99,6 +107,7 @@ def install_packages(
             with _scratch(folder) as scratch:
                 install_wheels(scratch / "tool", [RATTLER], what="the installer py-rattler (26 MiB)", reporter=reporter)
                 _run_rattler(scratch, specs, target, final_prefix or str(folder), what, reporter)
+                finish(scratch / "prefix")
                 (scratch / "prefix").rename(folder)
     except OSError as error:
         raise DownloadError("disk", f"cannot install {what} in {folder}: {error.strerror}", _DISK) from error

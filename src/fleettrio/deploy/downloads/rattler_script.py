@@ -11,6 +11,7 @@ import hashlib
 import json
 import os
 import re
+import resource
 import shutil
 import sys
 import time
@@ -25,6 +26,8 @@ _ANSWER_LIMIT_S = 20
 _INDEX_LIMIT_S = 600
 _STALL_LIMIT_S = 60
 _REPORT_S = 0.2
+_OPEN_FILES = 4096
+"""py-rattler unpacks many files at once, and macOS allows 256 by default."""
 
 
 def _report(*event: object) -> None:
@@ -119,6 +122,9 @@ async def download(rattler: Any, client: Any, records: list[Any], folder: Path) 
 
 
 async def _install(request: dict[str, Any]) -> None:
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if 0 <= soft < _OPEN_FILES:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (_OPEN_FILES if hard < 0 else min(hard, _OPEN_FILES), hard))
     scratch = Path(request["scratch"])
     sys.path.insert(0, str(scratch / "tool"))
     import rattler.package_streaming  # type: ignore[import-not-found]

@@ -13,10 +13,12 @@ from fleettrio.cli.admin.checks import offline_checks
 from fleettrio.cli.admin.managed_broker import broker_pid, set_up_broker, stop_broker
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
-from fleettrio.deploy.broker import installation
+from fleettrio.deploy.broker import download, installation
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.broker.settings import Settings, advertised_name, files_of
-from fleettrio.errors import BrokerUnavailable, ConfigError
+from fleettrio.deploy.downloads.child import DownloadError
+from fleettrio.deploy.downloads.conda import install_packages
+from fleettrio.errors import BrokerUnavailable, ConfigError, FleetTrioError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import make_host_key, read_host_key
 from fleettrio.identity.owner import create_fleet
@@ -169,16 +171,61 @@ def test_invalid_name_is_refused(paths, port, name):
     refused(paths, click.UsageError, [name], port)
 
 
-@pytest.mark.parametrize(("platform", "command"), [("darwin", "brew install"), ("linux", "dnf install")])
-def test_missing_rabbitmq_names_the_install_command(paths, port, monkeypatch, platform, command):
-    (paths.config_dir / "dnf").touch(0o700)
+@pytest.fixture
+def downloads(paths, tmp_path, monkeypatch):
+    """Hide RabbitMQ, and list the attempts to download it, which fail."""
+    attempts = []
+
+    def install_packages(folder, specs, *_, **__):
+        attempts.append((folder, specs))
+        raise DownloadError("index", "no network")
+
+    (tmp_path / "dnf").touch(0o700)
     monkeypatch.delenv("RABBITMQ_SBIN")
-    monkeypatch.setenv("PATH", str(paths.config_dir))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setattr(installation, "_SERVER_FOLDERS", ())
-    assert refused(paths, installation.BrokerNodeError, None, port).hint == installation.install_command()
+    monkeypatch.setattr(download, "install_packages", install_packages)
+    return attempts
+
+
+@pytest.mark.parametrize(("platform", "command"), [("darwin", "brew install"), ("linux", "dnf install")])
+def test_failed_download_names_the_install_command(paths, port, downloads, tmp_path, monkeypatch, platform, command):
+    assert installation.install_command() in refused(paths, DownloadError, None, port).hint
+    assert downloads == [(tmp_path / ".local/share/fleettrio/rabbitmq", ["rabbitmq-server 4.2.*"])]
     with monkeypatch.context() as patch:
         patch.setattr(sys, "platform", platform)
         assert command in installation.install_command()
+
+
+def test_refusals_precede_the_download(paths, port, downloads, tmp_path, monkeypatch):
+    refused(paths, click.UsageError, ["*.example"], port)
+    refused(paths, click.UsageError, None, port, "not an id")
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        refused(paths, FleetTrioError, None, taken.getsockname()[1])
+    monkeypatch.setenv("HOME", str(tmp_path / "a$b"))
+    assert refused(paths, DownloadError, None, port).reason == "unsupported-platform"
+    assert downloads == []
+
+
+def test_wrong_rabbitmq_sbin_is_not_replaced_by_a_download(paths, port, downloads, tmp_path, monkeypatch):
+    monkeypatch.setenv("RABBITMQ_SBIN", str(tmp_path))
+    refused(paths, installation.BrokerNodeError, None, port)
+    assert downloads == []
+
+
+def test_remembered_installation_needs_no_download(paths, port, downloads, home, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("RABBITMQ_SBIN", str(home / "sbin"))
+        set_up_broker(None, port)
+    set_up_broker(None, port)
+    assert (files_of(paths).read_settings().server_folder, downloads) == (str(home / "sbin"), [])
+
+
+def test_damaged_download_is_reported(paths, port, downloads, monkeypatch):
+    monkeypatch.setattr(download, "install_packages", install_packages)
+    (installation.own_prefix() / "lib").mkdir(parents=True)
+    assert refused(paths, DownloadError, None, port).reason == "disk"
 
 
 def test_installation_without_root_is_found_where_the_hint_puts_it(paths, port, monkeypatch):

@@ -1,0 +1,23 @@
+"""Show what a command downloads."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from fleettrio.cli.common.output import ProgressLine, note
+from fleettrio.deploy.downloads.child import Reporter
+
+__all__ = ("reporting",)
+
+
+@contextlib.contextmanager
+def reporting() -> Iterator[Reporter]:
+    """Yield a reporter that prints notes to standard error, and on a terminal also a progress line."""
+    with ProgressLine() as line:
+
+        def print_note(text: str) -> None:
+            line.clear()
+            note(text)
+
+        yield Reporter(print_note, line.show)
