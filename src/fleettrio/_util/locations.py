@@ -18,6 +18,7 @@ __all__ = (
     "CLIENT_NAME",
     "SOCKET_NAME",
     "SOCKET_PATH_LIMIT",
+    "SOCKET_VARIABLE",
     "SocketAddress",
     "connect_client",
     "getenv",
@@ -28,6 +29,8 @@ __all__ = (
 CLIENT_NAME = "fleettrio-client-"
 """Part of the address of each bundled client's socket."""
 SOCKET_NAME = "fleettrio.sock"
+SOCKET_VARIABLE = "FLEETTRIO_SOCKET"
+"""Names the token socket for a client in a container or on another machine, which then needs no home."""
 SOCKET_PATH_LIMIT = 100
 """The longest path that is used as a socket address, in bytes. macOS allows 103 and Linux 107."""
 _DESCRIPTORS = "/proc/self/fd"
@@ -56,7 +59,11 @@ def home_folders(env: "Mapping[str, str]") -> tuple[str, str, str]:
 
 
 def socket_path(env: "Mapping[str, str]") -> str:
-    """Return the path of the daemon's socket. Raise `OSError` as `home_folders` does."""
+    """Return the path of the socket that a client connects to. Raise `OSError` as `home_folders` does."""
+    if shared := env.get(SOCKET_VARIABLE):
+        if not (path := _expand(shared)).startswith("/"):
+            raise OSError(errno.EINVAL, f"{SOCKET_VARIABLE}: {shared!r} is a relative path; it must be absolute")
+        return path
     return _join(home_folders(env)[2], SOCKET_NAME)
 
 
@@ -64,6 +71,8 @@ def _default_folder(variable: str, linux_default: str) -> str:
     base = getenv(variable)
     if not base.startswith("/"):  # the XDG specification says to ignore a relative path
         base = _expand("~/Library/Application Support" if sys.platform == "darwin" else linux_default)
+    if not base.startswith("/") and getenv(SOCKET_VARIABLE):
+        base = "/nonexistent"
     if not base.startswith("/"):
         raise OSError(errno.EINVAL, "cannot find your home directory: HOME is not an absolute path")
     return _join(base, "fleettrio")

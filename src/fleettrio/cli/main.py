@@ -17,6 +17,7 @@ from collections.abc import Mapping, Sequence
 import click
 
 from fleettrio import __version__
+from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.cli.common.arguments import takes_body
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.output import print_error
@@ -85,6 +86,17 @@ class _LazyGroup(Group):
         from fleettrio.integrations.harnesses import HARNESSES
 
         return sorted(name for names in (*COMMANDS.values(), HARNESSES) for name in names)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name, command, rest = super().resolve_command(ctx, args)
+        is_help = ctx.resilient_parsing or args[1:] in (["--help"], ["-h"])
+        if name and os.environ.get(SOCKET_VARIABLE) and not is_help:
+            from fleettrio.cli.common.token_socket import check_available
+
+            check_available(name)
+        return name, command, rest
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         for module, names in COMMANDS.items():

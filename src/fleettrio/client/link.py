@@ -12,7 +12,7 @@ import time
 from _thread import RLock
 
 from fleettrio import __version__
-from fleettrio._util.locations import connect_client
+from fleettrio._util.locations import SOCKET_VARIABLE, connect_client
 from fleettrio.client.errors import STATUS_HINT, CallFailed, ConnectionLost, DaemonEnded, DaemonMissing, SocketDenied
 from fleettrio.client.forks import close_in_children
 from fleettrio.errors import USAGE
@@ -242,6 +242,11 @@ def open_socket(path: str | os.PathLike[str], kind: type[_S]) -> _S:
             raise SocketDenied(
                 f"a sandbox blocks access to the daemon's socket {path} ({problem.strerror}); nothing was sent",
                 hint="use the MCP tools (fleet_reply, fleet_send, fleet_read), or ask the user to allow this command",
+            ) from None
+        if os.environ.get(SOCKET_VARIABLE):
+            raise DaemonMissing(
+                f"cannot reach the daemon at {path}: {problem.strerror or problem}",
+                hint=f"check that the daemon runs on its host, and that {SOCKET_VARIABLE} is mounted or forwarded",
             ) from None
         raise DaemonMissing(
             "the fleettrio daemon is not running"

@@ -49,7 +49,7 @@ from fleettrio.client.mapping import Mapping
 from fleettrio.client.pool import Channel, NoChannel, Pool, Use
 from fleettrio.client.results import BaseClaim, BaseMessage, Sent, outcome_error, wait_error
 from fleettrio.client.tracker import Change, Tracker, is_earlier_daemon
-from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.config.paths import Paths, resolve_paths, resolve_socket
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import AgentView, HistoryMessage, InboxMessage, MessageView
@@ -596,9 +596,10 @@ class BaseClient(Generic[M, K]):
         env = dict(os.environ)
         if home is not None:
             env["FLEETTRIO_HOME"] = os.path.abspath(os.path.expanduser(home))
+            env.pop("FLEETTRIO_SOCKET", None)
         token = env.get("FLEETTRIO_TOKEN", "") if token is None else token
         paths = resolve_paths(env)
-        pool = Pool(paths.socket, token, reconnect_s, semaphore)
+        pool = Pool(resolve_socket(env), token, reconnect_s, semaphore)
         operations = Operations(pool, paths, self, self._message_type, self._claim_type, on_failure)
         self._by_process = {os.getpid(): operations}
 

@@ -12,10 +12,10 @@ from pathlib import Path
 import msgspec
 
 from fleettrio._util.files import make_folder
-from fleettrio._util.locations import SOCKET_NAME, home_folders
+from fleettrio._util.locations import SOCKET_NAME, SOCKET_VARIABLE, home_folders, socket_path
 from fleettrio.errors import ConfigError
 
-__all__ = ("Paths", "filesystem_of", "make_run_dir", "resolve_paths")
+__all__ = ("Paths", "filesystem_of", "make_run_dir", "resolve_paths", "resolve_socket")
 
 
 class Paths(msgspec.Struct, frozen=True):
@@ -37,6 +37,11 @@ class Paths(msgspec.Struct, frozen=True):
     @property
     def socket(self) -> Path:
         return self.run_dir / SOCKET_NAME
+
+    @property
+    def token_socket(self) -> Path:
+        """The socket for containers and other machines. Its folder holds nothing else, so that it can be mounted."""
+        return self.run_dir / "shared" / "token.sock"
 
     @property
     def lock(self) -> Path:
@@ -125,6 +130,16 @@ def resolve_paths(env: Mapping[str, str]) -> Paths:
             with contextlib.suppress(OSError):  # the working directory may have been deleted
                 hint = f"export FLEETTRIO_HOME={shlex.quote(os.path.abspath(home))}"
         raise ConfigError([str(error.strerror)], hint=hint) from None
+
+
+def resolve_socket(env: Mapping[str, str]) -> Path:
+    """Return the socket for a client: `FLEETTRIO_SOCKET`, or else its home's. Raise `ConfigError` if it is relative."""
+    if not env.get(SOCKET_VARIABLE):
+        return resolve_paths(env).socket
+    try:
+        return Path(socket_path(env))
+    except OSError as error:
+        raise ConfigError([str(error.strerror)], hint=f"set {SOCKET_VARIABLE} to an absolute path") from None
 
 
 def make_run_dir(paths: Paths) -> None:

@@ -14,6 +14,7 @@ Invariants:
 3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
+   That is impossible with `FLEETTRIO_SOCKET`.
 5. With `FLEETTRIO_HOOK_DECIDES` set, the daemon may ask the hook to wait for the decision on a permission request. The
    hook then writes a newline to its standard error. Without the daemon there is no decision, but if asked to, the hook
    reports the event to the next daemon and waits again.
@@ -25,11 +26,13 @@ import sys
 from binascii import Error, a2b_base64, b2a_base64
 from time import monotonic, monotonic_ns, sleep
 
-from fleettrio._util.locations import connect_client, getenv, socket_path
+from fleettrio._util.locations import SOCKET_VARIABLE, connect_client, getenv, socket_path
 
 __all__ = ("main",)
 
 ALIVE_S = 0.15
+SHARED_ALIVE_S = 2.0
+"""The same with `FLEETTRIO_SOCKET`, where the daemon may be across a network and a missed event is lost."""
 ANSWER_S = 5.0
 PARENT_POLL_S = 2.0
 """The interval at which a waiting hook checks that its harness is still running."""
@@ -88,7 +91,7 @@ def _run(arguments: list[str]) -> int:
         response = _call(request, _alive_s(), ANSWER_S)
     except OSError:
         response = b""
-    if b'"result":' not in response:
+    if b'"result":' not in response and not getenv(SOCKET_VARIABLE):
         _spool(f"{stamp}.{names[0]}", payload)
     while wait_s := int(response.partition(b'"wait_s":')[2].partition(b"}")[0].partition(b",")[0] or 0):
         decision = _await_decision(_request("hook.decision", names[0], payload, stamp), wait_s)
@@ -104,7 +107,7 @@ def _is_headless() -> bool:
 
 
 def _socket_path() -> str:
-    return socket_path({"FLEETTRIO_HOME": getenv("FLEETTRIO_HOME")})
+    return socket_path({"FLEETTRIO_HOME": getenv("FLEETTRIO_HOME"), SOCKET_VARIABLE: getenv(SOCKET_VARIABLE)})
 
 
 def _spool_folder() -> str:
@@ -163,9 +166,9 @@ def _request(method: str, harness: str, payload: bytes, stamp: str) -> bytes:
 
 def _alive_s() -> float:
     try:
-        return min(float(getenv("FLEETTRIO_HOOK_ALIVE_S") or ALIVE_S), ANSWER_S)
+        return min(float(getenv("FLEETTRIO_HOOK_ALIVE_S")), ANSWER_S)
     except ValueError:
-        return ALIVE_S
+        return SHARED_ALIVE_S if getenv(SOCKET_VARIABLE) else ALIVE_S
 
 
 def _call(request: bytes, alive_s: float, answer_s: float) -> bytes:

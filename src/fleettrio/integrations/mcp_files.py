@@ -27,8 +27,8 @@ from fleettrio.attachments.handover import handover_instructions
 from fleettrio.attachments.outgoing import GitWork, upload_all
 from fleettrio.attachments.reading import check_count
 from fleettrio.attachments.saving import save
-from fleettrio.config.paths import resolve_paths
-from fleettrio.integrations.harnesses.programs import DOWNLOAD_PREFIX
+from fleettrio.config.paths import resolve_paths, resolve_socket
+from fleettrio.integrations.harnesses.programs import DOWNLOAD_PREFIX, TOKEN_VARIABLE
 from fleettrio.schema import METHODS, Mcp
 from fleettrio.schema.files import Attachment, FileList
 
@@ -119,9 +119,9 @@ def _run(call: Call, job: Job, tag: str) -> Outcome:
 def _main() -> None:
     ticket, tag = sys.stdin.read().split()
     with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as lines, contextlib.suppress(_Ended):
-        connect_client(connection, resolve_paths(os.environ).socket)
+        connect_client(connection, resolve_socket(os.environ))
         daemon = _Daemon(connection, lines)
-        daemon.call("mcp", Mcp(ticket=ticket))
+        daemon.call("mcp", Mcp(token=os.environ.get(TOKEN_VARIABLE, ""), ticket=ticket))
         daemon.send(DONE, _run(daemon.call, daemon.receive(Job), tag))
         lines.readline()  # the daemon closes the connection once it has read the outcome
 

@@ -54,6 +54,7 @@ class PathsView(msgspec.Struct):
     state: str
     run: str
     socket: str
+    token_socket: str
     store: str
     keys: str
     fleet_file: str
@@ -123,7 +124,7 @@ def check() -> None:
 def path(which: str | None, as_json: bool) -> None:
     """Show where fleettrio keeps its files.
 
-    To print a single path, give WHICH: config, state, run, socket, store, keys, fleet_file or log.
+    To print a single path, give WHICH: config, state, run, socket, token_socket, store, keys, fleet_file or log.
     """
     paths = resolve_paths(os.environ)
     view = PathsView(
@@ -131,6 +132,7 @@ def path(which: str | None, as_json: bool) -> None:
         state=str(paths.state_dir),
         run=str(paths.run_dir),
         socket=str(paths.socket),
+        token_socket=str(paths.token_socket),
         store=str(paths.store),
         keys=str(paths.keys_dir),
         fleet_file=str(paths.fleet_file),
@@ -142,7 +144,7 @@ def path(which: str | None, as_json: bool) -> None:
         click.echo(msgspec.json.encode(view))
     else:
         for name in PathsView.__struct_fields__:
-            click.echo(f"{name:11}{getattr(view, name)}")
+            click.echo(f"{name:14}{getattr(view, name)}")
 
 
 def broker_config_problems(config_: Config) -> list[str]:

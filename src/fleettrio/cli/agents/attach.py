@@ -16,6 +16,7 @@ from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option, not_blank
 from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.cli.common.paths import expand_home, reportable_directory
+from fleettrio.config.paths import resolve_paths
 from fleettrio.schema import Attach, Attached, Detach, Done, Empty, Fleet, Token
 from fleettrio.transports.text.sanitise import one_line
 
@@ -234,7 +235,10 @@ def create(name: str, yes: bool, as_json: bool) -> int:
         attached: Attached = client.call("token", Token(name))
     if not attached.is_new:
         warn(f"{attached.name}@{attached.host} already existed, and its previous token is revoked")
-    return _print_token(attached, "has a new token; run the line above in its shell", as_json=as_json)
+    _print_token(attached, "has a new token; run the line above in its shell", as_json=as_json)
+    if not as_json:  # not wrapped, so that the path can be copied
+        print(f"for a container or ssh, share only {resolve_paths(os.environ).token_socket}", file=sys.stderr)
+    return 0
 
 
 def _confirm_if_running(name: str, fleet: Fleet) -> None:

@@ -7,6 +7,7 @@ import sys
 import time
 
 from fleettrio import __version__
+from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
 from fleettrio.client.link import RECONNECT_S
 
@@ -37,9 +38,9 @@ TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 def connect(*, warns: bool = True, waits: bool = True) -> Client:
     """Connect to the daemon. Raise `DaemonMissing` (exit code 7) if it is not running."""
     from fleettrio.client.connection import Client
-    from fleettrio.config.paths import resolve_paths
+    from fleettrio.config.paths import resolve_socket
 
-    return connect_as(Client, resolve_paths(os.environ).socket, warns=warns, waits=waits)
+    return connect_as(Client, resolve_socket(os.environ), warns=warns, waits=waits)
 
 
 def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = True, waits: bool = True) -> _L:
@@ -57,9 +58,9 @@ def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = Tr
                 raise
         time.sleep(0.1)
     if warns and client.welcome.version != __version__:
+        advice = "install the same version here" if os.environ.get(SOCKET_VARIABLE) else "run `fleettrio restart`"
         print(
-            f"note: the daemon is version {client.welcome.version} but this command is {__version__}; "
-            "run `fleettrio restart`",
+            f"note: the daemon is version {client.welcome.version} but this command is {__version__}; {advice}",
             file=sys.stderr,
         )
     return client

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import os
 
 import msgspec
 
 from fleettrio import __version__
 from fleettrio._util.build_id import build_id
+from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.cli.common.connect import connect
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import FleetTrioError
@@ -21,8 +23,8 @@ _UNSUPPORTED = ("no-such-method", "bad-request")
 
 
 def build_problem(status: Status) -> Check | None:
-    """Return a failing check if `status` comes from another build than this command."""
-    if status.build == build_id():
+    """Return a failing check if `status` comes from another build than this command, on the same host."""
+    if status.build == build_id() or os.environ.get(SOCKET_VARIABLE):
         return None
     if status.version != __version__:
         detail = f"the daemon is version {one_line(status.version, 40)} but this command is {__version__}"

@@ -42,7 +42,7 @@ from fleettrio.client.lifetimes import outlast
 from fleettrio.client.link import RECONNECT_S
 from fleettrio.client.pool import Pool
 from fleettrio.client.tracker import NO_BODY, Change, contest_of
-from fleettrio.config.paths import resolve_paths
+from fleettrio.config.paths import resolve_socket
 from fleettrio.errors import FAILED, UNKNOWN, WAITING
 from fleettrio.ids import MsgId, short_id
 from fleettrio.limits import MAX_POLL_S
@@ -134,7 +134,7 @@ class Runner:
 
     def __init__(self, timeout_s: float, welcome: Welcome, source: Input | None = None, *, as_json: bool) -> None:
         self._is_text = bool(source and source.is_text)
-        socket, token = resolve_paths(os.environ).socket, os.environ.get(TOKEN_VARIABLE, "")
+        socket, token = resolve_socket(os.environ), os.environ.get(TOKEN_VARIABLE, "")
         self._pool = Pool(socket, token, _QUIET_RECONNECT_S if self._is_text else RECONNECT_S, threading.Semaphore)
         self.batch = Batch(self._pool, framed=True)
         self.total = 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 
-from fleettrio._util.locations import home_folders
+from fleettrio._util.locations import home_folders, socket_path
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, is_unattended
 from fleettrio.cli.common.output import echo, note, print_error, print_json, warn
 from fleettrio.cli.common.paths import reportable_directory
@@ -130,7 +130,7 @@ def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str, **fi
 
 def _has_home() -> bool:
     """Return whether a daemon may return. A sandbox can hide the state folder, but must show the socket's."""
-    return any(map(os.path.exists, home_folders(os.environ)[1:]))
+    return any(map(os.path.exists, (home_folders(os.environ)[1], os.path.dirname(socket_path(os.environ)))))
 
 
 def _spool(token: str, request: dict[str, Any], *, was_cut_off: bool) -> SendResult | None:

@@ -1,4 +1,4 @@
-"""Assemble all method handlers and serve them on the local socket."""
+"""Assemble all method handlers and serve them on the local socket and the token socket."""
 
 from __future__ import annotations
 
@@ -41,7 +41,8 @@ from fleettrio.daemon.api.messages.files import FileMethods
 from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
-from fleettrio.daemon.api.server.listener import Connection, serve
+from fleettrio.daemon.api.server import token_socket
+from fleettrio.daemon.api.server.listener import Connection, serve, serve_all
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import server_name
@@ -124,14 +125,25 @@ async def run_local_socket(
 
     mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect))
     methods["attach"] = mcp.preloading(methods["attach"])
-    await serve(
-        config.paths.socket,
-        methods,
-        _callers(config, executor.gateway, executor.store.former_gids, uses, operator_token),
+    shared = token_socket.restricted(methods)
+    shared_mcp = McpEndpoint(McpContext(shared, executor, sessions, on_disconnect))
+    socket = functools.partial(
+        serve,
+        callers=_callers(config, executor.gateway, executor.store.former_gids, uses, operator_token),
         batch_handlers=messages.sending.batch_handlers(),
-        streams={"mcp": mcp.serve},
         on_close=on_disconnect,
-        on_call=operator.on_call,
+    )
+    await serve_all(
+        # The token socket comes first, because `fleettrio up` returns once the main one answers.
+        functools.partial(
+            socket,
+            config.paths.token_socket,
+            shared,
+            streams={"mcp": shared_mcp.serve},
+            limits=token_socket.LIMITS,
+            is_token_only=True,
+        ),
+        functools.partial(socket, config.paths.socket, methods, streams={"mcp": mcp.serve}, on_call=operator.on_call),
         task_status=task_status,
     )
 

@@ -20,6 +20,8 @@ A process of another user is always refused. Otherwise the first matching rule a
 
 A sandboxed process can create terminals and imitate any harness, so only its ancestors or a token identify it.
 
+On the token socket, only an agent's token counts.
+
 This module does not read process information itself; `api.auth.processes` does.
 """
 
@@ -155,6 +157,8 @@ class Caller(msgspec.Struct, frozen=True):
     """For the rule `away`, the name of the agent that owns the caller's terminal."""
     uses_tools: bool = False
     """Whether the request comes from an MCP tool, so that status text should name tools instead of commands."""
+    is_token_only: bool = False
+    """Whether the request came through the token socket, so its paths, pids and session ids are not this host's."""
 
 
 _ASK_FOR_TOKEN = "ask the operator for a FLEETTRIO_TOKEN, which `fleettrio token create --name NAME` prints"  # noqa: S105
@@ -177,6 +181,11 @@ _RELAYED = Caller(
     problem="cannot identify the caller: it has no token, and its process may be forwarding a network connection",
     hint=_ASK_FOR_TOKEN,
     rule=RELAY,
+)
+_NO_AGENT_TOKEN = Caller(
+    problem="this socket needs the token of an agent; FLEETTRIO_TOKEN is missing, revoked or the operator's",
+    hint=_ASK_FOR_TOKEN,
+    is_token_only=True,
 )
 
 
@@ -283,6 +292,13 @@ class CallerRules:
                 rule="nobody",
             )
         )
+
+    def by_token_only(self, token: str) -> Caller:
+        """Identify a caller on the token socket, whatever its user and process. It is never the operator."""
+        found = self._by_token(token, self._agents())
+        if found is None or found.problem or found.gid == self._human:
+            return _NO_AGENT_TOKEN
+        return msgspec.structs.replace(found, is_token_only=True)
 
     def _agents(self) -> AgentIndex:
         entities = tuple(self._entities())

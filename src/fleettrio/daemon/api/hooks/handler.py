@@ -17,6 +17,7 @@
    are polled between turns.
 10. A turn's end, with its outage, is reported before the agent is idle. `api.hooks.withdrawals` tells the model of the
     tasks that have failed, if no frame does.
+11. An event from the token socket makes the daemon read no file and call no URL, and is never saved.
 """
 
 from __future__ import annotations
@@ -165,6 +166,7 @@ class _Call:
     program: int
     at: float
     """The monotonic time at which the hook started."""
+    is_token_only: bool = False
 
     @property
     def wall(self) -> float:
@@ -358,18 +360,21 @@ class HookMethods:
             log.warning("hook cannot be read", harness=harness, reason=str(problem)[:200])
             COUNTERS.count("hook-unreadable", harness)
             return None
+        if caller.is_token_only:
+            event = _without_references(event, caller.gid)
         program, ancestors = _program(params.env, harness), connection.ancestors
         entity = self._sessions.entity_of(caller, connection, harness=harness, session=event.session, program=program)
         if entity is None and (connection is _SAVED or below_server(ancestors) != ancestors):
             entity = self._sessions.recipient_of(event.prompt, harness, is_saved=connection is _SAVED)
         COUNTERS.count("hook" if entity else "hook-dormant", harness)
         at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
-        return _Call(entity, event, integration, connection, program, at) if entity else None
+        return _Call(entity, event, integration, connection, program, at, caller.is_token_only) if entity else None
 
     async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         call = self._identify(params, caller, connection)
         if call is None:
-            await report_while_starting(Gid(caller.gid), params.harness, params.input, self._executor)
+            if not caller.is_token_only:
+                await report_while_starting(Gid(caller.gid), params.harness, params.input, self._executor)
             return _NOTHING
         entity, harness = call.entity, params.harness
         failpoint("H1-event-read")
@@ -399,7 +404,7 @@ class HookMethods:
                     log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", harness)
             self._save_handed(call, agent)
-            if self._spool and connection is not _SAVED:
+            if self._spool and connection is not _SAVED and not call.is_token_only:
                 self._spool.keep_if_unstored(params, call.at)
         failpoint("H2-event-applied")
         if is_refused:
@@ -437,7 +442,7 @@ class HookMethods:
         A prompt also waits for the transcript while a turn seems to be running, since an interrupt may have ended that.
         """
         gid, event, states = call.entity.gid, call.event, self._executor.agent_states
-        if event.is_subagent:
+        if event.is_subagent or call.is_token_only:
             return call
         if event.outage:
             return await self._complete_outage(call)
@@ -555,7 +560,7 @@ class HookMethods:
 
     async def _apply_unreported_prompts(self, call: _Call, agent: _Agent) -> None:
         """Add the prompts for which no hook ran to the turn that is ending. Its final output answers them too."""
-        if (find := call.dialect.unreported_prompts) is None:
+        if (find := call.dialect.unreported_prompts) is None or call.is_token_only:
             return
         path, output = call.event.transcript, call.event.final_output or ""
         prompts = await when_recorded(
@@ -634,7 +639,7 @@ class HookMethods:
         if event.session not in ("", entity.session) or event.api not in ("", entity.api):
             await self._sessions.record(entity.gid, session=event.session, api=event.api)
         self._watch_sessions()
-        if reader is None:
+        if reader is None or call.is_token_only:
             file = agent.status_file = None
         elif reader.find is None:
             file = Path(event.transcript) if event.transcript else None
@@ -718,6 +723,12 @@ class HookMethods:
 async def _find_transcript(entity: Entity, integration: Integration) -> str:
     env = await trio.to_thread.run_sync(environment_of, entity.process)
     return await trio.to_thread.run_sync(integration.dialect.find_transcript, entity.session, env)
+
+
+def _without_references(event: HookEvent, gid: str) -> HookEvent:
+    """Drop the event's path and URL, and replace its session id by one that can name no file and no other session."""
+    session = event.session and hashlib.blake2b(f"{gid} {event.session}".encode(), digest_size=16).hexdigest()
+    return msgspec.structs.replace(event, session=session, transcript="", api="")
 
 
 def _answer(call: _Call, output: bytes, wait_s: float) -> schema.HookAnswer:

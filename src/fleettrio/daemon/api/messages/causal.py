@@ -1,7 +1,8 @@
 """Snapshot the sender's git worktree, so that the recipient can detect a stale message.
 
 The daemon takes the snapshot, so every client gets the feature and the CLI starts no slower. Because files are read
-with the daemon's permissions, an agent may only snapshot its own worktree. The operator may snapshot any.
+with the daemon's permissions, an agent may only snapshot its own worktree. The operator may snapshot any,
+and a caller on the token socket none.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ class WorktreeSnapshots:
         """
         if not params.cwd and not params.paths and params.on_stale != "drop":
             return None, frozenset()
+        if caller.is_token_only:
+            return self._without_snapshot(params, "the daemon reads no files for a caller on the token socket")
         problem = TOO_SLOW
         with trio.move_on_after(LIMIT_S):
             try:

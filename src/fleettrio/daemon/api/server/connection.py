@@ -19,7 +19,7 @@ from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server import jsonrpc
 from fleettrio.daemon.api.server.jsonrpc import BadRequest, CallError, Request
 from fleettrio.daemon.api.server.service import BatchItem, Connection, Service
-from fleettrio.errors import USAGE, FleetTrioError, ProtocolMisuse
+from fleettrio.errors import FAILED, USAGE, FleetTrioError, ProtocolMisuse
 from fleettrio.schema import Done, Hello
 
 __all__ = ("ConnectionHandler", "LineReader", "WriteQueue", "log_internal_errors")
@@ -198,7 +198,16 @@ class ConnectionHandler:
 
     def caller(self) -> Caller:
         connection = self.connection
+        if self._service.is_token_only:
+            return self._service.callers.by_token_only(connection.token)
         return self._service.callers.decide(connection.ancestors, connection.uid, connection.token)
+
+    async def require_token(self, scope: trio.CancelScope) -> None:
+        """Cancel `scope` if the client presents no valid token in time, or once its token is revoked."""
+        while not scope.cancel_called:
+            await trio.sleep(self._service.limits.token_s)
+            if self.caller().problem:
+                scope.cancel()
 
     async def _start(self, line: bytes, groups: dict[str, list[tuple[Request, Any]]], start: Start) -> bool:
         """Start the request in `line`, or add it to a batch in `groups`.
@@ -243,6 +252,9 @@ class ConnectionHandler:
             await self.send(jsonrpc.encode_error(request.id, problem.body))
             return False  # the remaining input is in the other protocol
         self.connection.token = getattr(params, "token", "")
+        if self._service.is_token_only and (caller := self.caller()).problem:
+            await self.send(jsonrpc.encode(request.id, jsonrpc.failure(_no_identity(caller))))
+            return False
         await self.send(jsonrpc.encode(request.id, Done()))
         with log_internal_errors(request.method):
             await self._service.streams[request.method](params, self)
@@ -272,6 +284,8 @@ class ConnectionHandler:
     async def _begin_call(self, method: str) -> Caller:
         """Identify the caller and run the `on_call` callback."""
         caller = self.caller()
+        if caller.problem and caller.is_token_only:
+            raise _no_identity(caller)
         if self._service.on_call is not None:
             await self._service.on_call(method, caller, self.connection)
         return caller
@@ -313,6 +327,10 @@ def log_internal_errors(method: str) -> Iterator[None]:
     except* Exception:
         log.exception("internal error", method=method[:80])
         COUNTERS.count("internal-error", method[:80])
+
+
+def _no_identity(caller: Caller) -> CallError:
+    return CallError(FAILED, "no-identity", caller.problem, caller.hint)
 
 
 async def _unserved(_params: Any, _caller: Caller, _connection: Connection) -> Any:

@@ -13,6 +13,8 @@ Invariants:
 5. Expected errors become error responses. Any other exception is a bug: it is logged, the request fails with
    `internal-error`, and both the connection and the daemon continue. Outside a request, it closes only that connection.
 6. A method in `streams` switches the connection to another protocol, with the same bounds.
+7. The token socket (`api.server.token_socket`) accepts every user, so its directory has mode 0755 and the socket 0666.
+   Only the private directory above them keeps this host's other users out.
 
 A client must keep its side open until it has the response, because end-of-file counts as a disconnect.
 """
@@ -64,18 +66,28 @@ __all__ = (
     "listen",
     "peer_of",
     "serve",
+    "serve_all",
 )
 
 _CLOSE_LIMIT_S = 2.0
 _REBIND_S = 1.0
 """How often the daemon checks that its socket file still exists."""
 OnClose = Callable[[Connection], Awaitable[None]]
+Serve = Callable[..., Awaitable[None]]
 
 _TRANSIENT_ERRORS = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.ECONNABORTED, errno.EPROTO, errno.EPERM}
 )
 
 log = get_logger("socket")
+
+
+async def serve_all(*sockets: Serve, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+    """Start the sockets in order, each a partial call of `serve`, and serve them until cancelled."""
+    async with trio.open_nursery() as nursery:
+        for one in sockets:
+            await nursery.start(one)
+        task_status.started()
 
 
 async def serve(
@@ -88,6 +100,7 @@ async def serve(
     on_close: OnClose | None = None,
     on_call: OnCall | None = None,
     limits: Limits | None = None,
+    is_token_only: bool = False,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve `methods` on the socket at `path` until cancelled.
@@ -98,9 +111,9 @@ async def serve(
 
     Cancellation closes every connection, cancels every running request and removes the socket file.
     """
-    service = Service(methods, batch_handlers or {}, streams or {}, callers, on_call, limits or Limits())
+    service = Service(methods, batch_handlers or {}, streams or {}, callers, on_call, limits or Limits(), is_token_only)
     server = _Server(service, on_close)
-    with contextlib.closing(_SocketFile(path)) as file:
+    with contextlib.closing(_SocketFile(path, _listen_shared if is_token_only else listen)) as file:
         async with trio.open_nursery() as nursery:
             task_status.started()
             while True:
@@ -113,10 +126,11 @@ async def serve(
 class _SocketFile:
     """A listening socket and its file."""
 
-    def __init__(self, path: pathlib.Path) -> None:
+    def __init__(self, path: pathlib.Path, create: Callable[[pathlib.Path], trio.socket.SocketType]) -> None:
         self._path = path
-        self.listener = listen(path)
-        self._inode = path.stat().st_ino
+        self._create = create
+        self.listener = create(path)
+        self._inode = path.lstat().st_ino
         self._has_warned = False
 
     def rebind_if_removed(self) -> None:
@@ -124,7 +138,7 @@ class _SocketFile:
         if os.path.lexists(self._path) or not os.path.isdir(self._path.parent.parent):
             return
         try:
-            listener = listen(self._path)
+            listener = self._create(self._path)
         except (OSError, FleetTrioError) as problem:
             if not self._has_warned:
                 log.warning("the socket file was removed and cannot be created again", reason=str(problem))
@@ -133,14 +147,14 @@ class _SocketFile:
         self.listener.close()
         self.listener, self._has_warned = listener, False
         with contextlib.suppress(OSError):  # removed again, which the next check finds
-            self._inode = self._path.stat().st_ino
+            self._inode = self._path.lstat().st_ino
         log.warning("the socket file was removed and has been created again", socket=str(self._path))
 
     def close(self) -> None:
         """Stop listening and remove the file, unless another daemon has replaced it."""
         self.listener.close()
         with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-            if self._path.stat().st_ino == self._inode:
+            if self._path.lstat().st_ino == self._inode:
                 self._path.unlink()
 
 
@@ -169,19 +183,29 @@ class _Server:
             # Avoid `aclose()`: it is a checkpoint, so during shutdown `Cancelled` could mask another exception.
             stream.socket.close()
 
-    async def _serve_one(self, stream: trio.SocketStream) -> None:
+    async def _connection_of(self, stream: trio.SocketStream) -> Connection | None:
+        """Describe the client's process. Return None if it has already disconnected."""
+        if self._service.is_token_only:
+            return Connection(pid=0, uid=-1)
         try:
             connection = Connection(*peer_of(stream.socket))
             is_client = CLIENT_NAME in os.fsdecode(stream.socket.getpeername())
-        except OSError:  # the client has already disconnected
-            return
+        except OSError:
+            return None
         # Use a thread, because reading a stuck process's environment blocks.
         lineage = self._service.callers.lineage
         connection.ancestors = await trio.to_thread.run_sync(lineage, connection.pid, is_client, abandon_on_cancel=True)
+        return connection
+
+    async def _serve_one(self, stream: trio.SocketStream) -> None:
+        if (connection := await self._connection_of(stream)) is None:
+            return
         handler = ConnectionHandler(self._service, stream, connection)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(handler.write, nursery.cancel_scope)
+                if self._service.is_token_only:
+                    nursery.start_soon(handler.require_token, nursery.cancel_scope)
                 if await handler.read(nursery.start_soon):
                     nursery.cancel_scope.cancel()
         finally:
@@ -195,15 +219,7 @@ class _Server:
 
 def listen(path: pathlib.Path) -> trio.socket.SocketType:
     """Create a listening socket at `path` that only this user can access. Raises `FleetTrioError` on failure."""
-    folder = path.parent
-    make_folder(folder)
-    info = folder.lstat()
-    if not stat.S_ISDIR(info.st_mode) or info.st_uid != os.getuid():
-        raise FleetTrioError(
-            f"cannot create the socket safely: {folder} is not a directory owned by you",
-            hint="set FLEETTRIO_HOME to a directory that you own",
-        )
-    folder.chmod(0o700)
+    _prepare_folder(path.parent, 0o700)
     _remove_stale(path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -219,6 +235,36 @@ def listen(path: pathlib.Path) -> trio.socket.SocketType:
             f"cannot create the socket {path}: {problem.strerror or problem}",
             hint="set FLEETTRIO_HOME to a writable directory",
         ) from problem
+
+
+def _listen_shared(path: pathlib.Path) -> trio.socket.SocketType:
+    """Create a listening socket for everyone who can reach its folder. Raises `FleetTrioError` on failure.
+
+    A container may be able to write there, so the socket gets its mode in the private folder above, and then replaces
+    whatever has its name.
+    """
+    private = path.parent.with_name(path.name)
+    listener = listen(private)
+    try:
+        _prepare_folder(path.parent, 0o755)
+        private.chmod(0o666)
+        private.replace(path)
+    except (OSError, FleetTrioError) as problem:
+        listener.close()
+        private.unlink(missing_ok=True)
+        raise FleetTrioError(f"cannot create the token socket: {problem}", hint=f"move {path.parent} away") from None
+    return listener
+
+
+def _prepare_folder(folder: pathlib.Path, mode: int) -> None:
+    make_folder(folder)
+    info = folder.lstat()
+    if not stat.S_ISDIR(info.st_mode) or info.st_uid != os.getuid():
+        raise FleetTrioError(
+            f"cannot create the socket safely: {folder} is not a directory owned by you",
+            hint="set FLEETTRIO_HOME to a directory that you own",
+        )
+    folder.chmod(mode)
 
 
 async def accept(listener: trio.socket.SocketType) -> trio.SocketStream:

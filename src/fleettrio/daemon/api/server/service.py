@@ -25,6 +25,8 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """The number of queued responses at which unbatched requests wait for the writer."""
     write_s: float = 10.0
     """A client that reads nothing for this long is disconnected."""
+    token_s: float = 5.0
+    """On the token socket, the interval at which a client without a valid token is disconnected."""
 
 
 @dataclasses.dataclass(eq=False, slots=True)
@@ -100,3 +102,4 @@ class Service(msgspec.Struct, frozen=True):
     callers: CallerRules
     on_call: OnCall | None
     limits: Limits
+    is_token_only: bool = False

@@ -5,7 +5,7 @@ The first matching rule applies:
 1. The agent that is an ancestor of the caller or owns its terminal (`api.auth.callers`). Codex may run hooks in a
    server shared between sessions, whose ancestors are ignored.
 2. The agent bound to the session id in the hook input or `_meta.threadId`. A session id is more specific than a token,
-   which every child process inherits.
+   which every child process inherits. On the token socket, it counts for nothing.
 3. The owner of the caller's token.
 4. The agent for which the nonce in the prompt was issued. This binds a new thread of the shared Codex server.
    A saved event may name an open task instead, since nonces do not survive a restart.
@@ -64,7 +64,7 @@ class Sessions:
         entity = self._roster.entities.get(Gid(caller.gid)) if caller.gid and not caller.is_operator else None
         if entity is not None and caller.rule == "process" and _is_nested(entity, program, connection):
             return None
-        if entity is None or caller.rule == "token":
+        if (entity is None or caller.rule == "token") and not caller.is_token_only:
             entity = self._roster.of_session(session) or entity
         if entity is None or entity.is_detached:
             return None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import pathlib
@@ -19,6 +20,7 @@ import trio.testing
 from structlog.testing import capture_logs
 
 from fleettrio import schema
+from fleettrio.core.model.rows import Entity
 from fleettrio.daemon.api.auth.callers import Caller, CallerRules, Process, hash_token
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler, Limits, serve
 from fleettrio.errors import FleetTrioError, ProtocolMisuse, SessionLost
@@ -590,3 +592,44 @@ async def test_a_failure_outside_a_request_closes_only_that_connection(path, mon
         async with connected(path) as peer:
             await peer.ask("down")
             assert "result" in await peer.answer()
+
+
+# --- the token socket
+
+
+@asynccontextmanager
+async def serving_tokens(path: pathlib.Path, agents: list[Entity], limits: Limits) -> AsyncIterator[None]:
+    async def forever(*_: Any) -> None:
+        await trio.sleep_forever()
+
+    callers = CallerRules(uid=os.getuid() + 1, human=HUMAN, entities=lambda: agents, read=lambda _pid: None)
+    methods = {"hello": hello, "pull": forever}
+    async with trio.open_nursery() as nursery:
+        await nursery.start(functools.partial(serve, path, methods, callers, limits=limits, is_token_only=True))
+        yield
+        nursery.cancel_scope.cancel()
+
+
+async def test_token_socket_drops_silent_and_revoked_clients(path: pathlib.Path) -> None:
+    agents, shared = [Entity(gid="g", name="box", salt=b"", token_hash=hash_token("t"))], path.parent / "shared/t.sock"
+    async with serving_tokens(shared, agents, Limits(token_s=0.1)), connected(shared) as agent:
+        await agent.ask("hello", {"token": "t"})
+        assert (await agent.answer())["result"]["caller"] == "box"
+        async with connected(shared) as silent:
+            assert await silent.line() is None
+        await agent.ask("pull")
+        await agent.ask("hello", {"token": "t"})
+        assert "result" in await agent.answer()
+        agents.clear()
+        assert await agent.line() is None
+
+
+async def test_token_socket_replaces_a_symlink_without_following_it(path: pathlib.Path) -> None:
+    shared, target = path.parent / "shared/t.sock", path.parent.parent / "private"
+    shared.parent.mkdir(parents=True)
+    target.touch(0o600)
+    shared.symlink_to(target)
+    async with serving_tokens(shared, [], Limits()):
+        modes = [stat.S_IMODE(each.lstat().st_mode) for each in (path.parent, shared.parent, shared, target)]
+        assert modes == [0o700, 0o755, 0o666, 0o600]
+    assert list(path.parent.rglob("*")) == [shared.parent]
