@@ -59,7 +59,7 @@ SIM_TESTS := tests/sim --ignore tests/sim/test_mutants.py
 MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/test_two_machines.py tests/e2e/client/test_examples.py
 NIGHT_TESTS := tests/faults/test_night.py
 # `make test` runs only a sample of these folders; see tests/slow.txt.
-SAMPLED_TESTS := $(addprefix tests/integration/,git launch panes transports) $(addprefix tests/unit/,bridge cli daemon)
+SAMPLED_TESTS := $(addprefix tests/integration/,downloads git launch panes transports) $(addprefix tests/unit/,bridge cli daemon)
 test-promises: test-tools ## run the slow tests of compatibility, fail points, overnight batches, the simulation, the manual's commands and the sampled folders
 	@$(BIN)/python scripts/mirror.py wheels
 	$(PYTEST) $(JOURNAL) -m 'slow and not timing' tests/compat $(FAIL_POINT_TESTS) $(NIGHT_TESTS) $(SIM_TESTS) $(MANUAL_TESTS) $(SAMPLED_TESTS)

@@ -22,7 +22,14 @@ MAY_SKIP: frozenset[str] = frozenset()
 """Ids of further tests that may be skipped on this system."""
 if sys.platform != "linux":
     MAY_SKIP |= {"tests/unit/daemon/store/test_file.py::test_filesystem_of"}  # reads Linux's table of mounts
-SLOW_SUITES = ("architecture", "e2e/encryption", "e2e/files", "e2e/steering", "integration/managed")
+SLOW_SUITES = (
+    "architecture",
+    "e2e/encryption",
+    "e2e/files",
+    "e2e/steering",
+    "integration/downloads",
+    "integration/managed",
+)
 """Suites that run no test unless the slow tests are selected."""
 IS_PURE = os.environ.get("FLEETTRIO_EXPECT") == "pure"
 NO_CASES = "[NOTSET]"

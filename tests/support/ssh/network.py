@@ -27,7 +27,7 @@ __all__ = (
     "start_sshd",
 )
 
-RABBITMQ = ("/usr/lib/rabbitmq", "/usr/sbin/rabbitmq-server")
+RABBITMQ = ("/usr/lib/rabbitmq",)  # the programs in /usr/sbin are links into it
 COMPILER = ("/usr/bin/gcc", "/usr/bin/cc")
 STATE = ".local/state/fleettrio"
 
