@@ -208,9 +208,9 @@ def test_token_create_at_a_terminal_asks_only_about_a_running_push_agent(
     assert (process.returncode == 0, b"export" in printed, bool(daemon.params_of("token"))) == (is_created,) * 3
 
 
-def test_token_create_describes_new_token(cli: Cli, daemon: FakeDaemon, snapshot) -> None:
+def test_token_create_describes_new_token(cli: Cli, daemon: FakeDaemon, home, snapshot) -> None:
     daemon.answers["token"] = ATTACHED
-    snapshot("token_create", cli("token", "create", "--name", "ci").err)
+    snapshot("token_create", cli("token", "create", "--name", "ci").err.replace(str(home), "HOME"))
 
 
 @pytest.mark.parametrize(
