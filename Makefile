@@ -56,7 +56,7 @@ FAIL_POINT_TESTS := tests/faults/test_kill_rounds.py tests/e2e/client/test_resta
 	tests/e2e/messages/test_dead_letters.py::test_reporter_crash_between_report_and_move_does_not_duplicate_report
 # The mutants test the checker, and each may search a thousand seeds.
 SIM_TESTS := tests/sim --ignore tests/sim/test_mutants.py
-MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/test_two_machines.py tests/e2e/client/test_examples.py
+MANUAL_TESTS := tests/e2e/test_tutorial.py tests/e2e/test_operations.py tests/e2e/test_containers.py tests/e2e/test_two_machines.py tests/e2e/client/test_examples.py
 NIGHT_TESTS := tests/faults/test_night.py
 # `make test` runs only a sample of these folders; see tests/slow.txt.
 SAMPLED_TESTS := $(addprefix tests/integration/,downloads git launch panes transports) $(addprefix tests/unit/,bridge cli daemon)
