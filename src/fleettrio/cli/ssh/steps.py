@@ -127,7 +127,7 @@ class _Steps:
             member.run("join", "--through-link", given=invitation)
 
     def _report(self, plan: Plan, owner: Description, peer: Description) -> None:
-        name, destination = plan.peer, self._request.destination
+        name = plan.peer
         echo(f"connected to {name}; the link returns by itself after sleep")
         if can_steer(owner, name, plan.host):
             echo(f"this host and {name} can start, watch and approve each other's agents")
@@ -141,7 +141,7 @@ class _Steps:
         if peer.profiles:
             echo(f"next: `fleettrio spawn {one_line(peer.profiles[0], 32)}@{name} 'Run the tests.'`")
         else:
-            echo(f"next: `ssh -t {destination} {self._there.machine.program} claude --name coder`")
+            echo(f"next: in a project on {name}, run `{self._there.machine.program} claude --name coder`")
 
 
 def _install(login: Login, machine: Machine) -> Machine:

@@ -1,0 +1,103 @@
+"""Logins that need the user: a passphrase, a password, an agent and a changed host key."""
+
+import signal
+import subprocess
+
+import pytest
+
+from fleettrio.testing.waiting import wait_until
+from tests.e2e.network import USER
+from tests.support.ssh.network import add_machine, allow_login, network, new_host_key, sshd_log
+
+SECRET = "open sesame"
+
+
+@pytest.fixture(scope="module")
+def net():
+    with network("laptop", "keyed", "guarded", "changed", "lax") as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def laptop(net):
+    machine = add_machine(net, "laptop")
+    machine.write("askpass", f"#!/bin/sh\necho asked >> ~/prompts; echo {SECRET}\n", 0o700)
+    return machine
+
+
+@pytest.fixture
+def typing(laptop):
+    """The variables with which ssh gets its answers from a program, which counts the questions."""
+    laptop.sh(": > prompts")
+    variables = {"SSH_ASKPASS": f"{laptop.home}/askpass", "SSH_ASKPASS_REQUIRE": "force"}
+    laptop.ok("restart", "--keep-env", **variables)  # the daemon could ask too
+    return variables
+
+
+def prompts(laptop):
+    return len((laptop.home / "prompts").read_text().split())
+
+
+def drop_logins(machine):
+    for process in machine.processes():
+        if process.name() == "sshd":
+            process.send_signal(signal.SIGKILL)
+
+
+def connections(machine):
+    return sshd_log(machine).count("Connection from")
+
+
+def test_passphrase_is_asked_once_and_a_later_agent_is_used(net, laptop, typing):
+    box = add_machine(net, "keyed")
+    allow_login(laptop, box, passphrase=SECRET)
+    agent = {"SSH_AUTH_SOCK": f"{laptop.home}/agent"}
+    laptop.sh("ssh-agent -a ~/agent > /dev/null")
+
+    laptop.ok("connect", "keyed", **typing, **agent)
+    assert (prompts(laptop), connections(box)) == (1, 1)
+
+    drop_logins(box)
+    laptop.wait_link("keyed", "needs-login")
+    failed = [check for check in laptop.cli("doctor", "--json").json()["checks"] if not check["ok"]]
+    assert any("fleettrio connect keyed" in check["fix"] for check in failed)
+    # The far end gives up, and the daemon there retries: many times the back-off of a link that is merely down.
+    wait_until("time has passed", lambda: box.log.count("session lost") >= 12, 120)
+    assert (prompts(laptop), connections(box)) == (1, 2)
+
+    laptop.sh("ssh-add ~/.ssh/key-keyed", **typing, **agent)
+    laptop.wait_ping("keyed")
+    assert connections(box) == 3
+
+
+@pytest.mark.needs_root
+def test_password_is_asked_once_for_each_login(net, laptop, typing):
+    box = add_machine(net, "guarded", sshd="PasswordAuthentication yes\nPubkeyAuthentication no")
+    allow_login(laptop, box)
+    hashed = subprocess.run(["openssl", "passwd", "-6", SECRET], capture_output=True, text=True, check=True).stdout
+    (shadow := net.folder / "shadow").write_text(f"{USER}:{hashed.strip()}:20000:0:99999:7:::\n")
+    box.as_root(f"mount --bind {shadow} /etc/shadow")
+
+    laptop.ok("connect", "guarded", **typing)
+    laptop.ok("connect", "guarded", **typing)
+    assert prompts(laptop) == 1
+
+    drop_logins(box)
+    laptop.wait_link("guarded", "needs-login")
+    laptop.ok("connect", "guarded", **typing)
+    assert (prompts(laptop), "Failed password" in sshd_log(box)) == (2, False)
+
+
+@pytest.mark.parametrize(("name", "setting"), [("changed", ""), ("lax", "StrictHostKeyChecking no\nLogLevel QUIET")])
+def test_changed_host_key_stops_the_link(net, laptop, name, setting):
+    box = add_machine(net, name)
+    allow_login(laptop, box, setting)
+    laptop.ok("connect", name)
+    known = (laptop.home / ".ssh/known_hosts").read_text()
+
+    new_host_key(box)
+    drop_logins(box)
+
+    laptop.wait_link(name, "host-key")
+    assert laptop.cli("ping", name).code != 0
+    assert (laptop.home / ".ssh/known_hosts").read_text() == known
