@@ -87,13 +87,17 @@ class Node(Machine):
         path = shlex.quote(name)
         self.sh(f'umask 077; mkdir -p "$(dirname {path})"; cat >> {path}; chmod {mode:o} {path}', text.encode())
 
-    def processes(self) -> list[psutil.Process]:
-        """Return the processes that the user runs on this machine."""
+    def processes(self, text: str = "") -> list[psutil.Process]:
+        """Return the live processes of the user on this machine that have `text` in their command line."""
         own, found = os.readlink(f"/proc/{self.init}/ns/pid"), []
         for process in psutil.process_iter():
             with contextlib.suppress(OSError, psutil.Error):
                 is_system = self.init in (process.pid, process.ppid()) and process.name() in ("bash", "cat", "sshd")
-                if os.readlink(f"/proc/{process.pid}/ns/pid") == own and not is_system:
+                if (
+                    os.readlink(f"/proc/{process.pid}/ns/pid") == own
+                    and not is_system
+                    and text in " ".join(process.cmdline())
+                ):
                     found.append(process)
         return found
 
@@ -101,6 +105,14 @@ class Node(Machine):
         for process in self.processes():
             with contextlib.suppress(psutil.NoSuchProcess):
                 process.send_signal(how)
+
+    @contextlib.contextmanager
+    def asleep(self) -> Iterator[None]:
+        self.signal_all(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.signal_all(signal.SIGCONT)
 
 
 class Network:
@@ -135,8 +147,10 @@ class Network:
     def cut(self, node: Node) -> Iterator[None]:
         """Drop all of a machine's packets, without telling anyone."""
         self.on_switch(f"ip link set to-{node.name} nomaster")
-        yield
-        self.on_switch(f"ip link set to-{node.name} master switch")
+        try:
+            yield
+        finally:
+            self.on_switch(f"ip link set to-{node.name} master switch")
 
 
 @contextlib.contextmanager

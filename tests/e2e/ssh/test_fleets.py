@@ -93,7 +93,7 @@ def test_host_of_another_fleet_is_refused_and_nothing_changes(net, desk, box):
     assert refusal(desk, "stranger") == "other-fleet"
 
     assert ([machine.json("host", "list")["rev"] for machine in (desk, stranger)], desk.json("connect")) == before
-    assert [one for one in desk.processes() if "stranger" in " ".join(one.cmdline())] == []
+    assert stranger.processes() == []
 
 
 def test_rebuilt_machine_needs_replace(net, desk, box):

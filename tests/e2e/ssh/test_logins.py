@@ -1,6 +1,5 @@
 """Logins that need the user: a passphrase, a password, an agent and a changed host key."""
 
-import signal
 import subprocess
 
 import pytest
@@ -39,9 +38,8 @@ def prompts(laptop):
 
 
 def drop_logins(machine):
-    for process in machine.processes():
-        if process.name() == "sshd":
-            process.send_signal(signal.SIGKILL)
+    for process in machine.processes(f"sshd: {USER}@"):
+        process.kill()
 
 
 def connections(machine):

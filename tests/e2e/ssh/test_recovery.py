@@ -1,5 +1,6 @@
 """A link returns by itself, and messages wait for it."""
 
+import json
 import signal
 
 import pytest
@@ -34,11 +35,12 @@ def send(sender, address, words):
 
 
 def replies(sender, ids):
-    return [word for word in sender.ok("wait", *ids, "--timeout", "2m").text.split() if word.startswith("task-")]
+    results = map(json.loads, sender.ok("wait", *ids, "--timeout", "2m").text.splitlines())
+    return [reply["text"].split()[0] for result in results for reply in result["replies"]]
 
 
 def far_ends(machine):
-    return [one for one in machine.processes() if one.is_running() and "tunnel" in one.cmdline()]
+    return machine.processes("remote tunnel")
 
 
 def test_messages_sent_both_ways_during_a_silent_cut_arrive_once(pair):
@@ -67,13 +69,11 @@ def test_box_works_while_the_laptop_sleeps_and_replies_when_it_wakes_at_another_
     ids = send(laptop, "worker@box", words)
     wait_until("box has the tasks", lambda: box.json("status")["waiting"] >= len(words) - 1)
 
-    with net.cut(laptop):
-        laptop.signal_all(signal.SIGSTOP)
+    with laptop.asleep(), net.cut(laptop):
         wait_until("the far end has given up", lambda: not far_ends(box))
         box.sh("rm hold")
         wait_until("box has done the tasks", lambda: handled(box)[-len(words) :] == words)
         laptop.as_root("ip address flush dev eth0; ip address add 192.0.2.99/24 dev eth0")
-    laptop.signal_all(signal.SIGCONT)
 
     assert sorted(replies(laptop, ids)) == words
     assert "192.0.2.99" in sshd_log(box)
@@ -125,7 +125,7 @@ def test_disconnect_outlasts_a_restart_and_connect_undoes_it(pair):
     laptop.ok("restart")
 
     assert laptop.link("box") == {"host": "box", "ssh": "box", "state": "off", "detail": ""}
-    wait_until("ssh has exited", lambda: "ssh" not in {one.name() for one in laptop.processes() if one.cmdline()})
+    wait_until("ssh has exited", lambda: not laptop.processes("login-"))
     ids = send(laptop, "worker@box", ["task-off"])
     assert laptop.cli("disconnect", "nobody").code == 3
 
