@@ -70,6 +70,10 @@ class Paths(msgspec.Struct, frozen=True):
         return self.state_dir / "ssh"
 
     @property
+    def links_file(self) -> Path:
+        return self.ssh_dir / "links.json"
+
+    @property
     def broker_socket(self) -> Path:
         """Where a link offers the broker to this host."""
         return self.run_dir / "broker.sock"

@@ -74,6 +74,7 @@ from fleettrio.daemon.runtime.relay.service import RelayService
 from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.daemon.runtime.session import Session
 from fleettrio.daemon.runtime.ssh.keeper import SshLinks
+from fleettrio.daemon.runtime.ssh.reporting import report_links
 from fleettrio.daemon.runtime.supervisor import run_supervisor
 from fleettrio.daemon.runtime.tasks.agent import AgentTask
 from fleettrio.daemon.runtime.tasks.agent_watch import watch_program, watch_session_files
@@ -83,7 +84,6 @@ from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
 from fleettrio.daemon.runtime.tasks.pruning import run_pruning
-from fleettrio.daemon.runtime.tasks.ssh_links import report_links
 from fleettrio.daemon.runtime.tasks.stall_watch import watch_stalls
 from fleettrio.daemon.runtime.tasks.steering import run_steering
 from fleettrio.daemon.runtime.tasks.store_reads import run_reads

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from pathlib import Path
 
 import msgspec
 
@@ -44,10 +43,10 @@ def operator_script(command: tuple[str, ...], token_file: str, *words: str) -> s
 def read_links(paths: Paths) -> dict[str, Link]:
     """Return the links by host id. May raise `ConfigError`."""
     try:
-        return msgspec.json.decode(read_private(_file(paths)) or b"{}", type=dict[str, Link])
+        return msgspec.json.decode(read_private(paths.links_file) or b"{}", type=dict[str, Link])
     except msgspec.DecodeError as error:
         hint = "delete it, then run `fleettrio connect` for each machine"
-        raise ConfigError([f"{_file(paths)} is damaged: {error}"], hint=hint) from None
+        raise ConfigError([f"{paths.links_file} is damaged: {error}"], hint=hint) from None
 
 
 def save_link(paths: Paths, host: str, link: Link | None) -> None:
@@ -55,8 +54,4 @@ def save_link(paths: Paths, host: str, link: Link | None) -> None:
     make_private_folder(paths.ssh_dir)
     with locked(paths.ssh_dir):
         links = {name: each for name, each in sorted({**read_links(paths), host: link}.items()) if each is not None}
-        write_private(_file(paths), msgspec.json.encode(links), replace=True)
-
-
-def _file(paths: Paths) -> Path:
-    return paths.ssh_dir / "links.json"
+        write_private(paths.links_file, msgspec.json.encode(links), replace=True)
