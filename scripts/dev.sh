@@ -19,7 +19,7 @@ has_compiler() { command -v "${CC:-cc}" > /dev/null || command -v gcc > /dev/nul
 has_headers() {
     "$1" -c 'import os, sys, sysconfig; sys.exit(not os.path.exists(sysconfig.get_path("include") + "/Python.h"))'
 }
-has_venv() { "$1" -c 'import ensurepip, venv' 2> /dev/null; }
+has_venv() { "$1" -c 'import ensurepip, venv; ensurepip.version()' 2> /dev/null; }
 
 # Debian's Python is optimised: imports take a fifth fewer instructions than with a default build, such as pyenv's.
 # Prefer it unless completing it would need sudo.
