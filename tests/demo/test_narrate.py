@@ -64,3 +64,12 @@ def test_progress_line_on_a_terminal_is_erased_by_the_next_line(monkeypatch: pyt
 def test_timeout_error_names_the_limit_and_the_condition() -> None:
     with pytest.raises(WaitTimeout, match=r"0\.01 s.*the worker to reply"):
         Narrator(io.StringIO(), {}).until("the worker to reply", lambda: None, 0.01)
+
+
+def test_transient_text_appears_only_on_a_terminal() -> None:
+    outputs = io.StringIO(), Terminal()
+    for out in outputs:
+        narrator = Narrator(out, {"NO_COLOR": "1"})
+        narrator.show("1 of 2 MiB")
+        narrator.plain("done")
+    assert [out.getvalue() for out in outputs] == ["done\n", "\r\x1b[K   … 1 of 2 MiB\r\x1b[Kdone\n"]

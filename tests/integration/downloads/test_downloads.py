@@ -11,7 +11,9 @@ import ssl
 import subprocess
 import tarfile
 import threading
+import venv
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import psutil
@@ -91,6 +93,7 @@ def serving(folder, *, tls=None, midway=lambda: None):
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             file = folder / urlsplit(self.path).path.lstrip("/")
+            file = file / "index.html" if file.is_dir() else file
             data = file.read_bytes() if file.is_file() else b""
             self.send_response(200 if data else 404)
             self.send_header("Content-Length", str(len(data)))
@@ -267,3 +270,16 @@ def test_pip_without_a_network_gives_the_cause(prefix, monkeypatch):
         monkeypatch.setenv("PIP_INDEX_URL", f"http://127.0.0.1:{closed.getsockname()[1]}")
         error = failure(prefix)
     assert (error.reason, "Connection refused" in str(error)) == ("pip", True)
+
+
+@pytest.mark.parametrize("extra", [b"", b"changed"])
+def test_set_up_without_ensurepip_installs_only_the_locked_pip(tmp_path, extra):
+    (wheel,) = (MIRROR / "wheels").glob("pip-*.whl")
+    (tmp_path / wheel.name).write_bytes(wheel.read_bytes() + extra)
+    (tmp_path / "pip").mkdir()
+    (tmp_path / "pip/index.html").write_text(f'<a href="../{wheel.name}#sha256=0">pip</a>')
+    venv.create(tmp_path / "env", symlinks=True)
+    command = [tmp_path / "env/bin/python", Path(__file__).parents[3] / "scripts/bootstrap_pip.py"]
+    with serving(tmp_path) as address:
+        code = subprocess.run(command, env=os.environ | {"PIP_INDEX_URL": f"http://{address}"}).returncode
+    assert (code, (tmp_path / "env/bin/pip").exists()) == ((1, False) if extra else (0, True))
