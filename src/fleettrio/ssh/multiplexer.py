@@ -29,6 +29,8 @@ RESERVE = MIN_WINDOW // 4
 _ACK_BYTES, _ACK_FRAMES = RESERVE, 64
 """Less than this is acknowledged with the next output. It is too little to stop the sender."""
 _CREDIT_STEP = CREDIT // 16
+_MIN_PIECE = 4096
+"""Smaller pieces of received data are joined, so that tiny frames cannot multiply a stream's memory."""
 
 
 class SameRole(Exception):
@@ -40,8 +42,8 @@ class Stream:
 
     def __init__(self, number: int) -> None:
         self.number = number
-        self.received = bytearray()
-        """Data that has yet to be passed on."""
+        self.received: deque[bytes] = deque()
+        """Data that has yet to be passed on. The allocator would keep the memory of one large buffer."""
         self.is_closed_there = False
         self.is_closed_here = False
         self.is_close_taken = False
@@ -174,8 +176,10 @@ class Multiplexer:
             raise Malformed(f"stream {stream.number} exceeds its credit")
         if self._unacked_frames > MAX_FRAMES:
             raise Malformed(f"more than {MAX_FRAMES} frames are in flight")
-        if not stream.is_closed_here:
-            stream.received += frame.payload
+        if stream.received and len(stream.received[-1]) < _MIN_PIECE:
+            stream.received[-1] += frame.payload
+        elif not stream.is_closed_here:
+            stream.received.append(frame.payload)
         self._arrived_at = now
         self._is_ack_due |= self._unacked_bytes >= _ACK_BYTES or self._unacked_frames >= _ACK_FRAMES
 
@@ -221,8 +225,9 @@ class Multiplexer:
         return size
 
     def pass_on(self, stream: Stream, size: int) -> None:
-        """Drop the first `size` bytes of `stream.received`, which its connection has taken."""
-        del stream.received[:size]
+        """Drop the first `size` bytes of `stream.received[0]`, which its connection has taken."""
+        if rest := stream.received.popleft()[size:]:
+            stream.received.appendleft(rest)
         stream.passed_on += size
         self._is_ack_due |= stream.passed_on >= _CREDIT_STEP  # the CREDIT goes with it
 

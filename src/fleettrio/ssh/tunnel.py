@@ -24,7 +24,6 @@ __all__ = ("KEEP_ALIVE_S", "PROTOCOL", "SILENCE_S", "Ending", "run_tunnel")
 
 PROTOCOL = 1
 KEEP_ALIVE_S, SILENCE_S = 5, 20
-_READ_BYTES = 2 * MAX_PAYLOAD
 _BROKEN = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
@@ -86,7 +85,7 @@ class _Tunnel:
         try:
             for _ in range(SILENCE_S // KEEP_ALIVE_S):
                 with trio.move_on_after(KEEP_ALIVE_S):
-                    if data := await self._wire.receive_some(_READ_BYTES):
+                    if data := await self._wire.receive_some(MAX_PAYLOAD):
                         return bytes(data)
                     raise trio.BrokenResourceError
             self._finish("silent", f"nothing has arrived for {SILENCE_S} s")
@@ -206,9 +205,9 @@ class _Tunnel:
                 await self._receivers[stream].park()
                 continue
             try:
-                size = await connection.socket.send(stream.received[:_READ_BYTES])
+                size = await connection.socket.send(stream.received[0])
             except OSError:
-                size = len(stream.received)  # what the connection wrote before it closed must still be sent
+                size = len(stream.received[0])  # what the connection wrote before it closed must still be sent
             self._mux.pass_on(stream, size)
             self._flush()
 

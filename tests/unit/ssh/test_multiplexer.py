@@ -23,6 +23,13 @@ def feed(mux, *frames):
     return mux.receive(b"".join(map(Frame.to_bytes, frames)), 0.0)
 
 
+def drain(mux, stream):
+    pieces = list(stream.received)
+    for piece in pieces:
+        mux.pass_on(stream, len(piece))
+    return b"".join(pieces)
+
+
 def greeted(*, has_broker=True):
     mux = Multiplexer(has_broker=has_broker)
     feed(mux, Frame(HELLO, value=not has_broker))
@@ -96,6 +103,13 @@ def test_a_peer_that_does_not_read_cannot_reuse_its_streams():
     assert mux.can_open
 
 
+def test_tiny_frames_are_stored_together():
+    mux = greeted()
+    (stream,) = feed(mux, Frame(OPEN, 1), *[data(1, b"ab")] * 1000)
+    mux.pass_on(stream, 1)
+    assert list(stream.received) == [b"b" + b"ab" * 999]
+
+
 def test_a_peer_that_does_not_acknowledge_stops_the_sender():
     mux = greeted()
     (stream,) = feed(mux, Frame(OPEN, 1))
@@ -144,8 +158,7 @@ def test_two_ends_agree_whatever_the_order_of_events(seed):
             own[stream.number] = stream
         elif own:
             number, stream = rng.choice(list(own.items()))
-            got[1 - side, number] = got.get((1 - side, number), b"") + stream.received
-            mux.pass_on(stream, len(stream.received))
+            got[1 - side, number] = got.get((1 - side, number), b"") + drain(mux, stream)
             if stream.is_closed_there:
                 assert got[1 - side, number] == sent.get((1 - side, number), b"")
             if stream.is_closed_there or rng.random() < 0.1:
@@ -179,8 +192,7 @@ class Link:
                 return [size / seconds for size in passed], queues
             self.now, _, side, output = heapq.heappop(self._arrivals)
             for stream in self._ends[side].receive(output, self.now + self.offsets[side]):
-                passed[1 - side] += len(stream.received)
-                self._ends[side].pass_on(stream, len(stream.received))
+                passed[1 - side] += len(drain(self._ends[side], stream))
 
     def _transmit(self, side):
         mux, clock = self._ends[side], self.now + self.offsets[side]
