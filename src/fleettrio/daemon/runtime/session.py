@@ -147,7 +147,8 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
         async with trio.open_nursery() as outbound:
 
             async def start_lane(lane: Lane, broker: BrokerSession) -> LanePorts:
-                queue, window = PublishQueue(PUBLISH_CAPACITY), PublishWindow(broker, WINDOW_BYTES[lane])
+                grows = lane is Lane.DATA and bool(session.settings.socket)  # an ssh link puts the control lane first
+                queue, window = PublishQueue(PUBLISH_CAPACITY), PublishWindow(broker, WINDOW_BYTES[lane], grows=grows)
                 outbound.start_soon(broker.run_until_lost)
                 outbound.start_soon(_run_events, broker, realm, inboxes, end_request, blocked)
                 await outbound.start(run_publish, queue, window, realm, session.signer)

@@ -23,6 +23,7 @@ __all__ = ("BACKLOG_BYTES", "BACKLOG_MESSAGES", "WINDOW_BYTES", "PublishWindow")
 
 _MIB = 1024 * 1024
 WINDOW_BYTES = {Lane.CONTROL: _MIB // 4, Lane.DATA: _MIB}
+_MAX_GROWN_BYTES = 4 * _MIB
 BACKLOG_BYTES = {
     Tier.LIVENESS: _MIB,
     Tier.CONTROL: 16 * _MIB,
@@ -38,10 +39,13 @@ _OVERHEAD = 768
 class PublishWindow:
     """Writes signed messages to `broker`, with at most `limit` bytes, or one larger message, unconfirmed."""
 
-    def __init__(self, broker: BrokerSession, limit: int) -> None:
+    def __init__(self, broker: BrokerSession, limit: int, *, grows: bool = False) -> None:
+        """If it `grows`, the window is about what the last second has settled, so that it fills a long, fast link."""
         self.progress_at = Seconds(-math.inf)
         self._broker = broker
         self._limit = limit
+        self._grows = grows
+        self._settled_bytes, self._settled_at = 0.0, -math.inf
         self._backlog = {tier: deque[RawPublish]() for tier in sorted(Tier, reverse=True)}
         self._backlog_bytes = dict.fromkeys(Tier, 0)
         self._unconfirmed: dict[int, int] = {}
@@ -75,11 +79,17 @@ class PublishWindow:
 
     def settle(self, results: Iterable[PublishResult], now: Seconds) -> None:
         """Use the room that these results free. Those caused by a closing connection free none."""
+        before = self._unconfirmed_bytes
         for result in results:
             if result.status is not PublishStatus.UNKNOWN or result.detail == PublishStatus.UNAVAILABLE:
                 self._unconfirmed_bytes -= self._unconfirmed.pop(result.id, 0)
                 self.progress_at, self._sent_since_result, self._sample = now, 0, None
+        if self._grows:
+            self._settled_bytes, self._settled_at = self._recent_bytes(now) + before - self._unconfirmed_bytes, now
         self._write(now)
+
+    def _recent_bytes(self, now: Seconds) -> float:
+        return self._settled_bytes * math.exp(self._settled_at - now)
 
     def poll(self, now: Seconds) -> None:
         """Measure the progress in bytes. Call this several times a second while the window is busy."""
@@ -110,8 +120,9 @@ class PublishWindow:
         if not self._unconfirmed:
             self._busy_since = now
         batch = []
+        size_limit = max(self._limit, min(self._recent_bytes(now), _MAX_GROWN_BYTES)) if self._grows else self._limit
         for tier, queue in self._backlog.items():
-            limit = math.inf if tier is Tier.LIVENESS else self._limit
+            limit = math.inf if tier is Tier.LIVENESS else size_limit
             while queue:
                 size = len(queue[0].body) + _OVERHEAD
                 if self._unconfirmed and self._unconfirmed_bytes + size > limit:

@@ -15,9 +15,9 @@ SIZE = 2**18
 class Rig:
     """A window for two messages, and the broker session that it writes to."""
 
-    def __init__(self):
+    def __init__(self, *, grows=False):
         self.written = []
-        self.window = PublishWindow(self, 3 * SIZE)
+        self.window = PublishWindow(self, 3 * SIZE, grows=grows)
 
     def publish(self, messages):
         self.written += [message.id for message in messages]
@@ -26,8 +26,8 @@ class Rig:
         body = bytes(size)
         return self.window.publish([(tier, RawPublish(n, "", "", True, True, 0, "", {}, body)) for n in ids], 0)
 
-    def settle(self, *ids, status=PublishStatus.CONFIRMED):
-        self.window.settle([PublishResult(n, status) for n in ids], 0)
+    def settle(self, *ids, status=PublishStatus.CONFIRMED, now=0):
+        self.window.settle([PublishResult(n, status) for n in ids], now)
 
     def poll(self, now, sent, unsent):
         self.traffic = Traffic(sent, unsent, now)
@@ -44,6 +44,18 @@ def test_higher_tiers_go_first_and_small_messages_do_not_overtake():
     assert rig.written == [1, 2, 6]
     rig.settle(1, 2, 6)
     assert rig.written == [1, 2, 6, 5, 3, 4]
+
+
+@pytest.mark.parametrize(("grows", "fast"), [(True, 15), (False, 2)])
+def test_window_grows_only_while_confirms_come_quickly(grows, fast):
+    rig, settled, now = Rig(grows=grows), 0, 0.0
+    rig.add(Tier.BULK, *range(500))
+    for round_trip_s, expected in ((0.1, fast), (10, 2)):
+        for _ in range(10):
+            now, batch, settled = now + round_trip_s, rig.written[settled:], len(rig.written)
+            for number, each in enumerate(batch, 1 - len(batch)):
+                rig.settle(each, now=now + number * round_trip_s / len(batch))
+        assert len(rig.written) - settled == expected
 
 
 def test_message_larger_than_the_window_is_sent_alone():
