@@ -133,6 +133,18 @@ def _paths(results: Results) -> str:
     return _table(("Path", "Local", "Remote", "Goal"), lines) + (f"\nThe ACP adapter adds {costs}.\n" if costs else "")
 
 
+def _ssh(results: Results) -> str:
+    names = {
+        "ssh.round-trip": "Round trip, against direct",
+        "ssh.files.to": "Attachment to the other host, against `scp`",
+        "ssh.files.from": "Attachment from it, against `scp`",
+        "ssh.memory.here": "Idle link, on the host that opens it",
+        "ssh.memory.there": "Idle link, on the other host",
+        "ssh.memory.used": "The same, after the transfers",
+    }
+    return _comparison("ssh", "Compared with", names)(results)
+
+
 def _profile(results: Results) -> str:
     shares: dict[str, dict[str, float]] = {}
     for row in _rows(results, "profile").values():
@@ -181,6 +193,7 @@ TABLES: dict[str, Callable[[Results], str]] = {
     "paths": _paths,
     "baseline": _comparison("baseline", "Baseline", _BASELINE),
     "encryption": _comparison("qos", "Unencrypted", {"qos.encryption": "Throughput, 1 KiB"}),
+    "ssh": _ssh,
     "profile": _profile,
     "others": _others,
     "environment": _environment,

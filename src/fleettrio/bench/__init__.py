@@ -7,7 +7,7 @@ is one message sent between two hosts through the broker. `benchmarks/README.md`
   and `growth`; `wire` includes `single_message`; `micro` runs `cases`; `monitoring` includes `first_view`,
   `metrics_cost` and `peek_time`.
 - Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data`,
-  `scraper` and `tap`.
+  `scraper`, `sshd` and `tap`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.
 - Results: `samples`, `hop_result`, `hop_rounds`, `results` and `reporting`.
 - Profiler: `profiling`. Regression gate: `gate`, `instructions` and `counts`.
@@ -40,5 +40,6 @@ BENCHMARKS = {
     "curve": "fleettrio.bench.benchmarks.curve",
     "relay": "fleettrio.bench.benchmarks.relay",
     "bridge": "fleettrio.bench.benchmarks.bridge",
+    "ssh": "fleettrio.bench.benchmarks.ssh",
 }
 """Benchmark name → module that defines `measure(context) -> Iterator[Row]`, in the order that `all` runs them."""

@@ -85,6 +85,7 @@ def bench(
     curve      hop with varying concurrency, body size and inbox count
     relay      throughput and memory of the relays between two regions
     bridge     envelopes through an HTTPS rendezvous, without a broker
+    ssh        round trips, attachments and memory of a link; needs sshd
     all        all of the above except headline (slow)
     plot       draw PNG charts from the given CSV files, or from
                benchmarks/results in this checkout

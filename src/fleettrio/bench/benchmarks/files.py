@@ -27,7 +27,7 @@ from fleettrio.bench.samples import Samples, ratios
 from fleettrio.bench.traffic import SendPattern
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("measure",)
+__all__ = ("measure", "transfer_s")
 
 _MIB = 2**20
 _BODY = 256 * 1024
@@ -98,17 +98,18 @@ def _run_client(task: _Task) -> tuple[list[float], float]:
         fleettrio.connect(home=task.homes[1], token=task.tokens[1]) as recipient,
     ):
         before = rss_mib(os.getpid())
-        times = [_transfer_s(sender, recipient, task, size) for size in task.sizes_mib]
+        times = [transfer_s(sender, recipient, task.to, task.folder, size) for size in task.sizes_mib]
     return times, rss_mib(os.getpid(), peak=True) - before
 
 
-def _transfer_s(sender: fleettrio.Client, recipient: fleettrio.Client, task: _Task, size_mib: int) -> float:
-    with tempfile.TemporaryDirectory(dir=task.folder) as folder:
+def transfer_s(sender: fleettrio.Client, recipient: fleettrio.Client, to: str, scratch: str, size_mib: int) -> float:
+    """Return the seconds that it takes to attach, transfer and save a new file."""
+    with tempfile.TemporaryDirectory(dir=scratch) as folder:
         with (original := Path(folder, "random.bin")).open("wb") as file:
             file.writelines(os.urandom(_MIB) for _ in range(size_mib))
             os.fsync(file)  # so that writing it back does not slow down the transfer
         began = time.monotonic()
-        sender.send(task.to, "a file", attach=[original], wants_reply=False)
+        sender.send(to, "a file", attach=[original], wants_reply=False)
         if (message := recipient.receive(_LIMIT_S)) is None:
             raise MeasurementFailed(f"a file of {size_mib} MiB did not arrive within {_LIMIT_S:g} s")
         (saved,) = message.save_files(Path(folder, "saved"))

@@ -28,7 +28,15 @@ from fleettrio.schema import Attach, Confirm, Send, Show, Wait
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.hosts import Host
 
-__all__ = ("measure", "measure_adapter", "measure_agent_requests", "measure_round_trips", "time_delivery")
+__all__ = (
+    "CALLS",
+    "measure",
+    "measure_adapter",
+    "measure_agent_requests",
+    "measure_round_trips",
+    "round_trips",
+    "time_delivery",
+)
 
 CALLS = 100
 _WARMUP = 10
@@ -78,7 +86,7 @@ def measure_round_trips(
             answering = stack.enter_context(run_agent(pair.beta, PATHS[path], context.folder, answers=True))
             pair.wait_known(answering.address)
             client = stack.enter_context(pair.alpha.client())
-            cases[f"{implementation}, {path}"] = functools.partial(_round_trips, client, answering)
+            cases[f"{implementation}, {path}"] = functools.partial(round_trips, client, answering)
         for peer in with_peers:
             cases[peer.name] = functools.partial(peers.trips, peer)
         if PEERS["aio-pika"] in with_peers:
@@ -125,7 +133,7 @@ def _ms(rounds: list[list[float]], share: float) -> Samples:
     return Samples(tuple(1e3 * quantile(found, share) for found in rounds))
 
 
-def _round_trips(client: Client, agent: Agent, count: int) -> list[float]:
+def round_trips(client: Client, agent: Agent, count: int) -> list[float]:
     """Time `count` round trips in seconds, checking that each request is injected and answered exactly once."""
     body, seconds, sent = os.urandom(BODY), list[float](), list[str]()
     for _ in range(count):
