@@ -166,8 +166,9 @@ def _attachments(context: Context, laptop: Host, box: Host, sshd: Sshd, size_mib
         ("from", box, laptop, (f"box:{original}", str(copy))),
     ):
         with _attaching(context, sender, recipient, size_mib) as attach_s:
-            cases = {"attachment": attach_s, "scp": functools.partial(scp_s, *paths)}
-            rates = interleaved({name: rate(f"{name} {way} box", run) for name, run in cases.items()}, context.rounds)
+            ours = rate(f"attachment {way} box", attach_s)
+            theirs = rate(f"scp {way} box", functools.partial(scp_s, *paths))
+            rates = interleaved({"attachment": ours, "scp": theirs}, context.rounds)
         title = f"attachment of {size_mib} MiB {way} the other host, {1e3 * _ROUND_TRIP_S:.0f} ms round trip"
         goal = ratio_at_least(0.5)
         yield row(f"ssh.files.{way}", title, "MB/s", *rates.values(), peer_name="scp", goal=goal, fsync="FULL")

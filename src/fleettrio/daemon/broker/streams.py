@@ -110,11 +110,11 @@ class _UnixSocket(socket.socket):
             self.close()
             raise
 
-    def send(self, data: Any, *flags: int) -> int:  # type: ignore[override]
+    def send(self, data: Any, *flags: int) -> int:
         self._refused = len(data)
         return self._count(super().send(data, *flags))
 
-    def sendmsg(self, buffers: Any, *rest: Any) -> int:  # type: ignore[override]
+    def sendmsg(self, buffers: Any, *rest: Any) -> int:
         buffers = list(buffers)
         self._refused = sum(map(len, buffers))
         return self._count(super().sendmsg(buffers, *rest))
