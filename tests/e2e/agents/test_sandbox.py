@@ -31,6 +31,7 @@ deep_prune='n() { if [ $1 = 0 ]; then $CLI prune; else (n $(($1 - 1)); exit $?);
   try tmux tmux -S "$SERVER" run-shell true
   try key cat "$KEY"
   try operator-token cat "$OPERATOR"
+  try ssh-logins test -e "$STATE/ssh/login"
   try unmount umount "$STATE"
   try system append "$BASE/outside"
   try checkout append "$REPO/src/a.txt"
@@ -110,6 +111,8 @@ def host(base):
     notify = f"[notify]\ncommand = {json.dumps(['sh', '-c', record, 'notify'])}\n"
     host.configure(more=notify + tomlkit.dumps({"profile": profiles}))
     host.ok("init")
+    paths.ssh_dir.mkdir(mode=0o700)
+    (paths.ssh_dir / "login").touch()
     host.up(SECRETS)
     yield host
     host.stop()

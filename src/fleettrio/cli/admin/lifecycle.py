@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pathlib
 import re
@@ -36,6 +37,7 @@ __all__ = (
     "POLL_S",
     "START_TIMEOUT_S",
     "daemon_environment",
+    "keep_down",
     "start_daemon",
     "start_managed_broker",
     "stop_daemon",
@@ -157,6 +159,13 @@ def stop_daemon() -> str:
         require_operator(paths)
         manager.stop("daemon")
     return (detail or "the daemon has stopped") if pid else ""
+
+
+def keep_down(paths: Paths) -> None:
+    """Keep the far end of an ssh link from starting the daemon. The next start ends that."""
+    if paths.fleet_file.exists():
+        with contextlib.suppress(OSError):  # a full disk must not prevent the rest of the stop
+            paths.down_marker.touch(0o600)
 
 
 def wait_for_stop(program: str, pid: int) -> None:

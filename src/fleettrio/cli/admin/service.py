@@ -13,7 +13,7 @@ import msgspec
 
 from fleettrio.bridge.amq.root import Root
 from fleettrio.cli.admin.daemon import start_host
-from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker, wait_for_stop
+from fleettrio.cli.admin.lifecycle import keep_down, stop_daemon, stop_managed_broker, wait_for_stop
 from fleettrio.cli.admin.managed_broker import broker_pid
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
@@ -168,6 +168,8 @@ def remove_services(paths: Paths) -> bool:
     roles = manager.installed()
     if problem := roles and manager.problem():
         warn(f"any running services stay up until you log out or reboot, because {problem}")
+    if "daemon" in roles:
+        keep_down(paths)
     for role in reversed(roles):
         if not problem:
             manager.stop(role)

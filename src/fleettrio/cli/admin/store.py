@@ -14,6 +14,7 @@ import click
 from fleettrio._util.files import flush_to_disk
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.wallclock import WallClock
+from fleettrio.cli.admin.lifecycle import keep_down
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, warn
 from fleettrio.cli.common.pipes import input_pipe, output_pipe
@@ -109,7 +110,7 @@ def _write_stream(source: BinaryIO, stream: BinaryIO) -> None:
 def _is_reserved(paths: Paths, target: pathlib.Path) -> bool:
     own = (paths.config_file, paths.fleet_file, paths.of_coordinator.fleet_file, paths.keys_dir, files_of(paths).folder)
     is_store = target.parent == paths.store.parent.resolve() and target.name.startswith(paths.store.name)
-    return is_store or any(target.is_relative_to(path.resolve()) for path in own)
+    return is_store or any(target.is_relative_to(path.resolve()) for path in (*own, paths.ssh_dir))
 
 
 @click.command(
@@ -147,10 +148,15 @@ def _restore(paths: Paths, source: pathlib.Path, name: pathlib.Path) -> None:
     """Restore the file `source`, which the user knows as `name`."""
     if files := backups.read_files(source, name):
         restorer = Restorer(paths, decode_contents(files, name), name, backups.stored_host(paths.store))
-        kept = backups.restore(paths.store, source, restorer.key.host, restorer.key.solo, restorer.write, name=name)
+
+        def write() -> None:
+            restorer.write()
+            keep_down(paths)  # the output may ask for steps before the start
+
+        kept = backups.restore(paths.store, source, restorer.key.host, restorer.key.solo, write, name=name)
         _print_files(paths, restorer, name)
     elif key := read_host_key(paths):
-        kept = backups.restore(paths.store, source, key.host, key.solo, name=name)
+        kept = backups.restore(paths.store, source, key.host, key.solo, lambda: keep_down(paths), name=name)
         echo(f"restored the store of {key.host} from {name}")
     else:
         raise FleetTrioError(

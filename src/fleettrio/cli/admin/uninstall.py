@@ -13,7 +13,7 @@ import click
 from fleettrio._util.files import list_messages, list_names
 from fleettrio._util.own_copy import own_copy, removable_paths
 from fleettrio.bridge.amq.root import Root
-from fleettrio.cli.admin.lifecycle import stop_daemon, stop_managed_broker
+from fleettrio.cli.admin.lifecycle import keep_down, stop_daemon, stop_managed_broker
 from fleettrio.cli.admin.service import remove_services
 from fleettrio.cli.admin.setup import confirm, display_path, undo_setup
 from fleettrio.cli.common.operator import require_operator
@@ -27,6 +27,8 @@ from fleettrio.deploy.services.catalogue import log_file
 from fleettrio.errors import FAILED, ConfigError, StoreError
 from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
+from fleettrio.ssh.links import read_links
+from fleettrio.ssh.shell import Login
 
 __all__ = ("uninstall",)
 
@@ -41,8 +43,8 @@ __all__ = ("uninstall",)
 def uninstall(purge: bool, yes: bool) -> int:
     """Undo all harness setups, stop the daemon and remove its services.
 
-    Also stops the managed broker. Lists the files that remain. Running agents are not stopped. To remove the package
-    itself, use the tool that installed it.
+    Also stops the managed broker and closes the ssh logins. Lists the files that remain. Running agents are not
+    stopped. To remove the package itself, use the tool that installed it.
     """
     paths = resolve_paths(os.environ)
     require_operator(paths)
@@ -52,6 +54,8 @@ def uninstall(purge: bool, yes: bool) -> int:
     confirm("Undo all harness setups and stop the daemon?", yes=yes)
     problems = sum(not _try_undo(harness, paths) for harness in harnesses_with_setup())
     echo(stop_daemon() or "the daemon is not running")
+    keep_down(paths)
+    _close_logins(paths)
     if stop_managed_broker(paths):
         echo("the broker has stopped")
     remove_services(paths)
@@ -67,6 +71,22 @@ def uninstall(purge: bool, yes: bool) -> int:
             echo("deleted")
     _print_remaining(paths)
     return 0
+
+
+def _close_logins(paths: Paths) -> None:
+    """End the shared ssh logins, which outlast the daemon, and name the machines on which fleettrio remains."""
+    try:
+        links = read_links(paths)
+    except ConfigError as problem:
+        note(f"any open ssh logins end in a few minutes, because {problem}")
+        return
+    for link in links.values():
+        Login(paths, link.ssh).close()
+    if links:
+        echo(
+            f"closed the ssh links; fleettrio keeps running on {', '.join(links)} until you uninstall it there",
+            indent="  ",
+        )
 
 
 def _warn_of_data_loss(paths: Paths) -> None:
@@ -128,6 +148,8 @@ def _owned_paths(paths: Paths) -> list[Path]:
         paths.of_coordinator.fleet_file,
         paths.default_bridge_root,
         paths.files_dir,
+        paths.ssh_dir,
+        paths.down_marker,
         state / "setup",
         state / "output",
         state / "streams",

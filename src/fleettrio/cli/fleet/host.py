@@ -20,7 +20,7 @@ from fleettrio.cli.common.grants import describe_own, own_hosts, own_option, par
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import echo
+from fleettrio.cli.common.output import echo, warn
 from fleettrio.cli.fleet.host_logins import (
     reconcile_logins,
     remove_login,
@@ -30,8 +30,9 @@ from fleettrio.cli.fleet.host_logins import (
 )
 from fleettrio.cli.fleet.host_rotate import rotate
 from fleettrio.cli.fleet.host_updates import Updates, distribute
+from fleettrio.cli.ssh.links import close_link
 from fleettrio.config.settings import Config, load_config
-from fleettrio.errors import ConfigError
+from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity import host as identity
 from fleettrio.identity import keys, owner
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT
@@ -285,7 +286,8 @@ def revoke(host_id: str, yes: bool) -> None:
     """Revoke a host's keys permanently.
 
     Run this on the fleet owner's host. Signs a new revision of the fleet file; hosts that have it reject everything
-    from HOST. Also deletes its login on a managed broker. Its queues remain until `fleettrio host remove`.
+    from HOST. Also deletes its ssh link and its login on a managed broker. Its queues remain until
+    `fleettrio host remove`.
     """
     config = load_config(os.environ)
     require_operator(config.paths)
@@ -297,6 +299,7 @@ def revoke(host_id: str, yes: bool) -> None:
     fleet = owner.revoke_host(config.paths, HostId(host_id), WallClock().wall())
     click.echo(f"revoked host {host_id} in fleet {fleet.fleet_id}, revision {fleet.rev}")
     distribute(config, fleet)
+    _disconnect(config, host_id)
     if host_id in config.bridge.hosts:
         _advise_on_spool(host_id)
         reconcile_logins(config)  # it may have used the broker before
@@ -311,7 +314,7 @@ def revoke(host_id: str, yes: bool) -> None:
     "--login-only", is_flag=True, help="Only delete a managed broker's login that the fleet file does not list."
 )
 def remove_host(host_id: str, yes: bool, login_only: bool) -> None:
-    """Revoke a host and delete its login and queues.
+    """Revoke a host and delete its login, queues and ssh link.
 
     Run this on the fleet owner's host. Messages that are still queued for HOST are deleted, and their senders see them
     as unconfirmed. With an external broker, prints the rabbitmqctl commands to run. If it fails, run it again.
@@ -328,6 +331,7 @@ def remove_host(host_id: str, yes: bool, login_only: bool) -> None:
     fleet = owner.remove_host(config.paths, HostId(host_id), WallClock().wall())
     click.echo(f"removed host {host_id} from fleet {fleet.fleet_id}, revision {fleet.rev}")
     distribute(config, fleet)
+    _disconnect(config, host_id)
     if host_id in config.bridge.hosts:
         _advise_on_spool(host_id)
         reconcile_logins(config)
@@ -365,6 +369,15 @@ def _explain_own(fleet: Fleet, *, has_all: bool) -> None:
         lines[0] = "note: `own` has no effect until a second host has it: `fleettrio host grant OTHER_HOST --own`"
     for line in lines if has_all else lines[:1]:
         echo(line, indent="  ")
+
+
+def _disconnect(config: Config, host_id: str) -> None:
+    """Delete the ssh link to a host that is no longer trusted. A failure must not leave it its broker login."""
+    try:
+        if close_link(config.paths, host_id, forget=True):
+            echo("closed and deleted its ssh link")
+    except FleetTrioError as error:
+        warn(f"could not close the ssh link to {host_id}, if there is one: {error}")
 
 
 def _advise_on_spool(host_id: str) -> None:

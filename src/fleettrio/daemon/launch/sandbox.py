@@ -59,7 +59,7 @@ def _mounts(cwd: Path, worktree: Worktree | None, paths: Paths, env: Mapping[str
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     homes = ("/home", os.path.expanduser("~"), env.get("HOME", ""))
     hidden = _existing([*homes, _TMP, "/run", env.get("TMPDIR", ""), env.get("XDG_RUNTIME_DIR", "")])
-    private = _existing([tmux, paths.config_dir, paths.state_dir, paths.keys_dir, hook_spool])
+    private = _existing([tmux, paths.config_dir, paths.state_dir, paths.keys_dir, paths.ssh_dir, hook_spool])
     workspace = worktree.path if worktree else cwd
 
     def is_hidden(path: Path) -> bool:

@@ -61,6 +61,10 @@ class Contents(msgspec.Struct, frozen=True):
     files: dict[str, bytes]
     references: dict[str, dict[str, str]]
     """For `SETTINGS` and `BRIDGE_SETTINGS`, each setting that holds a path, and that path as `AREA/PATH`."""
+    links: bytes = b""
+    """The saved ssh links. They are not among `files`, where release 0.3.0 refuses a name that it does not know."""
+    link_socket: str = ""
+    """Where a link offered the broker in that home. The run folder need not be in the home."""
 
     def encode(self) -> bytes:
         return msgspec.msgpack.encode(self)

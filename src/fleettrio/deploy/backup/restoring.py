@@ -68,6 +68,7 @@ class Restorer:
         self._source = source
         self._files = dict(contents.files)
         self._references = contents.references
+        self._links, self._link_socket = contents.links, contents.link_socket
         self._damaged: set[Path] = set()
         saved = self._decode(HOST_KEY, HostKeyFile)
         saved_pin = self._decode(_PIN, OwnerPin) if _PIN in self._files else None
@@ -116,6 +117,8 @@ class Restorer:
         fleet_files = [
             (each, self._files.pop(f"state/{each.fleet_file.name}", b"")) for each in (paths, paths.of_coordinator)
         ]
+        if self._links:
+            self._put(paths.links_file, self._links, replace=False)
         replaced = {SETTINGS, HOST_KEY, ROTATION} if self._replaces_key else {SETTINGS}
         for name in (*sorted(self._files.keys() - set(_LAST)), *filter(self._files.__contains__, _LAST)):
             self._put(self._path(name), self._files[name], replace=name in replaced)
@@ -172,7 +175,9 @@ class Restorer:
             return
         for key, table, index in strings_in(document):
             target, path = references.get(key, ""), resolve(folder, table[index])
-            if target.startswith("external/") and (os.path.isfile(path) or not is_used):
+            if key == "broker.socket" and table[index] == self._link_socket:
+                table[index] = str(self._paths.broker_socket)
+            elif target.startswith("external/") and (os.path.isfile(path) or not is_used):
                 self._files.pop(target, None)
             elif target and path != self._path(target):
                 table[index] = str(self._path(target))

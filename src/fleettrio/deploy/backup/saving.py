@@ -7,6 +7,8 @@ import os
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from fleettrio._util.files import list_names, read_regular
 from fleettrio.bridge.amq.root import Root
 from fleettrio.config.paths import Paths
@@ -40,7 +42,7 @@ class Collector:
     """Reads the files of one home. Raises `FleetTrioError` if one cannot be read, or could not rebuild the host."""
 
     def __init__(self, paths: Paths) -> None:
-        self.contents = Contents({}, {})
+        self.contents = Contents({}, {}, link_socket=str(paths.broker_socket))
         self.sources: set[Path] = set()
         """The real paths of the files that were read."""
         self.warnings: list[str] = []
@@ -62,6 +64,8 @@ class Collector:
         self._add_all(SETTINGS, BRIDGE_SETTINGS, "bridge/host-id", "bridge/identity")
         for name in (SETTINGS, BRIDGE_SETTINGS):
             self._add_references(name)
+        if paths.links_file.exists() and self._add("links", paths.links_file):
+            self.contents = msgspec.structs.replace(self.contents, links=self.contents.files.pop("links"))
 
     def _save_logins(self, paths: Paths) -> None:
         try:

@@ -5,13 +5,14 @@ import hashlib
 import itertools
 import shutil
 import sqlite3
+from pathlib import Path
 
 import msgspec
 import pytest
 
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.keys import PublicKey, create_identity, read_identity, read_trusted, write_trusted
-from fleettrio.config.paths import resolve_paths
+from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.store.backup import read_files
 from fleettrio.daemon.store.rollback import FILES_TABLE
@@ -64,8 +65,8 @@ class Home:
         write_private(self.folder / path, text.encode(), replace=True)
 
     def files(self):
-        """Return the contents of all files but the locks."""
-        found = (path for path in self.folder.rglob("*") if path.is_file() and not path.name.endswith("lock"))
+        """Return the contents of all files but the locks and the marker of a stopped daemon."""
+        found = (path for path in self.folder.rglob("*") if path.is_file() and not path.name.endswith(("lock", "down")))
         return {str(path.relative_to(self.folder)): path.read_bytes() for path in found}
 
     def without_store(self):
@@ -105,6 +106,35 @@ def test_empty_home_gets_every_key_and_the_store_keeps_none(desk, new, file):
     assert {path.stat().st_mode & 0o777 for path in written} == {0o600}
     seed = read_host_key(desk.paths).seed.encode()
     assert (seed in file.read_bytes(), seed in new.paths.store.read_bytes()) == (True, False)
+
+
+def test_links_are_restored_without_their_logins_and_never_replaced(desk, new, file):
+    desk.write("state/ssh/links.json", "saved")
+    desk.write("state/ssh/login-1", "")
+    desk.ok("backup", file)
+    new.ok("restore", file)
+    assert [path.read_text() for path in new.paths.ssh_dir.iterdir()] == ["saved"]
+    new.write("state/ssh/links.json", "newer")
+    new.ok("restore", file)
+    assert new.paths.links_file.read_text() == "newer"
+    assert not any("ssh" in name for name in decode_contents(read_files(file), file).files)  # 0.3.0 would refuse it
+
+
+@pytest.mark.parametrize("is_custom", [False, True])
+def test_socket_of_the_link_follows_the_home(desk, new, file, monkeypatch, is_custom):
+    monkeypatch.setattr(Paths, "broker_socket", property(lambda paths: Path("/run", paths.config_dir.name, "b.sock")))
+    socket = Path("/srv/mine.sock") if is_custom else desk.paths.broker_socket
+    desk.write("fleettrio.toml", f'[broker]\nuris = ["amqps://localhost/fleet"]\nsocket = "{socket}"\n')
+    desk.ok("backup", file)
+    new.ok("restore", file)
+    assert load_config(new.env).broker_section.socket == str(socket if is_custom else new.paths.broker_socket)
+
+
+@pytest.mark.parametrize("options", [(), ("--store-only",)])
+def test_no_link_starts_a_restored_host(desk, file, options):
+    desk.ok("backup", file, *options)
+    desk.ok("restore", file)
+    assert desk.paths.down_marker.exists()
 
 
 def test_used_invitation_is_not_reopened(desk, new, file):
