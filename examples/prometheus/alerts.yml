@@ -26,6 +26,14 @@ groups:
           summary: "{{ $labels.instance }} cannot use the {{ $labels.broker }} broker."
           runbook: docs/operations.md#fleettriobrokerdisconnected
 
+      - alert: FleettrioSshLinkStopped
+        expr: fleettrio_ssh_link_state{state=~"needs-login|host-key|broken"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The ssh link from {{ $labels.instance }} to {{ $labels.peer }} needs you ({{ $labels.state }})."
+          runbook: docs/operations.md#fleettriosshlinkstopped
+
       - alert: FleettrioAgentUnavailable
         expr: fleettrio_agents_unavailable{reason=~"login|credit"} > 0
         for: 5m

@@ -79,6 +79,12 @@ class HostView(msgspec.Struct, kw_only=True):
     """`encrypted`, `unknown` (never seen; messages are encrypted), `unsupported` (an earlier release; messages are
     unencrypted, or fail if encryption is required) or `rolled-back` (messages fail). Empty for this host and for
     untrusted ones."""
+    link: str = ""
+    """The state of the ssh link that this host opens to it, as in `LinkView.state`. Empty if there is none."""
+    link_problem: str = ""
+    """Says so if the host cannot be reached because an ssh link is down, whichever host opens that."""
+    link_fix: str = ""
+    """What to do about `link_problem`."""
 
 
 class LeadView(msgspec.Struct, kw_only=True):

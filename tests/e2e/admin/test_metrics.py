@@ -33,7 +33,7 @@ REFERENCE = {
 """The documented labels of each metric."""
 OPTIONAL = {
     part: {name for name in REFERENCE if name.startswith(f"fleettrio_{part}_") and not name.endswith("_total")}
-    for part in ("bridge", "relay")
+    for part in ("bridge", "relay", "ssh")
 }
 
 
@@ -74,7 +74,7 @@ def assert_documented(metrics, *, without):
     """Assert that promtool accepts a scrape, and that it matches the reference except for an optional part."""
     promtool("check", "metrics", given=metrics.text)
     found = metrics.labels()
-    assert found.keys() == REFERENCE.keys() - OPTIONAL[without]
+    assert found.keys() == REFERENCE.keys() - OPTIONAL[without] - OPTIONAL["ssh"]
     for name, reasons in re.findall(r'fleettrio_(\w+)\{\s*reason[=!~]+"(.+?)"', ALERTS.read_text()):
         assert all(metrics(name, reason=reason) >= 0 for reason in reasons.split("|"))  # the rules' series exist
     assert {name: labels for name, labels in found.items() if labels and labels != REFERENCE[name]} == {}

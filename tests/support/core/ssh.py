@@ -3,7 +3,7 @@
 from fleettrio.core.model import events as ev
 from tests.support.core.builders import World
 
-LINK_DOWN = ev.SessionClosed(1, "no socket", "link-down")
+LINK_DOWN = ev.SessionClosed(1, "no socket", "ssh-down")
 
 
 def linked(opener="alpha", *names, **options):

@@ -22,6 +22,7 @@ from fleettrio.cli.admin.setup import display_path
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.uris import parse_uri
+from fleettrio.daemon.api.admin.ssh_checks import unreadable_links
 from fleettrio.daemon.api.admin.store_checks import disk_problems, incident_problems, store_problem
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.integrity import check_store
@@ -32,6 +33,7 @@ from fleettrio.integrations.harnesses.programs import can_run, hook_argv, hook_p
 from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check
+from fleettrio.ssh.links import read_links
 
 __all__ = ("offline_checks",)
 
@@ -60,6 +62,7 @@ def offline_checks(env: Mapping[str, str]) -> list[Check]:
     checks += _check_harnesses(env, paths)
     checks += check_managed_broker(paths)
     checks += _check_brokers(config)
+    checks += _check_saved_links(paths)
     checks.append(_check_lock(paths))
     checks += check_logout(paths, env)
     checks += _check_store(paths)
@@ -175,7 +178,17 @@ def _check_programs(env: Mapping[str, str]) -> Iterator[Check]:
 def _check_brokers(config: Config) -> list[Check]:
     if config.is_standalone:
         return [Check("broker port", ok=True, detail="not needed (standalone)")]
+    if config.broker_section.socket:
+        return [Check("broker port", ok=True, detail="not needed (the broker is reached through an ssh link)")]
     return [_check_broker(uri) for uri in config.broker_section.uris]
+
+
+def _check_saved_links(paths: Paths) -> list[Check]:
+    try:
+        read_links(paths)
+    except ConfigError as error:
+        return [unreadable_links(error)]
+    return []
 
 
 def _check_broker(uri: str) -> Check:

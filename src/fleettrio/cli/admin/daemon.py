@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
 from collections.abc import Sequence
@@ -13,6 +12,7 @@ from fleettrio._util.login_shell import is_login_probe, login_environment
 from fleettrio.cli.admin.lifecycle import (
     POLL_S,
     START_TIMEOUT_S,
+    keep_down,
     start_daemon,
     start_managed_broker,
     stop_daemon,
@@ -29,9 +29,11 @@ from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.schema import KEPT_OFF, DoctorReport, Empty, Status
+from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("demo", "down", "restart", "restart_daemon", "start_host", "stop_daemon", "up")
 
+_FIRST_ATTEMPT_S = 2.0
 _wait_ready_option = click.option(
     "--wait-ready", is_flag=True, help="Also wait for the broker connection; exit with 8 if it fails."
 )
@@ -124,7 +126,8 @@ def _up_with_broker(
             echo(f"other hosts connect to {broker.public_uri}")
             echo("next: `fleettrio invite HOST`; `fleettrio service install` to start at boot")
         else:
-            echo("only this machine can reach the broker; to add hosts, use --advertise NAME")
+            echo("only this machine can reach the broker")
+            echo("to add a host, run `fleettrio connect DEST`; without ssh, use --advertise NAME")
     return code
 
 
@@ -157,7 +160,21 @@ def _start_and_report(paths: Paths, *, wait_ready: bool, keep_env: bool) -> int:
                 return _wait_ready(client, line)
         if status.broker == KEPT_OFF:
             note(f"broker: {format_broker(status)}; run `fleettrio doctor` for details")
+        elif status.broker == "connecting" and not status.links and load_config(os.environ).broker_section.socket:
+            _explain_link(client)
         return 0
+
+
+def _explain_link(client: Client) -> None:
+    """Say so if the ssh link that another host opens is down, which the first attempt to connect shows at once."""
+    deadline = time.monotonic() + _FIRST_ATTEMPT_S
+    while time.monotonic() < deadline:
+        status: Status = client.call("status", Empty())
+        if check := next((check for check in status.checks if check.reason == "ssh-down"), None):
+            note(one_line(f"note: {check.detail}; messages are queued until it returns", 200))
+        if status.broker != "connecting" or status.broker_detail:
+            return
+        time.sleep(POLL_S)
 
 
 def _warn_about_environment(client: Client) -> None:
@@ -196,9 +213,7 @@ def down(keep_broker: bool) -> int:
     """
     echo(stop_daemon() or "the daemon is not running")
     paths = resolve_paths(os.environ)
-    if paths.fleet_file.exists():
-        with contextlib.suppress(OSError):  # a full disk must not keep the broker running
-            paths.down_marker.touch(0o600)
+    keep_down(paths)
     if not keep_broker and stop_managed_broker(paths):
         echo("the broker has stopped")
     return 0

@@ -5,7 +5,13 @@ from __future__ import annotations
 import click
 
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.fleet_view import format_broker, print_agent_hints, print_header, print_problems
+from fleettrio.cli.common.fleet_view import (
+    format_broker,
+    print_agent_hints,
+    print_header,
+    print_link_hints,
+    print_problems,
+)
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_json
@@ -44,10 +50,12 @@ def _print_status(found: Status) -> None:
         ("started", format_time(found.started_at)),
         ("home", found.home),
         ("broker", format_broker(found)),
+        *(("link", one_line(f"{link.host}: {link.state} (ssh {link.ssh})", 400)) for link in found.links),
         ("hosts", f"{len(found.fleet.hosts)}, agents {len(found.fleet.agents)}"),
         ("refused", refused or "none"),
     ]
     for name, value in fields:
         echo(f"  {name:<8} {value}", indent=" " * 11)
+    print_link_hints(found.fleet.hosts, found)
     print_agent_hints(found.fleet.agents, found)
     print_problems(found)

@@ -11,6 +11,7 @@ from fleettrio.cli.common.fleet_view import (
     format_state,
     format_trust,
     print_agent_hints,
+    print_link_hints,
 )
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, format_time, print_json, print_table
@@ -35,6 +36,7 @@ def list_agents(as_json: bool) -> int:
     if fleet.coordination:
         echo("\n" + format_lead(fleet.coordination), indent="  ")
     _print_profiles_and_panes(fleet)
+    print_link_hints(fleet.hosts)
     print_agent_hints(fleet.agents)
     return 0
 
@@ -83,12 +85,14 @@ def _format_role(agent: AgentView) -> str:
 
 
 def _print_hosts(hosts: list[HostView]) -> None:
+    has_links = any(host.link for host in hosts)
     print_table(
-        ("HOST", "STATE", "CLOCK", "AGENTS", "VERSION", "TRUST"),
+        ("HOST", "STATE", *["SSH LINK"] * has_links, "CLOCK", "AGENTS", "VERSION", "TRUST"),
         (
             (
                 host.host + (" (here)" if host.is_self else ""),
                 format_host_status(host),
+                *[host.link or "-"] * has_links,
                 "-" if host.is_self or host.bridge or not host.heard_at else f"{host.offset_ms / 1000:+z.1f} s",
                 str(host.agents),
                 host.version or "-",

@@ -22,6 +22,7 @@ __all__ = (
     "format_trust",
     "print_agent_hints",
     "print_header",
+    "print_link_hints",
     "print_problems",
     "show_fleet",
 )
@@ -41,6 +42,7 @@ def show_fleet() -> int:
     for host in sorted(fleet.hosts, key=lambda host: (not host.is_self, host.host)):
         print()
         _print_host(host, [agent for agent in fleet.agents if agent.host == host.host])
+    print_link_hints(fleet.hosts, status)
     print_agent_hints(fleet.agents, status)
     print_problems(status)
     return 0
@@ -106,6 +108,8 @@ def format_broker(status: Status) -> str:
 
 def _print_host(host: HostView, agents: list[AgentView]) -> None:
     parts = [host.host + (" (here)" if host.is_self else ""), format_host_status(host)]
+    if host.link or host.link_problem:
+        parts.append(host.link_problem or f"ssh link {host.link}")
     if abs(host.offset_ms) > CLOCK_WARN_MS:
         parts.append(f"clock offset {host.offset_ms / 1000:+.0f} s")
     trust = format_trust(host)
@@ -184,6 +188,14 @@ def print_agent_hints(agents: list[AgentView], status: Status | None = None) -> 
         if rest := agent.resting:
             _print_hint(rest_text(agent.address, rest.failures, format_time(rest.until)), rest_advice(agent.address))
     _print_peek_hints([agent for agent in agents if not agent.unavailable])
+
+
+def print_link_hints(hosts: list[HostView], status: Status | None = None) -> None:
+    """Explain each ssh link that is down, except those among the problems of `status`."""
+    reported = [check.detail for check in status.checks] if status else []
+    for why, advice in dict.fromkeys((host.link_problem, host.link_fix) for host in hosts if host.link_problem):
+        if not any(detail.startswith(why) for detail in reported):
+            _print_hint(one_line(why, 200), one_line(advice, 1000))
 
 
 def _print_hint(why: str, advice: str) -> None:

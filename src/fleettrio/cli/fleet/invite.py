@@ -224,5 +224,7 @@ def _advise(invitation: Invitation, fleet: Fleet) -> None:
     if all(is_loopback(parse_uri(uri).host) for uri in invitation.uris):
         fix = "pass --broker URI" if invitation.user else "run `fleettrio up --with-broker --advertise NAME`"
         note(f"note: the line has a loopback address; for another machine, {fix} and invite it again")
+        if not invitation.user:
+            note("If you can reach that machine with ssh, `fleettrio connect DEST` needs no invitation or open port.")
     if invitation.password:
         note(f"note: the line contains the password of {invitation.user}, which stays valid after the line is used")

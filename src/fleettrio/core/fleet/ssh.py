@@ -88,7 +88,7 @@ class SshRoutes:
 
     def explain(self, event: SessionClosed) -> SessionClosed:
         """Attribute the loss of a member's session to its link, unless it has a more specific cause."""
-        if self._me not in self.members or event.cause not in ("", "link-down"):
+        if self._me not in self.members or event.cause not in ("", "ssh-down"):
             return event
         own, owner = self.own_link_to_broker, self._owner()
         if own and own.state != "up" and (event.cause or own.state != "off"):
@@ -97,8 +97,8 @@ class SshRoutes:
             outage = _opened_by(owner, "is down")
         else:
             text = f"the broker does not answer through the ssh link to {owner}"
-            return SessionClosed(event.epoch, text, "link-silent", f"if this lasts, run `fleettrio doctor` on {owner}")
-        return SessionClosed(event.epoch, outage.text, "link-down", outage.advice)
+            return SessionClosed(event.epoch, text, "ssh-silent", f"if this lasts, run `fleettrio doctor` on {owner}")
+        return SessionClosed(event.epoch, outage.text, "ssh-down", outage.advice)
 
     # --- sending
 
@@ -122,7 +122,7 @@ class SshRoutes:
         """Return the error for a request that needs `host` now, if a link is the reason that it cannot be reached."""
         if not self.members or not self._roster.needs_broker(host):
             return None
-        if not self._broker.is_open and self._broker.close_cause in ("link-down", "link-silent"):
+        if self.is_broker_cut_off:
             text = f"cannot reach {host}: {self._broker.detail}"
             return Fail(call, NO_BROKER, "broker-unreachable", text, self._broker.close_fix)
         is_known = host in self.links or not self._broker.is_settling(now)
@@ -137,6 +137,11 @@ class SshRoutes:
         """The link through which this host reaches the broker, if it opens that itself."""
         return next(iter(self.links.values()), None) if self._me in self.members else None
 
+    @property
+    def is_broker_cut_off(self) -> bool:
+        """Whether this host has no session, and only the link or the broker's host can be the cause."""
+        return not self._broker.is_open and self._broker.close_cause in ("ssh-down", "ssh-silent")
+
     def outage(self, host: HostId, wall: WallMs) -> LinkOutage | None:
         """Return the outage of the link that leads to `host`, if there is one."""
         is_offline, peer = self._roster.is_offline(host, wall), self._roster.peers.get(host)
@@ -145,7 +150,7 @@ class SshRoutes:
         if not is_offline or not self.crosses(host):
             return None
         if not self._broker.is_open:
-            is_link_down = self._broker.close_cause == "link-down"
+            is_link_down = self._broker.close_cause == "ssh-down"
             return LinkOutage(self._broker.detail, self._broker.close_fix) if is_link_down else None
         if host not in self.members or peer is None or peer.has_left:
             return None
@@ -171,5 +176,5 @@ def _outage_of(link: SshLink) -> LinkOutage:
 
 
 def _opened_by(host: str, state: str) -> LinkOutage:
-    advice = f"it returns when {host} is awake and online; otherwise `fleettrio doctor` on {host} says why"
+    advice = f"wait until {host} is awake and online, or run `fleettrio doctor` there"
     return LinkOutage(f"the ssh link, which {host} opens, {state}", advice)

@@ -122,8 +122,8 @@ CloseCause = Literal[
     "queue-unavailable",
     "queue-mismatch",
     "topology-missing",
-    "link-down",
-    "link-silent",
+    "ssh-down",
+    "ssh-silent",
 ]
 """The causes of a lost session for which `doctor` has specific advice."""
 

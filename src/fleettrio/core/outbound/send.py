@@ -124,7 +124,7 @@ class Recipients:
         targets = [target for target in targets if not self._links.barrier(target.host, Kind.SEND)]  # these fail
         for target in targets:
             if down := self._ssh.failure(call, target.host, now):
-                return msgspec.structs.replace(down, hint=f"{down.hint}; or omit --live to queue the message")
+                return msgspec.structs.replace(down, hint=f"{down.hint}; without --live, the message is queued")
         if self._links.broker.is_settling(now):
             return None
         host = next((target.host for target in targets if self._roster.is_offline(target.host, now.wall)), None)

@@ -38,6 +38,7 @@ from fleettrio.daemon.runtime.tasks.dead_letters import CAUSES
 from fleettrio.daemon.store.store import Store
 from fleettrio.ids import Now, WallMs
 from fleettrio.schema import KEPT_OFF
+from fleettrio.states import LINK_STATES
 from fleettrio.wire.signing import REFUSAL_REASONS
 
 __all__ = ("MAX_NAMED", "Collector")
@@ -94,6 +95,8 @@ class Collector:
         yield from _peers(gateway, now.wall)
         yield from _health(gateway, store, now)
         yield Metric("files_size_bytes", "The space that stored attachments use.", self._executor.files_bytes())
+        if gateway.ssh.links:
+            yield _ssh_links(gateway)
         if gateway.roster.bridged:
             yield from _bridge(gateway)
         if self._relay is not None:
@@ -206,6 +209,13 @@ def _health(gateway: Gateway, store: Store, now: Now) -> _Metrics:
     with contextlib.suppress(OSError):  # the state folder may have been deleted
         yield Metric("store_size_bytes", "The size of the store with its write-ahead log.", store.size_bytes())
         yield Metric("store_disk_free_bytes", "Free space on the store's disk.", shutil.disk_usage(store.path).free)
+
+
+def _ssh_links(gateway: Gateway) -> Metric:
+    states = {(host, state): state == link.state for host, link in gateway.ssh.links.items() for state in LINK_STATES}
+    return Metric(
+        "ssh_link_state", "1 for the current state of each ssh link that this host opens.", states, "peer state"
+    )
 
 
 def _bridge(gateway: Gateway) -> _Metrics:

@@ -32,7 +32,7 @@ _CAUSES: dict[type[BaseException], CloseCause] = {
     CallTimedOut: "queue-unavailable",
     QueueMismatch: "queue-mismatch",
     TopologyMissing: "topology-missing",
-    SshLinkDown: "link-down",
+    SshLinkDown: "ssh-down",
 }
 
 

@@ -39,7 +39,7 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
         if lost is None:
             continue
         closed = session_closed(epoch, lost, str(lost))
-        if not closed.cause == cause == "link-down":  # a line a second for a weekend would replace the whole log
+        if not closed.cause == cause == "ssh-down":  # a line a second for a weekend would replace the whole log
             log.warning("session lost", epoch=epoch, coordinator=session.is_coordinator, reason=str(lost))
         cause = closed.cause
         await session.realm.handle(closed)

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { pauseOf, state } from "./state.js";
-import { age, agentLink, agentState, badge, button, count, empty, name, pauseButton, shorten } from "./widgets.js";
+import { age, agentLink, agentState, badge, button, count, empty, name, pauseButton, shorten, withCode } from "./widgets.js";
 
 const AGENTS_PER_HOST = 20;
 const OLD_MS = 60_000;
@@ -53,9 +53,11 @@ function hostCard({ host, rows }) {
   return h("article", { class: "card", "data-key": host.host, "data-host": host.host },
     h("div", { class: "title" },
       h("h3", {}, name(host.host)), badge(host.status), pauseBadge(host, pause),
+      host.link && badge(host.link, `ssh ${host.link}`),
       ["unsupported", "rolled-back"].includes(host.encryption) && badge(host.encryption, "no encryption"),
       h("span", { class: "hint" }, notes.filter(Boolean).join(" · ")),
       h("div", { class: "actions" }, pauseButton(pause, `@${host.host}`, `host ${host.host}`))),
+    host.link_problem && h("div", { class: "note hint" }, withCode(`${host.link_problem}; ${host.link_fix}`)),
     shown.length > 0 && h("table", { class: "agents" },
       h("thead", {}, h("tr", {},
         column("Agent"), column("State"),

@@ -18,6 +18,7 @@ from fleettrio import schema
 from fleettrio._util.locks import lock_path
 from fleettrio.cli.admin.lifecycle import daemon_environment
 from fleettrio.config.paths import resolve_paths
+from fleettrio.identity.private_files import write_private
 from fleettrio.testing.ports import held_port
 from tests.support.cli.canned import status
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
@@ -279,3 +280,18 @@ def test_doctor_fix_clock_calls_accept_clock(cli: Cli, daemon: FakeDaemon) -> No
     daemon.answers["accept_clock"] = schema.Done("clock accepted")
     result = cli("doctor", "--fix", "clock")
     assert (result.code, result.text) == (0, "clock accepted\n")
+
+
+def test_member_behind_an_ssh_link_never_dials_the_port_in_its_uris(cli: Cli, home: pathlib.Path, listener) -> None:
+    uri = f"amqps://127.0.0.1:{listener.getsockname()[1]}/fleet"
+    (home / "fleettrio.toml").write_text(f'[broker]\nuris = ["{uri}"]\nsocket = "broker.sock"\n')
+    assert checks(cli)["broker port"].ok
+    listener.setblocking(False)
+    with pytest.raises(BlockingIOError):
+        listener.accept()
+
+
+def test_unreadable_links_are_reported_without_a_daemon(cli: Cli) -> None:
+    write_private(resolve_paths(os.environ).links_file, b"{", replace=True)
+    check = checks(cli)["ssh links"]
+    assert (check.ok, check.reason) == (False, "ssh-unreadable")

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fleettrio.core.inbound import push
-from fleettrio.core.model.events import StoreFailed
+from fleettrio.core.model.events import SshLink, SshLinksChanged, StoreFailed
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.state.ledger import RecipientQueue
 from fleettrio.daemon.metrics.collector import MAX_NAMED, Collector
@@ -45,6 +45,13 @@ async def test_store_failure_is_a_fault_that_keeps_the_host_off_the_broker(tmp_p
         metrics = await scrape(host)
     assert metrics("fault", fault="store-unwritable") == metrics("fault") == 1
     assert metrics("broker_state", state="kept-off") == metrics("broker_state") == 1
+
+
+async def test_each_ssh_link_has_one_current_state(tmp_path):
+    async with running("alpha", tmp_path, MemoryBroker(), connected=False) as host:
+        await host.executor.handle(SshLinksChanged((SshLink("beta", "me@beta", "host-key"),)))
+        metrics = await scrape(host)
+    assert metrics("ssh_link_state", peer="beta", state="host-key") == metrics("ssh_link_state") == 1
 
 
 async def test_coordinator_has_its_own_state(tmp_path):

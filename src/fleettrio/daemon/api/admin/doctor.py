@@ -27,11 +27,13 @@ from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.link_checks import QUEUE_FIXES, link_problem
 from fleettrio.daemon.api.admin.outage_checks import outage_problems
 from fleettrio.daemon.api.admin.relay import RelayAdmin
+from fleettrio.daemon.api.admin.ssh_checks import ssh_checks, unreadable_links
 from fleettrio.daemon.api.admin.store_checks import disk_problems, incident_problems, store_problem
 from fleettrio.daemon.api.views.reasons import REVOKED
 from fleettrio.daemon.api.views.status_text import describe_pause
 from fleettrio.daemon.api.views.times import ago
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.tasks.deliver import program_problem
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.errors import NODE_DOWN_FIX, StoreError
@@ -88,8 +90,15 @@ class Diagnostics:
     """Checks the health of the daemon, its broker connections, its peers and its agents."""
 
     def __init__(
-        self, executor: Executor, config: Config, trust: TrustReloader, notifier: Notifier, relay: RelayAdmin | None
+        self,
+        executor: Executor,
+        config: Config,
+        trust: TrustReloader,
+        notifier: Notifier,
+        relay: RelayAdmin | None,
+        links: SshLinks | None,
     ) -> None:
+        self._links = links
         self._executor = executor
         self._gateway = executor.gateway
         self._config = config
@@ -113,7 +122,7 @@ class Diagnostics:
             reporters = ", ".join(leads.reporters()) or "no host"
             detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
-        checks += [check for check in self._route_checks() if check.ok]
+        checks += [check for check in (*self._ssh_checks(), *self._route_checks()) if check.ok]
         checks += [check for check in encryption_checks(gateway) if check.ok]
         if rights := describe_rights(gateway.trust.rights()):
             checks.append(Check("rights", True, f"other hosts' rights over the agents here: {rights}"))
@@ -130,7 +139,8 @@ class Diagnostics:
             *self._store_problems(),  # first: they also take the host offline
             *self._start_problems(),
             *self._identity_problems(),
-            *([] if self.own_key_is_revoked else self._link_problems()),  # its login may have been deleted
+            *(check for check in self._ssh_checks() if not check.ok),
+            *([] if self._is_disconnection_explained else self._link_problems()),
             *self._coordinator_problems(),
             *(check for check in self._route_checks() if not check.ok),
             *self._trust.logins.problems(),
@@ -159,6 +169,20 @@ class Diagnostics:
         """Check the routes to hosts that do not use this host's broker."""
         relay = self._relay.checks() if self._relay else []
         return [*bridge_checks(self._gateway, self._config, self._executor.clock.now().wall), *relay]
+
+    def _ssh_checks(self) -> list[Check]:
+        links, problem = (self._links.views(), self._links.problem) if self._links else ([], None)
+        return [
+            *([unreadable_links(problem)] if problem else []),
+            *ssh_checks(self._gateway, links, self._executor.clock.now()),
+        ]
+
+    @property
+    def _is_disconnection_explained(self) -> bool:
+        """Whether another check covers the broker connection: a revoked host has no login, and ssh carries it."""
+        ssh = self._gateway.ssh
+        is_link_down = ssh.own_link_to_broker is not None and ssh.own_link_to_broker.state != "up"
+        return self.own_key_is_revoked or (is_link_down and ssh.is_broker_cut_off)
 
     def _start_problems(self) -> list[Check]:
         why = self.out_of_date()

@@ -49,6 +49,9 @@ def link_problem(section: str, link: BrokerLink, config: BrokerSection, down_s: 
         case LinkState.BLOCKED:
             detail = f"the broker is not accepting messages: {link.detail}"
             return failing("blocked", detail, "free memory or disk on the broker's machine")
+        case LinkState.SUSPECT if config.socket:
+            detail = "the broker is not responding through the ssh link"
+            return failing("suspect", detail, "wait; the broker's host may have gone to sleep or lost its network")
         case LinkState.SUSPECT:
             detail = "the broker is connected but not responding"
             return failing("suspect", detail, "check whether the broker's machine has frozen")

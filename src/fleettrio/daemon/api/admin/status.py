@@ -23,6 +23,7 @@ from fleettrio.daemon.api.admin.doctor import Diagnostics, agent_checks, broker_
 from fleettrio.daemon.api.admin.hosts import TrustReloader
 from fleettrio.daemon.api.admin.outage_checks import outage_warnings
 from fleettrio.daemon.api.admin.relay import RelayAdmin
+from fleettrio.daemon.api.admin.ssh_checks import upgrade_advice
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import operator_only
@@ -37,6 +38,7 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.ssh.keeper import SshLinks
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport, program_problem
 from fleettrio.daemon.runtime.tasks.notify import Notifier
+from fleettrio.deploy.broker.settings import files_of
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.ids import HostId, Now, WallMs
 from fleettrio.transports.factory import transport_names
@@ -110,7 +112,9 @@ class FleetView:
         peer = gateway.roster.peers.get(host, Peer(host=host))
         keys = gateway.fleet.hosts[host].keys if host in gateway.fleet.hosts else ()
         revoked = gateway.fleet.is_revoked(host)
-        silent = gateway.roster.is_offline(host, self._executor.clock.now().wall)
+        wall = self._executor.clock.now().wall
+        silent = gateway.roster.is_offline(host, wall)
+        link, outage = gateway.ssh.links.get(host), None if revoked else gateway.ssh.outage(host, wall)
         status = "left" if peer.has_left else "unknown" if silent else "up"
         status = BRIDGED if host in gateway.roster.bridged else status if peer.heard_at else "never-heard"
         is_updated = status != BRIDGED and Kind.FLEET_FILE in peer.kinds
@@ -132,6 +136,9 @@ class FleetView:
             fleet_conflict=gateway.roster.has_conflict(peer),
             fleet_updates="unknown" if status == "never-heard" else "automatic" if is_updated else "manual",
             encryption=str(gateway.encryption.support(host)) if keys and not revoked else "",
+            link=link.state if link else "",
+            link_problem=outage.text if outage else "",
+            link_fix=outage.advice if outage else "",
         )
 
     def _agent(self, entity: Entity, now: Now) -> schema.AgentView:
@@ -220,7 +227,7 @@ class StatusMethods:
         self._executor = executor
         self._links = links
         self._gateway = executor.gateway
-        self._diagnostics = Diagnostics(executor, config, trust, notifier, relay)
+        self._diagnostics = Diagnostics(executor, config, trust, notifier, relay, links)
         self._view = FleetView(executor, config, trust, self._diagnostics)
         self._config = config
         self._started_at = started_at
@@ -362,8 +369,14 @@ class StatusMethods:
     def _next_step(self, problems: list[schema.Check], fleet: schema.Fleet) -> str:
         if problems:
             return problems[0].fix or problems[0].detail
+        if outdated := next((link for link in (self._links.views() if self._links else ()) if link.is_outdated), None):
+            return upgrade_advice(outdated)
         if len(fleet.agents) < 2:
-            return "fleettrio claude --name NAME starts an agent (or codex, opencode; others: fleettrio attach)"
+            step = "fleettrio claude --name NAME starts an agent (or codex, opencode; others: fleettrio attach)"
+            is_alone = len(fleet.hosts) == 1 and (
+                self._config.is_standalone or files_of(self._config.paths).folder.exists()
+            )
+            return f"{step}; fleettrio connect DEST adds a machine that you can reach with ssh" if is_alone else step
         return ""
 
 

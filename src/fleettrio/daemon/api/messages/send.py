@@ -33,6 +33,7 @@ from fleettrio.daemon.api.server.results import abandon_on_cancel
 from fleettrio.daemon.api.views.encryption import unencrypted_warning
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_status, sent_view
+from fleettrio.daemon.api.views.queued import link_warnings
 from fleettrio.daemon.api.views.reruns import may_rerun
 from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
 from fleettrio.daemon.runtime.executor import Executor
@@ -399,12 +400,16 @@ class SendMethods:
         """Pass a request that sends a message to the core, and convert the result to a response for `caller`."""
         rows = self._rows(await self._executor.request(request, calls.Accepted, session=connection.session))
         warnings = await self._attachments.pushed(row.msg_id for row in rows) if rows and rows[0].files else []
+        if self._gateway.ssh.down_since:
+            warnings += link_warnings(rows, self._gateway, self._now())
         return schema.SendResult(_trace_of(rows), await self._viewer.sent(rows, tools=caller.uses_tools), warnings)
 
     def _full_result(self, caller: Caller, result: object, now: WallMs) -> schema.SendResult:
         """Build the response to an immediate or scheduled `send`. Unlike `submit`, this never reads the store."""
         rows = self._rows(result)
         views = [sent_view(row, self._gateway, now, tools=caller.uses_tools) for row in rows]
+        if self._gateway.ssh.down_since:
+            return schema.SendResult(_trace_of(rows), views, link_warnings(rows, self._gateway, now))
         return schema.SendResult(_trace_of(rows), views)
 
     def _compact_result(self, result: object, now: WallMs) -> schema.Sent:
@@ -415,6 +420,8 @@ class SendMethods:
                 status.rerunnable = may_rerun(row)
             if row.is_encrypted is False and (warning := unencrypted_warning(row, self._gateway)) not in sent.warnings:
                 sent.warnings.append(warning)
+        if self._gateway.ssh.down_since:
+            sent.warnings += link_warnings(self._rows(result), self._gateway, now)
         return sent
 
     def _rows(self, result: object) -> list[SentRow]:

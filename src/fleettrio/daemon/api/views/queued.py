@@ -1,6 +1,8 @@
-"""Status text for a message that is still stored on its sender's host."""
+"""Status text for a message that has not left its sender's machine."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import SentRow, SentState
@@ -9,7 +11,14 @@ from fleettrio.daemon.api.views.members import pool_state
 from fleettrio.daemon.api.views.times import dated
 from fleettrio.ids import WallMs, short_id
 
-__all__ = ("queued_text",)
+__all__ = ("link_warnings", "queued_text")
+
+
+def link_warnings(rows: Iterable[SentRow], gateway: Gateway, now: WallMs) -> list[str]:
+    """Warn of new messages that the broker has taken, but that wait for an ssh link which this host opens."""
+    hosts = {row.to_host for row in rows if row.state is SentState.CONFIRMED} & gateway.ssh.links.keys()
+    outages = ((host, gateway.ssh.outage(host, now)) for host in sorted(hosts))
+    return [f"{down.text}, so nothing reaches {host} yet; {down.advice}" for host, down in outages if down]
 
 
 def queued_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> str:

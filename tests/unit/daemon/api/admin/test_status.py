@@ -17,6 +17,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.daemon.api.admin.hosts import TrustReloader
+from fleettrio.daemon.api.admin.ssh_checks import BRIEF_S
 from fleettrio.daemon.api.admin.status import StatusMethods
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection
@@ -27,14 +28,17 @@ from fleettrio.daemon.runtime.close_cause import session_closed
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.notify import Notifier
 from fleettrio.daemon.store.store import open_store
+from fleettrio.errors import NO_BROKER, ConfigError
 from fleettrio.identity.host import load_identity
 from fleettrio.ids import Now, WallMs
+from fleettrio.schema.links import LinkView
 from fleettrio.transports.base import AgentState
 from fleettrio.wire.fleet import Fleet, FleetHost
 from fleettrio.wire.kinds import Kind
 from tests.support.core.builders import Clock, Host, fleet_of, pair
 from tests.support.core.leads import two_leads
 from tests.support.core.messages import send_task
+from tests.support.core.ssh import LINK_DOWN, linked, set_link
 from tests.support.core.views import restart_knowing
 
 ANYBODY = Caller()
@@ -51,6 +55,18 @@ class _Clock:
         return self._world.now
 
 
+class _Links:
+    """Shows the links that the core was told of, as `SshLinks` does."""
+
+    def __init__(self, host: Host) -> None:
+        self._host, self.problem, self.is_outdated = host, None, False
+
+    def views(self) -> list[LinkView]:
+        return [
+            LinkView(*msgspec.structs.astuple(one), self.is_outdated) for one in self._host.gateway.ssh.links.values()
+        ]
+
+
 class StatusApi:
     """Calls the status methods of one simulated host."""
 
@@ -59,7 +75,10 @@ class StatusApi:
         self.host, self.agent_states = host, executor.agent_states
         self.trust = TrustReloader(config, identity, host.verifier, executor)
         notifier = Notifier(config.notify, executor, {})
-        self._methods = StatusMethods(executor, config, WallMs(host.clock.wall), self.trust, lambda: None, notifier, {})
+        self.links = _Links(host)
+        self._methods = StatusMethods(
+            executor, config, WallMs(host.clock.wall), self.trust, lambda: None, notifier, {}, None, self.links
+        )
         self._connection = Connection(pid=1, uid=0)
 
     async def status(self) -> schema.Status:
@@ -72,6 +91,12 @@ class StatusApi:
         """Return the failing checks by name."""
         report = await self._methods.doctor(schema.Empty(), ANYBODY, self._connection)
         return {check.name: check for check in report.checks if not check.ok}
+
+    async def connection_checks(self) -> dict[str, str]:
+        """Return the verdict on each check of the broker or an ssh link that has a reason."""
+        report = await self._methods.doctor(schema.Empty(), ANYBODY, self._connection)
+        found = (check for check in report.checks if check.reason and check.name.startswith(("ssh", "broker")))
+        return {check.reason: "problem" if not check.ok else "warning" if check.warning else "ok" for check in found}
 
     async def refused_ping(self, target: str) -> CallError:
         with pytest.raises(CallError) as refused:
@@ -91,6 +116,58 @@ async def status_api(host: Host, home: Path, env: dict[str, str] | None = None) 
 
 def _revoking(*names: str, of: tuple[str, ...] = ("alpha", "beta")) -> Fleet:
     return fleet_of(of, revoked=names, rev=2)
+
+
+# --- ssh links
+
+
+@pytest.mark.parametrize("opener", ["alpha", "beta"])
+@pytest.mark.parametrize(
+    ("state", "down_s", "verdict"),
+    [
+        ("needs-login", 0, "problem"),
+        ("host-key", 0, "problem"),
+        ("broken", 0, "problem"),
+        ("retrying", BRIEF_S, "warning"),
+        ("retrying", BRIEF_S + 1, "problem"),
+        ("off", BRIEF_S + 1, "ok"),
+    ],
+)
+async def test_opener_of_a_link_has_one_check_for_its_outage(tmp_path, opener, state, down_s, verdict) -> None:
+    world, alpha, beta = linked(opener)
+    host, other = (alpha, "beta") if opener == "alpha" else (beta, "alpha")
+    set_link(host, state)
+    beta.run(LINK_DOWN)
+    world.clock.advance(down_s)
+    set_link(host, state, "another detail")
+    async with status_api(host, tmp_path) as api:
+        assert await api.connection_checks() == {f"ssh-{state}": verdict}
+        status, view, refused = await api.status(), await api.host_view(other), await api.refused_ping(other)
+    assert (f"me@{other}" in status.next_step) == (verdict == "problem")
+    assert (view.link, refused.exit_code, refused.hint) == (state, NO_BROKER, view.link_fix)
+
+
+@pytest.mark.parametrize(
+    ("opener", "expected"), [("alpha", {"ssh-down": "problem"}), ("beta", {"ssh-elsewhere": "warning"})]
+)
+async def test_other_end_of_a_link_says_which_host_opens_it(tmp_path, opener, expected) -> None:
+    world, alpha, beta = linked(opener)
+    beta.run(LINK_DOWN)
+    world.clock.advance(3_600)
+    async with status_api(beta if opener == "alpha" else alpha, tmp_path) as api:
+        assert await api.connection_checks() == expected
+        view = await api.host_view(opener)
+    assert (view.link, opener in view.link_problem, opener in view.link_fix) == ("", True, True)
+
+
+async def test_outdated_host_and_unreadable_links_are_reported(tmp_path) -> None:
+    _, alpha, _ = linked()
+    async with status_api(alpha, tmp_path) as api:
+        assert await api.connection_checks() == {}
+        api.links.is_outdated = True
+        assert "fleettrio connect me@beta" in (await api.status()).next_step
+        api.links.problem = ConfigError(["damaged"])
+        assert await api.connection_checks() == {"ssh-outdated": "warning", "ssh-unreadable": "problem"}
 
 
 # --- encryption

@@ -1,0 +1,108 @@
+"""What both hosts do and show while their ssh link is down."""
+
+import json
+
+import pytest
+
+from fleettrio.errors import FAILED, NO_BROKER
+from fleettrio.testing.waiting import wait_until
+from tests.support.ssh.network import STATE, add_machine, allow_login, network
+
+pytestmark = pytest.mark.slow
+
+NOTIFY = '\n[notify]\non = ["host"]\ncommand = ["sh", "-c", "cat >> ~/notified"]\n'
+
+
+@pytest.fixture(scope="module")
+def machines():
+    with network("laptop", "box") as net:
+        laptop, box = add_machine(net, "laptop"), add_machine(net, "box")
+        allow_login(laptop, box)
+        for machine in (laptop, box):
+            machine.write(".config/fleettrio/fleettrio.toml", NOTIFY)
+        yield laptop, box
+
+
+@pytest.fixture
+def hosts(machines):
+    machines[0].ok("connect", "box", "--own")
+    return machines
+
+
+def checks(machine):
+    """Return the verdict of each check that has a reason about a link."""
+    found = machine.cli("doctor", "--json").json()["checks"]
+    return {check["reason"]: check["ok"] for check in found if check["reason"].startswith("ssh-")}
+
+
+def received(machine):
+    messages = machine.json("inbox")["messages"]
+    return {each["preview"]: each["msg_id"] for each in messages if each["sender"].startswith("human@")}
+
+
+def logins(machine):
+    return list((machine.home / STATE / "ssh").glob("login-*"))
+
+
+def test_sends_wait_for_the_link_and_other_requests_name_it(hosts):
+    laptop, box = hosts
+    for machine in hosts:
+        machine.ok("attach", "--name", "script", "--harness", "script")
+    wait_until("each knows the other", lambda: all(len(each.json("list")["agents"]) == 4 for each in hosts))
+    laptop.ok("disconnect", "box")
+    box.ok("restart")
+    wait_until("box knows why it has no broker", lambda: checks(box) == {"ssh-down": False})
+    assert checks(laptop) == {"ssh-off": True}
+    for sender, host in ((laptop, "box"), (box, "laptop")):
+        to = f"human@{host}"
+        sender.write("note.txt", "attached")
+        sent = sender.ok("send", to, "plain")
+        assert "ssh link" in " ".join((sent.text + sent.err).split())
+        sender.ok("send", to, "with a file", "--attach", "note.txt")
+        line = sender.ok("send", "--lines", given=json.dumps({"to": to, "text": "in a batch"}).encode()).json()
+        assert bool(line.get("warnings")) == (sender is laptop)
+        for words in (("send", "--live", to, "now"), ("ping", to), ("peek", f"script@{host}"), ("ask", to, "why?")):
+            failed = sender.cli(*words)
+            assert (failed.code, "ssh link" in " ".join(failed.err.split())) == (NO_BROKER, True)
+    assert box.cli("broker", "check").code == NO_BROKER
+    waiting = box.popen(box.command("send", "human@laptop", "awaited", "--wait", "--timeout", "5m"))
+    wait_until("the awaited message is queued", lambda: box.json("status")["outstanding"] == 4)
+    laptop.ok("connect", "box")
+    wait_until("the messages arrive", lambda: (len(received(box)), len(received(laptop))) == (3, 4))
+    laptop.ok("reply", received(laptop)["awaited"], "the answer")
+    output, _ = waiting.communicate(timeout=120)
+    assert (waiting.returncode, b"the answer" in output) == (0, True)
+
+
+def test_lost_login_fails_doctor_and_notifies_only_the_opener(hosts):
+    laptop, box = hosts
+    keys = box.home / ".ssh/authorized_keys"
+    allowed = keys.read_text()
+    keys.write_text("")
+    (laptop.home / "notified").unlink(missing_ok=True)
+    laptop.sh(f"cd {STATE}/ssh; ssh -S login-* -O exit box")
+    laptop.wait_link("box", "needs-login")
+    assert checks(laptop) == {"ssh-needs-login": False}
+    assert laptop.cli("status", "--check").code == FAILED
+    wait_until("box is offline", lambda: laptop.json("list")["hosts"][1]["status"] == "unknown")
+    (notification,) = (laptop.home / "notified").read_text().splitlines()
+    assert "fleettrio connect box" in notification
+    assert not (box.home / "notified").exists()
+    keys.write_text(allowed)
+    laptop.ok("connect", "box")
+    assert checks(laptop) == checks(box) == {}
+
+
+def test_uninstall_closes_the_login_and_revoking_deletes_the_link(hosts):
+    laptop, box = hosts
+    box.ok("uninstall", "--yes")
+    assert (box.home / STATE / "down").exists()
+    assert logins(laptop)
+    laptop.ok("uninstall", "--yes")
+    assert not logins(laptop)
+    laptop.ok("connect", "box")
+    assert logins(laptop)
+    laptop.ok("host", "revoke", "box", "--yes")
+    assert (laptop.json("connect")["links"], logins(laptop)) == ([], [])
+    laptop.ok("uninstall", "--purge", "--yes")
+    assert not (laptop.home / STATE / "ssh").exists()
