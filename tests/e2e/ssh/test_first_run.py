@@ -56,7 +56,8 @@ def test_both_run_one_build_and_a_repeat_restarts_nothing(pair):
 
     assert state() == before
     assert laptop.json("status")["build"] == box.json("status")["build"]
-    assert [machine.cli("doctor").code for machine in pair] == [0, 0]
+    for machine in pair:
+        machine.ok("doctor")
 
 
 def test_nothing_new_listens_outside_loopback_and_no_agent_is_forwarded(pair):

@@ -9,7 +9,6 @@ import sys
 import click
 import msgspec
 
-from fleettrio.cli.common.connect import TOKEN_VARIABLE
 from fleettrio.cli.common.connect import connect as connect_to_daemon
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
@@ -17,7 +16,6 @@ from fleettrio.cli.common.output import echo, print_json, print_table
 from fleettrio.cli.ssh.links import close_link
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import ConfigError
-from fleettrio.identity.keys import make_operator_token
 from fleettrio.schema import Empty, Status
 from fleettrio.schema.links import LinkView
 from fleettrio.ssh.links import read_links
@@ -76,7 +74,6 @@ def connect(
         if value is not None and not is_name(value):
             raise click.UsageError(f"invalid host id {value!r} for {option} ({NAME_RULE})")
     require_operator(paths)
-    os.environ[TOKEN_VARIABLE] = make_operator_token(paths)  # the daemon that this starts may not recognise the caller
     from fleettrio.cli.ssh.steps import connect_to
     from fleettrio.ssh.plan import Request
 

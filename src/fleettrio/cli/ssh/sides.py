@@ -11,10 +11,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from fleettrio.config.paths import Paths
 from fleettrio.config.settings import load_config
 from fleettrio.errors import USAGE
-from fleettrio.identity.keys import make_operator_token
 from fleettrio.ssh.description import Description, describe
 from fleettrio.ssh.links import operator_script
 from fleettrio.ssh.probe import Machine
@@ -24,10 +22,7 @@ __all__ = ("Here", "There")
 
 
 class Here:
-    """This machine."""
-
-    def __init__(self, paths: Paths) -> None:
-        self._paths = paths
+    """This machine. The environment has its operator token."""
 
     def describe(self) -> Description:
         return describe(load_config(os.environ))
@@ -38,7 +33,6 @@ class Here:
             input=given.encode(),
             stdout=subprocess.PIPE,
             stderr=None if shows_progress else subprocess.PIPE,
-            env=os.environ | {"FLEETTRIO_TOKEN": make_operator_token(self._paths)},
             check=False,
         )
         if done.returncode:

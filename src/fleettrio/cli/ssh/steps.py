@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.output import ProgressLine, echo, note, warn
 from fleettrio.cli.ssh.links import apply_link
 from fleettrio.cli.ssh.sides import Here, There
@@ -18,6 +18,7 @@ from fleettrio.deploy.broker.ports import held_port
 from fleettrio.deploy.broker.settings import DEFAULT_PORT
 from fleettrio.deploy.downloads.child import Reporter
 from fleettrio.deploy.services.catalogue import platform_manager
+from fleettrio.identity.keys import make_operator_token
 from fleettrio.schema import Empty, Ping, Status
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.install import install
@@ -38,6 +39,7 @@ def connect_to(paths: Paths, request: Request) -> None:
     login = Login(paths, request.destination)
     try:
         with login.opened():
+            os.environ[TOKEN_VARIABLE] = make_operator_token(paths)  # a new daemon may not recognise this caller
             _Steps(paths, request, login).run()
     finally:
         if not any(link.ssh == login.destination and not link.is_off for link in read_links(paths).values()):
@@ -49,7 +51,7 @@ class _Steps:
         self._paths, self._request, self._login = paths, request, login
         with ProgressLine() as line:
             line.show(f"examining {request.destination}")
-            self._here, self._there = Here(paths), There(login, probe(login))
+            self._here, self._there = Here(), There(login, probe(login))
 
     def run(self) -> None:
         note(f"{self._request.destination}: {one_line(self._there.machine.summary, 200)}")
