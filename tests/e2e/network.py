@@ -133,6 +133,7 @@ class Network:
         script = _boot_script(node, host_name or node.name, self.folder, self._addresses)
         parent = self._stack.enter_context(_hold([*self._in_outer, *unshare], script))
         node.init = psutil.Process(parent).children()[0].pid
+        node.prefix = node.as_user
         port = f"to-{node.name}"
         self.on_switch(
             f"ip link add {port} type veth peer name eth0 netns {node.init}; ip link set {port} master switch up"
@@ -161,13 +162,13 @@ def network(*names: str) -> Iterator[Network]:
 
 
 @contextlib.contextmanager
-def two_machines(host_name: str = "") -> Iterator[dict[str, Node]]:
-    """Yield a shell on `desk` and one on `laptop`. With `host_name`, both machines call themselves that instead."""
+def two_machines() -> Iterator[dict[str, Node]]:
+    """Yield a shell on `desk` and one on `laptop`."""
     # The shells are closed last, when they have been killed.
     with contextlib.ExitStack() as shells, network("desk", "laptop") as net:
         machines = {name: Node(name, net.folder, login_variables(net.folder / name)) for name in ("desk", "laptop")}
         for machine in machines.values():
-            net.boot(machine, host_name)
+            net.boot(machine)
             shells.enter_context(machine.log_in(machine.as_user))
         yield machines
 

@@ -1,5 +1,6 @@
 """Run the commands of the README, the tutorial and the guides as printed, and check their output."""
 
+import contextlib
 import json
 import re
 import time
@@ -9,22 +10,40 @@ import pytest
 
 from fleettrio.testing.agents.failures import LOGIN, USAGE_LIMIT, Failure
 from fleettrio.testing.agents.room import SOURCE
-from tests.e2e.network import two_machines
+from tests.e2e.network import Node, login_variables, network, two_machines
 from tests.e2e.tutorial import install_fake_harness, output_matches, parse_blocks, run_page
+from tests.support.mirror import mirror_variables
+from tests.support.ssh.network import allow_login, start_sshd
 
 ROOT = Path(__file__).resolve().parents[2]
 README, TUTORIAL = ((ROOT / name).read_text("utf-8") for name in ("README.md", "docs/tutorial.md"))
-RECIPES, DELEGATE, POOLS = (
-    (ROOT / f"docs/how-to/{name}.md").read_text("utf-8") for name in ("recipes", "delegate", "pools")
+RECIPES, DELEGATE, POOLS, CONNECT = (
+    (ROOT / f"docs/how-to/{name}.md").read_text("utf-8") for name in ("recipes", "delegate", "pools", "connect")
 )
 
 
-@pytest.fixture
-def machines():
-    with two_machines("Anns-ThinkPad") as found:
-        for harness in ("claude", "codex"):
-            install_fake_harness(found["desk"], harness, SOURCE, Path(__file__).with_name("reviewer.py"))
+@contextlib.contextmanager
+def laptop_and_box(host_name):
+    """Yield a machine that calls itself `host_name`, and one without fleettrio to which it can log in."""
+    with network("laptop", "box") as net:
+        found = {name: Node(name, net.folder, login_variables(net.folder / name)) for name in ("laptop", "box")}
+        laptop, box = found.values()
+        laptop.env |= mirror_variables(conda=False)
+        (box.bin / "fleettrio").unlink()
+        for name in ("PYTHONPATH", "TMUX_TMPDIR"):
+            del box.env[name]
+        net.boot(laptop, host_name)
+        net.boot(box)
+        for machine in found.values():
+            install_reviewers(machine)
+        start_sshd(box)
+        allow_login(laptop, box)
         yield found
+
+
+def install_reviewers(machine):
+    for harness in ("claude", "codex"):
+        install_fake_harness(machine, harness, SOURCE, Path(__file__).with_name("reviewer.py"))
 
 
 @pytest.fixture
@@ -33,15 +52,24 @@ def desk():
         yield found["desk"]
 
 
-def test_tutorial_commands_print_the_documented_output(machines):
-    assert {block.machine for block in parse_blocks(TUTORIAL)} == set(machines)
-    run_page(TUTORIAL, machines)
+def test_tutorial_commands_print_the_documented_output():
+    with laptop_and_box("Anns-ThinkPad") as machines:
+        assert {block.machine for block in parse_blocks(TUTORIAL)} == set(machines)
+        run_page(TUTORIAL, machines)
 
 
-def test_readme_commands_work_and_the_tutorial_can_follow_them(machines):
-    assert {block.machine for block in parse_blocks(README)} == set(machines)
-    run_page(README, machines)
-    run_page(TUTORIAL, machines, compares=False)
+def test_readme_commands_work_and_the_tutorial_can_follow_them():
+    assert "fleettrio connect box\n" in [block.script for block in parse_blocks(README)]
+    with laptop_and_box("laptop") as machines:
+        run_page(README, machines)
+        run_page(TUTORIAL, machines, compares=False)
+
+
+def test_a_machine_connects_as_the_guide_shows():
+    with laptop_and_box("laptop") as machines:
+        run_page(CONNECT, machines)
+        results = map(json.loads, (machines["box"].home / "results.ndjson").read_text().splitlines())
+        assert [reply["text"] for result in results for reply in result["replies"]] == ["box", "box"]
 
 
 def enter_project(desk):
@@ -52,10 +80,11 @@ def enter_project(desk):
     desk.env["START"] = "project"
 
 
-def test_recipes_do_their_jobs(machines):
-    enter_project(desk := machines["desk"])
+def test_recipes_do_their_jobs(desk):
+    install_reviewers(desk)
+    enter_project(desk)
 
-    _, paused, *_ = run_page(RECIPES, machines)
+    _, paused, *_ = run_page(RECIPES, {"desk": desk})
 
     assert "│ nothing found" in paused
     sent = json.loads(desk.run("fleettrio inbox --sent --json"))["messages"]
@@ -113,8 +142,15 @@ def test_agents_delegate_as_the_guide_shows(desk):
 
 @pytest.mark.parametrize(
     ("page", "expected"),
-    [(README, ["python3", "make"]), (TUTORIAL, ["python3"]), (RECIPES, []), (DELEGATE, []), (POOLS, [])],
-    ids=range(5),
+    [
+        (README, ["uv", "python3", "make"]),
+        (TUTORIAL, ["python3"]),
+        (RECIPES, []),
+        (DELEGATE, []),
+        (POOLS, []),
+        (CONNECT, []),
+    ],
+    ids=range(6),
 )
 def test_every_block_is_run_except_for_the_installation_and_make(page, expected):
     assert re.findall(r"(?<!-->\n)```(?:sh|console)\n(\S+)", page) == expected

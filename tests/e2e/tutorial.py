@@ -11,8 +11,8 @@ Each block runs in a new terminal. An HTML comment before it says how to treat i
   and values that differ between runs (`VOLATILE_PATTERNS`) are ignored.
 - `<!-- sees: NAME -->` and `<!-- calls: NAME -->` mark a frame and a tool call, which the page's own test checks.
 
-The installation block has no comment, and runs on every machine. The machines reach no package index, so a launcher for
-the working tree takes the place of what `pip` would install.
+The installation block has no comment, and runs on `laptop`. A launcher for the working tree takes the place of what
+`pip` would install; `tests/e2e/ssh/test_installation.py` has real installations.
 """
 
 from __future__ import annotations
@@ -91,12 +91,9 @@ def run_page(
     """
     if installation := _INSTALLATION.search(page):
         folder, rest = installation.groups()
-        for machine in machines.values():
-            with machine.new_terminal() as terminal:
-                terminal.run(
-                    f"mkdir -p {folder}/bin; mv ~/bin/fleettrio {folder}/bin || test -x {folder}/bin/fleettrio"
-                )
-                terminal.run(f"{rest}fleettrio --version")
+        with machines["laptop"].new_terminal() as terminal:
+            terminal.run(f"mkdir -p {folder}/bin; mv ~/bin/fleettrio {folder}/bin || test -x {folder}/bin/fleettrio")
+            terminal.run(f"{rest}fleettrio --version")
     outputs: list[str] = []
     with contextlib.ExitStack() as left_open:
         for block in parse_blocks(page):
@@ -153,7 +150,7 @@ class Machine:
             "COLUMNS": "80",
         }
         self._terminal = -1
-        self._prefix: Sequence[str] = ()
+        self.prefix: Sequence[str] = ()
         self._numbers = itertools.count()
 
     def install(self, name: str, script: str) -> None:
@@ -164,7 +161,7 @@ class Machine:
     @contextlib.contextmanager
     def log_in(self, prefix: Sequence[str]) -> Iterator[None]:
         """Run the shell for the duration of the block. `prefix` is the command that enters the machine."""
-        self._prefix = prefix
+        self.prefix = prefix
         shell = ["bash", "--rcfile", str(self.home / ".bashrc"), "--noediting", "-i"]
         pid, self._terminal = pty.fork()
         if not pid:
@@ -191,7 +188,7 @@ class Machine:
         """
         other = copy.copy(self)
         other.env = self.env | env
-        with other.log_in(self._prefix):
+        with other.log_in(self.prefix):
             yield other
 
     def run(self, script: str, leave: str = "") -> str:
@@ -207,7 +204,7 @@ class Machine:
         return printed
 
     def run_until(self, script: str, text: str) -> str:
-        """Repeat a script until it succeeds and its output contains `text`."""
+        """Repeat a script until it succeeds and its output, with single spaces, contains `text`."""
         deadline = time.monotonic() + TIMEOUT_S
         while True:
             try:
@@ -217,7 +214,7 @@ class Machine:
                 if time.monotonic() > deadline:
                     raise
             else:
-                if text in printed:
+                if text in " ".join(printed.split()):
                     return printed
             if time.monotonic() > deadline:
                 raise HostTrouble(f"{self.name}$ {script}\nnever printed {text!r}; last output:\n{printed}")
