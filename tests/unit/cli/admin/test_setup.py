@@ -444,7 +444,7 @@ def test_uninstall_undoes_all_setups_and_lists_remaining_files(user: User, snaps
     (user.cli.home / "fleettrio.toml").write_text("", "utf-8")
     output = user.ok("uninstall", "--yes")
     assert user.tree() == before
-    summary = output[output.rindex(")\n") + 2 :]  # skip the per-file results
+    summary = output[output.index("the daemon is not running") :]  # skip the per-file results
     snapshot("uninstall", summary.replace(str(user.cli.home), "HOME"))
 
 
