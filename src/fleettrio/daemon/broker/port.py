@@ -95,7 +95,7 @@ class PublishResult(msgspec.Struct, frozen=True, gc=False):
 
 
 class Traffic(msgspec.Struct, frozen=True):
-    """A sample of TCP activity. The byte counts are zero on systems other than Linux."""
+    """A sample of a connection's activity. Over TCP, the byte counts are zero on systems other than Linux."""
 
     sent: int
     """Bytes that the other end has acknowledged since the connection opened."""

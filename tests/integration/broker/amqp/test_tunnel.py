@@ -47,6 +47,7 @@ async def test_a_login_succeeds_with_a_round_trip_of_over_a_second(adapter, brok
             assert session.cluster_name
 
 
+@pytest.mark.slow
 async def test_traffic_shows_how_much_the_link_has_read(adapter, broker, settings, path):
     size = 8 * 2**20
     with Proxy(broker.tls_port) as proxy, trio.fail_after(LIMIT_S):
