@@ -9,6 +9,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
+from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.output import ProgressLine, echo, note, warn
 from fleettrio.cli.ssh.links import apply_link
 from fleettrio.cli.ssh.sides import Here, There
@@ -16,7 +17,6 @@ from fleettrio.client.errors import CallFailed
 from fleettrio.config.paths import Paths
 from fleettrio.deploy.broker.ports import held_port
 from fleettrio.deploy.broker.settings import DEFAULT_PORT
-from fleettrio.deploy.downloads.child import Reporter
 from fleettrio.deploy.services.catalogue import platform_manager
 from fleettrio.identity.keys import make_operator_token
 from fleettrio.schema import Empty, Ping, Status
@@ -24,7 +24,7 @@ from fleettrio.ssh.description import Description
 from fleettrio.ssh.install import install
 from fleettrio.ssh.links import Link, read_links
 from fleettrio.ssh.plan import Plan, Request, can_steer, grant_changes, is_newer, make_plan
-from fleettrio.ssh.probe import Machine, probe
+from fleettrio.ssh.probe import probe
 from fleettrio.ssh.shell import MARKER_LIMIT_S, ConnectError, Login
 from fleettrio.transports.text.sanitise import one_line
 
@@ -64,7 +64,8 @@ class _Steps:
             self._plan(me, peer)
         installs = not machine.is_users_own and peer.build != me.build and not is_newer(peer.version, me.version)
         if installs:
-            self._there = There(self._login, _install(self._login, machine))
+            with reporting() as reporter:
+                self._there = There(self._login, install(self._login, machine, reporter))
             if not (peer := self._there.describe()).build:
                 message = f"fleettrio does not run on {self._request.destination}"
                 raise ConnectError("step-failed", message, "run the command again")
@@ -144,16 +145,6 @@ class _Steps:
             echo(f"next: `fleettrio spawn {one_line(peer.profiles[0], 32)}@{name} 'Run the tests.'`")
         else:
             echo(f"next: in a project on {name}, run `{self._there.machine.program} claude --name coder`")
-
-
-def _install(login: Login, machine: Machine) -> Machine:
-    with ProgressLine() as line:
-
-        def say(text: str) -> None:
-            line.clear()
-            note(one_line(text, 400))
-
-        return install(login, machine, Reporter(say, line.show))
 
 
 def _free_port() -> str:
