@@ -114,11 +114,13 @@ def test_failed_download_keeps_the_old_build(box, old_build, monkeypatch):
         ("tar", "mkdir half; echo 'tar: a: Cannot write: Disk quota exceeded' >&2; exit 2"),
     ],
 )
+@pytest.mark.slow
 def test_full_disk_keeps_the_old_build(box, old_build, name, script):
     box.program(name, script)
     assert failure(box).reason == "disk-full"
 
 
+@pytest.mark.slow
 def test_archive_that_is_cut_short_keeps_the_old_build(box, old_build, monkeypatch):
     monkeypatch.setattr(Archive, "chunks", lambda self: [self.file.read_bytes()[: self.size // 2]])
     assert "copying fleettrio" in str(failure(box))
