@@ -1,0 +1,211 @@
+"""`connect` installs, upgrades and repairs fleettrio on machines that have no internet access.
+
+The laptop's own fleettrio is installed from a clone with the README's commands for uv and pipx.
+"""
+
+import glob
+import io
+import os
+import shlex
+import signal
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from fleettrio.bench import releases
+from fleettrio.testing.waiting import wait_until
+from tests.e2e.network import IS_ROOT, UID, USER
+from tests.support.mirror import mirror_variables
+from tests.support.ssh.agents import attach_worker, daemon_pid, sees
+from tests.support.ssh.network import COMPILER, STATE, add_machine, allow_login, network
+
+ROOT = Path(__file__).parents[3]
+DATA = ".local/share/fleettrio"
+PYTHONS = sorted(
+    {os.path.realpath(path) for each in ("/usr", "/usr/local") for path in glob.glob(f"{each}/bin/python3*")}
+)
+PROFILE = """[[profile]]
+name = "pane"
+cwd = "~"
+ready = "quiet"
+command = ["sh", "-c", "echo $$ > pane.pid; fleettrio --version; tmux -V; echo started; exec cat"]
+"""
+SCRIPT = b"import fleettrio; print(fleettrio.connect.__name__, fleettrio.__file__)"
+
+
+@pytest.fixture(scope="module")
+def net():
+    with network("laptop", "box", "jump", "third", "small", "dated") as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def laptop(net):
+    variables = mirror_variables() | {
+        "FLEETTRIO_EXTENSIONS": "no",
+        "PIP_COMPILE": "0",
+        "UV_PYTHON": sys._base_executable,
+    }
+    machine = add_machine(net, "laptop", installed=False, env=variables)
+    machine.env["PATH"] = f"{machine.home}/tools/bin:{machine.env['PATH']}"
+    machine.sh(f"{sys.executable} -m pip -q install --target tools uv pipx")
+    add_tree(machine, "clone", ROOT)
+    machine.sh("cd clone; uv tool install .")
+    return machine
+
+
+@pytest.fixture(scope="module")
+def box(net, laptop):
+    """A machine with Python and tmux, and two agents."""
+    machine = add_machine(net, "box", installed=False, hide=COMPILER)
+    machine.write(".config/fleettrio/fleettrio.toml", PROFILE)
+    allow_login(laptop, machine)
+    laptop.ok("connect", "box")
+    attach_worker(machine)
+    laptop.ok("spawn", "pane@box", "--name", "resident")
+    return machine
+
+
+def add_tree(machine, name, root):
+    """Give the machine what a clone of `root` needs for a build."""
+
+    def tracked(member):
+        return None if member.name.endswith(("__pycache__", ".egg-info", ".so", "_fast.c")) else member
+
+    with tarfile.open(fileobj=(data := io.BytesIO()), mode="w") as tar:
+        for each in ("src", *releases.BUILD_FILES):
+            tar.add(root / each, f"{name}/{each}", filter=tracked)
+    machine.sh("tar -xf -", data.getvalue())
+
+
+def build(machine):
+    return machine.json("status")["build"]
+
+
+def answer(sender, address):
+    sees(sender, address)
+    return sender.ok("send", address, "task-1", "--wait").text.strip()
+
+
+def shows(viewer, address, text):
+    wait_until(f"{address} shows {text}", lambda: text in viewer.cli("peek", address).text)
+
+
+def as_operator(machine, program, *words):
+    token = f"FLEETTRIO_TOKEN=$(cat ~/{STATE}/keys/operator.token)"
+    return machine.sh(f"{token} {program} {shlex.join(words)}", check=False)
+
+
+def test_installation_by_uv_gives_the_other_machine_its_build(laptop, box):
+    before = os.readlink(box.home / DATA / "current"), daemon_pid(box)
+
+    laptop.ok("connect", "box")
+
+    assert (os.readlink(box.home / DATA / "current"), daemon_pid(box), build(box)) == (*before, build(laptop))
+    assert not (box.home / DATA / "runtime").exists()
+    here, there = laptop.home / ".local/share/uv/tools/fleettrio/lib", box.home / DATA / "current/packages"
+    assert {path.name for path in there.glob("*.dist-info")} == {path.name for path in here.glob("*/*/*.dist-info")}
+    assert [check for check in box.cli("doctor", "--json").json()["checks"] if not check["ok"]] == []
+    assert "/uv/tools/" in laptop.sh('"$(uv tool dir)/fleettrio/bin/python" -', SCRIPT).text
+
+
+def test_machine_behind_a_jump_host_gets_python_and_tmux(net, laptop, box):
+    jump = add_machine(net, "jump", installed=False)
+    settings = f"DisableForwarding yes\nAllowUsers {USER}@{jump.address}"
+    hidden = (*PYTHONS, "/usr/bin/tmux")
+    third = add_machine(net, "third", installed=False, hide=hidden, shell="/bin/tcsh", sshd=settings)  # noqa: S604
+    third.install("tmux", "echo tmux 2.6")
+    third.install("python3", "echo Python 2.7; exit 2")
+    third.write(".tcshrc", 'echo "Welcome!"; echo -n "quota: 1%" > /dev/stderr\nsetenv PATH ~/bin:/usr/bin:/bin\n')
+    third.write(".config/fleettrio/fleettrio.toml", PROFILE)
+    allow_login(laptop, jump)
+    allow_login(laptop, third, "ProxyJump jump")
+
+    laptop.ok("connect", "third")
+
+    attach_worker(third)
+    assert (answer(third, "worker@box"), answer(box, "worker@third")) == ("task-1 on box", "task-1 on third")
+    laptop.ok("spawn", "pane@third", "--name", "coder")
+    shows(laptop, "coder@third", "started")
+    screen = laptop.ok("peek", "coder@third").text
+    assert "tmux 3." in screen
+    assert third.ok("--version").text.strip() in screen
+    sees(third, "resident@box")
+    assert third.cli("peek", "resident@box").code == 3
+    assert [check for check in third.cli("doctor", "--json").json()["checks"] if not check["ok"]] == []
+    laptop.ok("disconnect", "third")
+
+
+def test_upgrade_keeps_the_agents_and_an_older_release_does_not_undo_it(laptop, box):
+    first, pane = (box.home / DATA / "current").resolve(), (box.home / "pane.pid").read_text()
+    laptop.sh("""cd clone; sed -i 's/^__version__ = .*/__version__ = "99.0.0"/' src/fleettrio/__init__.py""")
+    laptop.sh("cd clone; uv tool install --reinstall .")
+    laptop.ok("restart")
+    laptop.wait_ping("box")
+    assert (answer(laptop, "worker@box"), build(box) != build(laptop)) == ("task-1 on box", True)
+
+    laptop.ok("connect", "box")
+
+    assert (build(box), (box.home / DATA / "previous").resolve()) == (build(laptop), first)
+    assert answer(laptop, "worker@box") == "task-1 on box"
+    laptop.ok("send", "resident@box", "still there")
+    shows(laptop, "resident@box", "still there")
+    box.sh(f"kill -0 {pane}")
+
+    upgraded = build(box), daemon_pid(box)
+    assert as_operator(laptop, f"{sys.executable} -P -m fleettrio", "connect", "box").code == 0
+    assert (build(box), daemon_pid(box)) == upgraded
+    laptop.ok("connect", "box")
+
+
+def test_member_whose_copy_was_deleted_is_repaired(net, laptop, box):
+    key = (box.home / STATE / "keys/host.json").read_text()
+    box.sh(f"rm -r {DATA}")
+    for process in box.processes():
+        if "tunnel" in process.cmdline():
+            process.send_signal(signal.SIGKILL)
+    laptop.wait_link("box", "broken")
+
+    laptop.ok("connect", "box")
+
+    assert (answer(laptop, "worker@box"), (box.home / STATE / "keys/host.json").read_text()) == ("task-1 on box", key)
+
+
+def test_installation_by_pipx_resumes_after_a_full_disk(net, laptop, box):
+    pipx = f"PYTHONPATH=~/tools PIPX_BIN_DIR=~/pipx-bin PIPX_DEFAULT_BACKEND=pip {sys._base_executable} -m pipx"
+    laptop.sh(f"cd clone; {pipx} install .; {pipx} install --force .")  # the second is the upgrade
+    small = add_machine(net, "small", installed=False)
+    allow_login(laptop, small)
+    small.sh(f"mkdir -p {DATA}")
+    folder = small.home / DATA
+    # `df` reports enough space, and tar runs out of inodes.
+    small.as_root(f"mount -t tmpfs -o size=400m,nr_inodes=200,mode=755,uid={UID if IS_ROOT else 0} none {folder}")
+
+    refused = as_operator(laptop, "pipx-bin/fleettrio", "connect", "small", "--json")
+
+    assert (refused.code, refused.json()["reason"]) == (3, "disk-full")
+    assert small.sh(f"ls {DATA}; ls .local").text.split() == ["builds.lock", "share"]
+    assert "small" not in [link["host"] for link in laptop.json("connect")["links"]]
+
+    small.as_root(f"mount -o remount,nr_inodes=100000 {folder}")
+    assert as_operator(laptop, "pipx-bin/fleettrio", "connect", "small").code == 0
+
+    assert build(small) == build(laptop)
+    python = f'"$({pipx} environment --value PIPX_LOCAL_VENVS)/fleettrio/bin/python"'
+    assert "/pipx/venvs/" in laptop.sh(f"{python} -", SCRIPT).text
+    laptop.ok("disconnect", "small")
+
+
+def test_users_own_installation_that_is_too_old_is_left_as_it_is(net, laptop, tmp_path):
+    dated = add_machine(net, "dated", installed=False, shell="/bin/bash")  # noqa: S604
+    add_tree(dated, "release", releases.unpack(ROOT, "0.3", tmp_path))
+    dated.install("fleettrio", f'PYTHONPATH=~/release/src exec {sys.executable} -BP -m fleettrio "$@"')
+    dated.write(".bash_profile", "PATH=~/bin:$PATH\n")
+    allow_login(laptop, dated)
+    before = sorted(dated.home.rglob("*"))
+
+    refused = laptop.cli("connect", "dated", "--json")
+
+    assert (refused.code, refused.json()["reason"], sorted(dated.home.rglob("*"))) == (3, "too-old", before)
