@@ -159,6 +159,9 @@ def test_installation_repair_and_removal(box):
     assert (box.run("", shlex.quote(str(theirs))), "fleettrio-bridge" in notes[-1]) == ("theirs\n", True)
     assert [path for path in box.data.rglob("*") if not path.is_symlink() and path.stat().st_mode & 0o022] == []
     assert list(current.glob("packages/fleettrio/acp/__pycache__/adapter.*"))
+    fits = (bundle._PACKAGE / f"_fast{machine.python.suffix}").exists()
+    code = "from fleettrio import _accel; print(_accel.IMPLEMENTATION)"
+    assert python_there(box, code) == ["compiled" if fits else "pure"]
     facts = """import os, shutil, sys, fleettrio
 from fleettrio._util.build_id import build_id
 from fleettrio._util.login_shell import login_environment
