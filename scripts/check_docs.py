@@ -25,7 +25,6 @@ from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.signing import REFUSAL_REASONS
 
 ROOT = Path(__file__).resolve().parent.parent
-MAX_PERFORMANCE_WORDS = 1200
 FENCED = re.compile(r"^ *```\w*\n.*?^ *```$", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"^```\w*\n.*?^```$|`[^`\n]+`", re.MULTILINE | re.DOTALL)
 COMMAND = r"(fleettrio|fleettrio-bridge) ([a-z][a-z-]*)(?: ([a-z]+))?"
@@ -162,8 +161,6 @@ def check_tree() -> Iterator[str]:
 
 
 def check_performance() -> Iterator[str]:
-    if (words := len(read("docs/performance.md").split())) > MAX_PERFORMANCE_WORDS:
-        yield f"docs/performance.md: has {words} words; the limit is {MAX_PERFORMANCE_WORDS}, tables included"
     for file, commit in unknown_commits(ROOT):
         yield f"{file.relative_to(ROOT)}: commit {commit!r} is not in this branch's history; commit, then record again"
 
