@@ -36,7 +36,7 @@ def laptop_and_box(host_name):
         net.boot(box)
         for machine in found.values():
             install_reviewers(machine)
-        start_sshd(box)
+        start_sshd(box, "SetEnv FLEETTRIO_CLIENTS_TOOLS_WAIT_S=0")  # the fake agents load no MCP tools
         allow_login(laptop, box)
         yield found
 

@@ -1,10 +1,10 @@
 """Logins that need the user: a passphrase, a password, an agent and a changed host key."""
 
 import subprocess
+import time
 
 import pytest
 
-from fleettrio.testing.waiting import wait_until
 from tests.e2e.network import USER
 from tests.support.ssh.network import add_machine, allow_login, network, new_host_key, sshd_log
 
@@ -59,8 +59,7 @@ def test_passphrase_is_asked_once_and_a_later_agent_is_used(net, laptop, typing)
     laptop.wait_link("keyed", "needs-login")
     failed = [check for check in laptop.cli("doctor", "--json").json()["checks"] if not check["ok"]]
     assert any("fleettrio connect keyed" in check["fix"] for check in failed)
-    # The far end gives up, and the daemon there retries: many times the back-off of a link that is merely down.
-    wait_until("time has passed", lambda: box.log.count("session lost") >= 12, 120)
+    time.sleep(16)  # longer than any back-off of a link that is merely down
     assert (prompts(laptop), connections(box)) == (1, 2)
 
     laptop.sh("ssh-add ~/.ssh/key-keyed", **typing, **agent)

@@ -26,6 +26,7 @@ SLOW_SUITES = (
     "architecture",
     "e2e/encryption",
     "e2e/files",
+    "e2e/ssh",
     "e2e/steering",
     "integration/downloads",
     "integration/managed",
