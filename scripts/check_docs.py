@@ -1,8 +1,8 @@
 """Check that the files, links, names and commands mentioned in the documentation and in `--help` exist.
 
 Also compares the pages of `reference.py` and docs/reference/wire.md with the code, and requirements.lock with
-pyproject.toml, and checks the length of docs/performance.md and the commits of the recorded benchmark results. Run by
-`make check`. The state tables and the performance figures are checked by their own tests.
+pyproject.toml, and checks the commits of the recorded benchmark results. Run by `make check`.
+The state tables and the performance figures are checked by their own tests.
 """
 
 from __future__ import annotations
