@@ -16,6 +16,7 @@ from tests.sim.regions.run import run_regions
 from tests.sim.report import describe_exemptions, describe_meetings
 from tests.sim.run import Run, run_seed
 from tests.sim.seeds import Tally
+from tests.sim.ssh_links import run_ssh_links
 from tests.sim.steering.run import run_steering
 from tests.sim.tasks.run import run_attempts, run_outages, run_tasks
 
@@ -26,6 +27,7 @@ SCENARIOS = {
     "regions": (run_regions, 20),
     "membership": (run_membership, 20),
     "pools": (run_pool_seed, 20),
+    "ssh-links": (run_ssh_links, 20),
     "files": (run_files, 20),
     "steering": (run_steering, 20),
     "tasks": (run_tasks, 20),

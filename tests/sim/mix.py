@@ -10,6 +10,7 @@ from tests.sim.pools import Pools, QueuedSends, ScheduledSends
 from tests.sim.regions.run import Relays
 from tests.sim.run import run_features
 from tests.sim.spawning import Spawns
+from tests.sim.ssh_links import SshLinks
 from tests.sim.steering.run import Steering
 from tests.sim.tasks.run import Tasks
 from tests.sim.world import World
@@ -29,6 +30,7 @@ FEATURES = {
         Relays,
         Leads,
         Forgery,
+        SshLinks,
     )
 }
 """In the order of their construction. `Files` may switch off all earlier faults, and `Relays` needs the final owner."""

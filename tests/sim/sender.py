@@ -97,6 +97,7 @@ class Sender:
 
         async def callback(result: object) -> None:
             message.send_state = str(result.rows[0].state) if isinstance(result, Accepted) else "refused"
+            message.send_reason = result.rows[0].reason if isinstance(result, Accepted) else result.reason
             if self._world.rng.random() < self.cancel_chance:
                 self._later(message, self._cancel)
 
