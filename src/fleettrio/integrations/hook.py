@@ -14,7 +14,8 @@ Invariants:
 3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
-   That is impossible with `FLEETTRIO_SOCKET`.
+   That is impossible with `FLEETTRIO_SOCKET`. The daemon cannot read the transcript then either, so the hook parses
+   the event that ends a turn, and sends the transcript's end with it.
 5. With `FLEETTRIO_HOOK_DECIDES` set, the daemon may ask the hook to wait for the decision on a permission request. The
    hook then writes a newline to its standard error. Without the daemon there is no decision, but if asked to, the hook
    reports the event to the next daemon and waits again.
@@ -45,6 +46,8 @@ OUTPUT_FIELDS = ("last_assistant_message", "output", "words")
 READ_LIMIT = 16 * 1024 * 1024
 """Input of more than this many bytes is ignored, because parsing it would take too long."""
 ANSWER_LIMIT = 4 * 1024 * 1024
+TAIL_BYTES, TAIL_DELAY_S = 1024 * 1024, 0.2
+"""How much of a transcript is sent, and when. Harnesses write it about 0.1 s late."""
 HEAD_BYTES = 4_096
 """How much of an event is searched for its session."""
 SPOOL_LIMIT = 256
@@ -80,7 +83,8 @@ def _run(arguments: list[str]) -> int:
     payload = _read_stdin()
     if len(payload) > INPUT_LIMIT:
         payload = _drop_largest_fields(payload)
-    request = _request("hook.wait" if waits else "hook", names[0], payload, stamp)
+    tail = _transcript_tail(payload) if b'"Stop' in payload and getenv(SOCKET_VARIABLE) and not waits else b""
+    request = _request("hook.wait" if waits else "hook", names[0], payload, stamp, tail)
     if waits:
         return (
             0
@@ -150,7 +154,23 @@ def _spool(name: str, payload: bytes) -> None:
         posix.rename(f"{folder}.{name}", folder + name)
 
 
-def _request(method: str, harness: str, payload: bytes, stamp: str) -> bytes:
+def _transcript_tail(payload: bytes) -> bytes:
+    """Return as much of the transcript's end as fits beside the event, if that ends a turn."""
+    from json import loads
+
+    match loads(payload):
+        case {"hook_event_name": "Stop" | "StopFailure", "transcript_path": str(path)}:
+            sleep(TAIL_DELAY_S)
+            size = min(TAIL_BYTES, INPUT_LIMIT - len(payload))
+            try:
+                fd = posix.open(path, posix.O_RDONLY | posix.O_NONBLOCK)
+                return posix.pread(fd, size, max(0, posix.fstat(fd).st_size - size))
+            except OSError:
+                pass
+    return b""
+
+
+def _request(method: str, harness: str, payload: bytes, stamp: str, tail: bytes = b"") -> bytes:
     """Build two request lines: a greeting, which a live daemon answers immediately, and the event."""
     token = getenv("FLEETTRIO_TOKEN")
     safe_token = token if token.replace("-", "").replace("_", "").isalnum() and len(token) <= 256 else ""
@@ -161,7 +181,8 @@ def _request(method: str, harness: str, payload: bytes, stamp: str) -> bytes:
         env += b"\0DECIDES=1\0HEADLESS=%d" % (harness == "claude" and _is_headless())
     hello = f'{{"jsonrpc":"2.0","id":1,"method":"hello","params":{{"token":"{safe_token}"}}}}\n'
     head = f'{{"jsonrpc":"2.0","id":2,"method":"{method}","params":{{"harness":"{harness}","input":"'
-    return b"".join((hello.encode(), head.encode(), _base64(payload), b'","env":"', _base64(env), b'"}}\n'))
+    rest = b'","transcript":"' + _base64(tail) if tail else b""
+    return b"".join((hello.encode(), head.encode(), _base64(payload), b'","env":"', _base64(env), rest, b'"}}\n'))
 
 
 def _alive_s() -> float:

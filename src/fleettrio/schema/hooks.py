@@ -21,10 +21,12 @@ class Hook(msgspec.Struct, forbid_unknown_fields=True):
     """
 
     harness: Line
-    input: Annotated[bytes, Meta(max_length=1_400_000)] = b""
+    input: Annotated[bytes, Meta(max_length=1472 * 1024)] = b""
     """The hook's standard input, unchanged."""
     env: Annotated[bytes, Meta(max_length=65_536)] = b""
     """The environment variables that identify where the hook runs, as NUL-separated `NAME=value` entries."""
+    transcript: Annotated[bytes, Meta(max_length=1024 * 1024)] = b""
+    """The end of the transcript, when a turn ends. Only for the token socket, where the daemon opens no file."""
 
 
 class HookAnswer(msgspec.Struct):

@@ -13,6 +13,7 @@ import msgspec
 import pytest
 
 from fleettrio import schema
+from fleettrio._util.answers import has_omission
 from fleettrio._util.locations import SocketAddress
 from fleettrio.cli.common.token_socket import AVAILABLE
 from fleettrio.cli.main import cli, run
@@ -20,10 +21,12 @@ from fleettrio.client.connection import CallFailed, Client
 from fleettrio.daemon.api.server.token_socket import ALLOWED
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES
+from fleettrio.integrations.hook import TAIL_BYTES
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, clean_environment
 from tests.integration.launch.conftest import git
-from tests.support.e2e.calls import attach, call, take
+from tests.support.claude_transcripts import CUT, GO_ON, PROMPT, REST, WHOLE, transcript_of
+from tests.support.e2e.calls import attach, call, send, take, wait_state
 from tests.support.e2e.mcp_clients import raw_mcp_client
 
 NUMBERS = itertools.count()
@@ -31,8 +34,8 @@ EXAMPLES = {"string": "abcd", "integer": 1, "number": 1, "boolean": False, "arra
 
 
 @pytest.fixture(scope="module")
-def host():
-    with Fleet(None, "solo") as fleet:
+def host(room):
+    with Fleet(None, "solo", env=room.env) as fleet:
         yield fleet["solo"]
 
 
@@ -155,6 +158,26 @@ def test_hook_acts_as_the_token_whatever_session_it_names(host, name, outside):
     own, untouched = host.agent(f"{name}@solo"), host.agent(f"{other}@solo")
     assert (own.status, untouched.status, untouched.session) == ("working", "idle", session)
     assert own.session not in ("", session)
+
+
+@pytest.mark.parametrize("filler", [0, TAIL_BYTES], ids=["whole", "past the tail"])
+def test_answer_that_reached_the_token_limit_arrives_whole_or_marked(host, room, name, outside, tmp_path, filler):
+    pane = room.run(["sleep", "600"])
+    token, transcript = attach(host, name, harness="claude", pane=f"{room.socket}:{pane}"), tmp_path / "ü.jsonl"
+
+    def hook(event, **fields):
+        fields |= {"hook_event_name": event, "session_id": "s", "transcript_path": str(transcript)}
+        host.cli("hook", "claude", token=token, env=outside, given=json.dumps(fields).encode())
+
+    hook("UserPromptSubmit", prompt="Go on.")
+    task = send(host, name, when="turn")
+    hook("Stop", last_assistant_message="Ready.")  # returns the task
+    transcript.write_bytes(transcript_of([PROMPT, CUT, {"type": "progress", "text": "x" * filler}, GO_ON, REST]))
+    hook("Stop", last_assistant_message="Tests pass.", stop_hook_active=True)
+
+    assert wait_state(host, task.msg_id, "answered", "ended").state == "answered"
+    reply = take(host, None)[-1].body
+    assert has_omission(reply) if filler else reply == WHOLE.encode()
 
 
 def test_hook_saves_no_event_beside_the_socket(host, tmp_path):

@@ -1,31 +1,12 @@
 """An answer that Claude Code continues after the token limit is rebuilt from its records, as observed in 2.1.358."""
 
-import json
-
 import pytest
 
-from fleettrio._util.answers import MAX_BODY_BYTES, fit_answer
+from fleettrio._util.answers import MAX_BODY_BYTES, fit_answer, has_omission
 from fleettrio.integrations.harnesses.final_message import whole_output
+from tests.support.claude_transcripts import CUT, GO_ON, PROMPT, REST, RESULT, WHOLE, record, said, transcript_of
 
 NOW = 1_800_000_000
-
-
-def record(kind, content, at="2027-01-15T07:59:59Z", extra=(), **message):
-    return {"type": kind, "timestamp": at, "message": {"content": content, **message}, **dict(extra)}
-
-
-def said(text, message_id, stop="end_turn", **fields):
-    return record("assistant", [{"type": "text", "text": text}], id=message_id, stop_reason=stop, **fields)
-
-
-def transcript_of(records):
-    return b"cut line\n" + b"".join(json.dumps(one).encode() + b"\n" for one in records)
-
-
-PROMPT, RESULT = record("user", "task"), record("user", [{"type": "tool_result", "content": "ok"}])
-GO_ON = record("user", "Output token limit hit. Resume directly")
-CUT, REST = said("Do not merge. ", "1", "max_tokens"), said("Tests pass.", "2")
-WHOLE = "Do not merge. Tests pass."
 
 
 @pytest.mark.parametrize(
@@ -38,7 +19,7 @@ WHOLE = "Do not merge. Tests pass."
         pytest.param([PROMPT, CUT, GO_ON], WHOLE, id="the rest is not recorded yet"),
         pytest.param([PROMPT, said("Do not merge. ", "2"), REST], WHOLE, id="two blocks of one message"),
         pytest.param([PROMPT, CUT, GO_ON, said("x", "3", extra={"isSidechain": True}), REST], WHOLE, id="subagent"),
-        pytest.param([CUT, GO_ON, REST, record("user", "next", at="2027-01-15T08:00:01Z")], WHOLE, id="saved event"),
+        pytest.param([PROMPT, CUT, GO_ON, REST, record("user", "next", at="2027-01-15T08:00:01Z")], WHOLE, id="saved"),
         pytest.param([PROMPT, CUT, GO_ON, RESULT, REST], "Tests pass.", id="a tool call between"),
         pytest.param([CUT, PROMPT, REST], "Tests pass.", id="an earlier turn"),
         pytest.param([PROMPT, said("Private.", "1"), REST], "Tests pass.", id="continued by a hook"),
@@ -50,6 +31,14 @@ WHOLE = "Do not merge. Tests pass."
 )
 def test_whole_output(records, expected):
     assert whole_output(transcript_of(records), NOW, "Tests pass.") == expected
+
+
+@pytest.mark.parametrize(
+    ("records", "is_marked"), [([GO_ON, REST], True), ([CUT, GO_ON, REST], True), ([REST], False)], ids=range(3)
+)
+def test_continued_answer_is_marked_if_the_tail_lacks_its_prompt(records, is_marked):
+    whole = whole_output(transcript_of(records), NOW, "Tests pass.")
+    assert (has_omission(whole.encode()), whole.endswith("Tests pass.")) == (is_marked, True)
 
 
 def as_the_hook_cuts(text):

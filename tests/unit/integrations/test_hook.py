@@ -17,9 +17,12 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from fleettrio.integrations import hook_script
+from fleettrio.integrations.hook import INPUT_LIMIT
+from fleettrio.schema import Hook
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import wait_until
 
@@ -199,6 +202,14 @@ def test_oversized_input_loses_only_its_largest_fields(home: Path, size: int) ->
 
     event = json.loads(base64.b64decode(json.loads(daemon.received[1])["params"]["input"]))
     assert event == {**small, "agent_id": None}
+
+
+def test_daemon_accepts_the_largest_input_that_is_forwarded(home):
+    daemon = Daemon(home, HELLO, answer(b""))
+    run(home, "claude", given=b"x" * INPUT_LIMIT)
+    daemon.close()
+
+    assert len(msgspec.convert(json.loads(daemon.received[1])["params"], Hook).input) == INPUT_LIMIT
 
 
 @pytest.mark.parametrize("name", ["last_assistant_message", "output", "words"])

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any
 
-from fleettrio._util.answers import MAX_BODY_BYTES, is_cut_from
+from fleettrio._util.answers import MAX_BODY_BYTES, is_cut_from, omission
 
 __all__ = ("FinalMessage", "is_own", "records_before", "text_of", "whole_output")
 
@@ -60,15 +60,18 @@ def whole_output(transcript: bytes, until: float, output: str) -> str | None:
     """Complete the `output` of the turn that ended at the Unix time `until`. Return None if the transcript lags."""
     if not output:
         return output
-    records = []
+    records, has_start = [], False
     for record in records_before(transcript, until):
-        if _starts_over(record):
+        if has_start := _starts_over(record):
             break
         records.append(record)
     message = FinalMessage()
     for record in reversed(records):
         message.observe(record)
-    return message.whole(output)
+    whole = message.whole(output)
+    if whole and not has_start and any(is_own(record, "user") for record in records):
+        return omission("the beginning of the answer may be missing").lstrip() + whole
+    return whole
 
 
 def records_before(transcript: bytes, until: float) -> Iterator[Mapping[str, Any]]:

@@ -17,7 +17,8 @@
    are polled between turns.
 10. A turn's end, with its outage, is reported before the agent is idle. `api.hooks.withdrawals` tells the model of the
     tasks that have failed, if no frame does.
-11. An event from the token socket makes the daemon read no file and call no URL, and is never saved.
+11. An event from the token socket makes the daemon read no file and call no URL, and is never saved. The end of a turn
+    brings the end of its transcript.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 import trio
@@ -113,6 +115,7 @@ _STATES = {
     EventType.FAILED: AgentState.IDLE,
     EventType.SESSION_ENDED: AgentState.GONE,
 }
+_T = TypeVar("_T")
 _NOTHING = schema.HookAnswer()
 _SAVED = Connection(pid=0, uid=-1)
 """A placeholder connection for spooled events, whose hook has already exited."""
@@ -167,11 +170,17 @@ class _Call:
     at: float
     """The monotonic time at which the hook started."""
     is_token_only: bool = False
+    sent_tail: bytes = b""
+    """The end of the transcript, which only a hook behind the token socket sends."""
 
-    @property
-    def wall(self) -> float:
-        """`at` as a Unix time."""
-        return time.time() - (time.monotonic() - self.at)
+    async def search_transcript(self, find: Callable[[bytes, float], _T | None], size: int) -> _T | None:
+        """Apply `find` to the end of the transcript and the event's Unix time. It returns None if the file lags."""
+        if self.is_token_only:  # its clocks may be another machine's
+            return await trio.to_thread.run_sync(find, self.sent_tail, math.inf) if self.sent_tail else None
+        if not (path := self.event.transcript):
+            return None
+        wall, waits = time.time() - (time.monotonic() - self.at), self.connection is not _SAVED
+        return await when_recorded(path, lambda: find(read_tail(path, size), wall), waits=waits)
 
     @property
     def dialect(self) -> Dialect:
@@ -368,7 +377,9 @@ class HookMethods:
             entity = self._sessions.recipient_of(event.prompt, harness, is_saved=connection is _SAVED)
         COUNTERS.count("hook" if entity else "hook-dormant", harness)
         at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
-        return _Call(entity, event, integration, connection, program, at, caller.is_token_only) if entity else None
+        if entity is None:
+            return None
+        return _Call(entity, event, integration, connection, program, at, caller.is_token_only, params.transcript)
 
     async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         call = self._identify(params, caller, connection)
@@ -442,7 +453,7 @@ class HookMethods:
         A prompt also waits for the transcript while a turn seems to be running, since an interrupt may have ended that.
         """
         gid, event, states = call.entity.gid, call.event, self._executor.agent_states
-        if event.is_subagent or call.is_token_only:
+        if event.is_subagent or (event.stamp and call.is_token_only):
             return call
         if event.outage:
             return await self._complete_outage(call)
@@ -464,35 +475,27 @@ class HookMethods:
         return dataclasses.replace(call, event=event)
 
     async def _complete_outage(self, call: _Call) -> _Call:
-        find, path, outage = call.dialect.with_reset, call.event.transcript, call.event.outage
-        if find is None or not path or outage is None or outage.reason != USAGE_LIMIT:
+        find, outage = call.dialect.with_reset, call.event.outage
+        if find is None or outage is None or outage.reason != USAGE_LIMIT:
             return call
-        whole = await when_recorded(
-            path, lambda: find(read_tail(path, TAIL_BYTES), call.wall, outage), waits=call.connection is not _SAVED
-        )
+        whole = await call.search_transcript(lambda tail, until: find(tail, until, outage), TAIL_BYTES)
         return dataclasses.replace(call, event=msgspec.structs.replace(call.event, outage=whole or outage))
 
     async def _complete_output(self, call: _Call) -> _Call:
-        find, path, output = call.dialect.whole_output, call.event.transcript, call.event.final_output or ""
-        if find is None or not path:
+        find, output = call.dialect.whole_output, call.event.final_output or ""
+        if find is None:
             return call
-        whole = await when_recorded(
-            path,
-            lambda: find(read_tail(path, ANSWER_TAIL_BYTES), call.wall, output),
-            waits=call.connection is not _SAVED,
-        )
+        whole = await call.search_transcript(lambda tail, until: find(tail, until, output), ANSWER_TAIL_BYTES)
         event = msgspec.structs.replace(call.event, final_output=whole or call.event.final_output)
         return dataclasses.replace(call, event=event)
 
     async def _complete_work(self, call: _Call) -> _Call:
         find, event = call.dialect.work_at_end, call.event
-        if find is None or not event.transcript:
+        if find is None:
             return call
         known = {*self._executor.gateway.background_work(call.entity.gid), *self._agent_of(call.entity).work.untold}
-        work = await trio.to_thread.run_sync(
-            lambda: find(read_tail(event.transcript, ANSWER_TAIL_BYTES), call.wall, event.turn, known)
-        )
-        return dataclasses.replace(call, event=msgspec.structs.replace(event, work=work))
+        work = await call.search_transcript(lambda tail, until: find(tail, until, event.turn, known), ANSWER_TAIL_BYTES)
+        return dataclasses.replace(call, event=msgspec.structs.replace(event, work=work or event.work))
 
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
@@ -560,12 +563,10 @@ class HookMethods:
 
     async def _apply_unreported_prompts(self, call: _Call, agent: _Agent) -> None:
         """Add the prompts for which no hook ran to the turn that is ending. Its final output answers them too."""
-        if (find := call.dialect.unreported_prompts) is None or call.is_token_only:
+        if (find := call.dialect.unreported_prompts) is None:
             return
-        path, output = call.event.transcript, call.event.final_output or ""
-        prompts = await when_recorded(
-            path, lambda: find(read_tail(path, TAIL_BYTES), call.wall, output), waits=call.connection is not _SAVED
-        )
+        output = call.event.final_output or ""
+        prompts = await call.search_transcript(lambda tail, until: find(tail, until, output), TAIL_BYTES)
         for prompt in prompts or ():
             event = msgspec.structs.replace(call.event, kind=EventType.PROMPT, prompt=prompt)
             step = agent.turns.observe(event, call.at, self._messages_in(prompt, call.entity.gid), mid_turn=True)
