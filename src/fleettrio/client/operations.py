@@ -27,6 +27,7 @@ from typing import Any, Generic, Literal, TypedDict, TypeVar, Unpack
 import msgspec
 
 from fleettrio import schema
+from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.client import earlier_wait
 from fleettrio.client.batch import numbered_key, status_request
 from fleettrio.client.earlier_runs import key_checks, require_known
@@ -596,7 +597,7 @@ class BaseClient(Generic[M, K]):
         env = dict(os.environ)
         if home is not None:
             env["FLEETTRIO_HOME"] = os.path.abspath(os.path.expanduser(home))
-            env.pop("FLEETTRIO_SOCKET", None)
+            env.pop(SOCKET_VARIABLE, None)
         token = env.get("FLEETTRIO_TOKEN", "") if token is None else token
         paths = resolve_paths(env)
         pool = Pool(resolve_socket(env), token, reconnect_s, semaphore)

@@ -10,6 +10,7 @@ from fleettrio.config.uris import parse_uri
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 __all__ = (
+    "LINK_CONNECT_LIMIT_S",
     "BrokerSection",
     "BrokerSettings",
     "CoordinatorSection",
@@ -19,7 +20,7 @@ __all__ = (
 )
 
 QueueType = Literal["classic", "quorum"]
-_CONNECT_LIMIT_S, _LINK_CONNECT_LIMIT_S = 4.0, 15.0
+_CONNECT_LIMIT_S, LINK_CONNECT_LIMIT_S = 4.0, 15.0
 """A login takes four round trips. An ssh link may be slow, reports its own failure, and has no other broker to try."""
 
 
@@ -80,7 +81,7 @@ class BrokerSection(msgspec.Struct, frozen=True):
             password_file=self.password_file,
             ca_file=self.ca_file,
             socket=self.socket,
-            connect_limit_s=_LINK_CONNECT_LIMIT_S if self.socket else _CONNECT_LIMIT_S,
+            connect_limit_s=LINK_CONNECT_LIMIT_S if self.socket else _CONNECT_LIMIT_S,
             allow_plaintext=self.allow_plaintext,
             heartbeat_s=self.heartbeat_s,
             fast_lane=self.fast_lane,

@@ -307,6 +307,11 @@ class Config(msgspec.Struct, frozen=True):
         return not self.broker_section.uris
 
     @property
+    def link_socket(self) -> str:
+        """Where an ssh link offers the broker to this host."""
+        return self.broker_section.socket or str(self.paths.broker_socket)
+
+    @property
     def broker_sections(self) -> dict[str, BrokerSection]:
         """Every section that can hold a broker login, by its key."""
         return _by_key(self.broker_section, self.coordinator, self.regions)

@@ -8,8 +8,9 @@ import msgspec
 
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("EnterForm", "PaneFacts", "Screen", "TerminalError")
+__all__ = ("OLDEST_TMUX", "EnterForm", "PaneFacts", "Screen", "TerminalError")
 
+OLDEST_TMUX = (3, 2)
 EnterForm = Literal["Enter", "C-m"]
 """Enter as a named key or as the equivalent control key. Some programs accept only one of the two."""
 

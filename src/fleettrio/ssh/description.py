@@ -34,6 +34,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
 
     node: str
     """The machine's own name."""
+    system: str = ""
     version: str = ""
     build: str = ""
     token_file: str = ""
@@ -67,6 +68,7 @@ def describe(config: Config) -> Description:
     is_known = fleet is not None or bool(config.bridge.hosts) or load_fleet(paths.of_coordinator) is not None
     return Description(
         node=os.uname().nodename,
+        system=os.uname().sysname,
         version=__version__,
         build=build_id(),
         token_file=str(paths.token_file),

@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 import trio
 
+from fleettrio import __version__
 from fleettrio._util.build_id import build_id
 from fleettrio._util.locations import SocketAddress
 from fleettrio.config.paths import Paths, make_run_dir
@@ -41,14 +42,14 @@ def local_end(config: Config) -> Path | Callable[[], int]:
     """Return this host's end of a tunnel, for `run_tunnel`."""
     files = files_of(config.paths)
     if files.read_settings() is None:
-        return Path(config.broker_section.socket or config.paths.broker_socket)
+        return Path(config.link_socket)
     return lambda: files.require_settings().port
 
 
-def serve(config: Config, version: str) -> None:
+def serve(config: Config) -> None:
     """Run until the link ends. Raise `FleetTrioError` if this end is at fault."""
     make_run_dir(config.paths)
-    sys.stdout.buffer.write(msgspec.json.encode(Greeting(PROTOCOL, build_id(), version)) + b"\n")
+    sys.stdout.buffer.write(msgspec.json.encode(Greeting(PROTOCOL, build_id(), __version__)) + b"\n")
     sys.stdout.flush()
     if problem := trio.run(_serve, config):
         raise FleetTrioError(problem)
@@ -97,5 +98,5 @@ def _is_served(path: Path) -> bool:
     except (FileNotFoundError, ConnectionRefusedError):
         return False
     except OSError:
-        pass  # such as a full backlog
+        pass  # such as a full backlog on Linux. macOS refuses then, and `up` finds the daemon running.
     return True

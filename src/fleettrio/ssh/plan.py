@@ -11,6 +11,7 @@ import msgspec
 from fleettrio.config.settings import default_host_id
 from fleettrio.ssh.description import Description
 from fleettrio.ssh.links import Link
+from fleettrio.ssh.platforms import has_stable_name
 from fleettrio.ssh.shell import ConnectError
 from fleettrio.wire.fleet import OWN_GRANTS, STEERING_GRANTS
 
@@ -68,7 +69,8 @@ def make_plan(request: Request, me: Description, peer: Description, links: Mappi
         hint = f"one link serves both ways; to open it from here instead, run `fleettrio disconnect {host}` on {name}"
         raise ConnectError("linked", f"{name} already keeps a link to this host", hint)
     link = links.get(name)
-    if link and peer.fleet and link.ssh != where and link.node != peer.node and not request.replace:
+    is_elsewhere = link and link.ssh != where and link.node != peer.node and has_stable_name(peer.system)
+    if link and is_elsewhere and peer.fleet and not request.replace:
         message = f"{where} has the key and store of host {name}, which runs on {link.ssh}: they share a home folder"
         hint = f"export another FLEETTRIO_HOME in the login shell of {where}; if {name} has moved there, use --replace"
         raise ConnectError("shared-home", message, hint)

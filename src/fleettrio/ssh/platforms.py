@@ -6,7 +6,7 @@ import re
 
 import msgspec
 
-__all__ = ("PYTHONS", "Platform", "numbers")
+__all__ = ("PYTHONS", "Platform", "has_stable_name", "numbers")
 
 PYTHONS = ("3.13", "3.12", "3.14", "3.11")
 """The supported versions. The first is the one that is copied to a machine that has none."""
@@ -20,6 +20,11 @@ def numbers(version: str) -> tuple[int, ...]:
     """Return the first numbers in a text such as `tmux 3.3a`, or nothing."""
     found = re.search(r"(\d{1,2})\.(\d{1,2})(?!\d)", version)
     return (int(found[1]), int(found[2])) if found else ()
+
+
+def has_stable_name(system: str) -> bool:
+    """Return whether `uname -n` identifies a machine. A Mac takes that name from its current network."""
+    return system != "Darwin"
 
 
 class Platform(msgspec.Struct, frozen=True):

@@ -11,13 +11,13 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from fleettrio._util.own_copy import COMMANDS, DATA, LINKS
-from fleettrio.ssh.platforms import PYTHONS, Platform, numbers
+from fleettrio.panes.terminal import OLDEST_TMUX
+from fleettrio.ssh.platforms import PYTHONS, Platform, has_stable_name, numbers
 from fleettrio.ssh.probe_scripts import HOME_VARIABLES, Facts, programs_script, system_script
 from fleettrio.ssh.shell import ConnectError, Login
 
 __all__ = ("Machine", "Python", "probe")
 
-_OLDEST_TMUX = (3, 2)
 _USUAL_FOLDERS = ("/usr/local/bin", "/opt/homebrew/bin", "/opt/local/bin", "/usr/bin", "/bin")
 _MAX_FOLDERS = 200
 _PYTHON = re.compile(r"((3\.\d\d)\.\d{1,3}) (\S+) (\.[\w.-]+) (/.+)")
@@ -46,7 +46,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     is_users_own: bool = False
     """Whether the user installed that one, and not `connect`."""
     program: str = "fleettrio"
-    """How the user names the program in `ssh DEST PROGRAM`."""
+    """How the user names the program in a shell there."""
     has_state: bool = False
     """Whether fleettrio has run there, so that it may be a host already."""
     is_login_unread: bool = False
@@ -95,7 +95,8 @@ def probe(login: Login) -> Machine:
     own = next(iter(found.all("own")), "")
     version, made_for, made_on, *_ = [*found.all("origin"), "", "", ""]
     is_intact = bool(found["intact"]) and (is_tmux_first or f"{data}/current/{COMMANDS}" in usable)
-    if not own and made_for and (made_for != platform.kind or (made_on != system["node"] and not is_intact)):
+    is_elsewhere = made_on != system["node"] and has_stable_name(platform.system)
+    if not own and made_for and (made_for != platform.kind or (is_elsewhere and not is_intact)):
         message = f"the fleettrio in ~/{DATA} on {where} was made for {made_on} ({made_for}) and does not run there"
         hint = (
             f"if the two share a home folder, install fleettrio on {where} yourself, with its own FLEETTRIO_HOME; "
@@ -161,7 +162,7 @@ def _tmuxes(facts: Facts) -> dict[str, str]:
 
 
 def _is_new_tmux(version: str) -> bool:
-    return version == "tmux master" or numbers(version) >= _OLDEST_TMUX
+    return version == "tmux master" or numbers(version) >= OLDEST_TMUX
 
 
 def _summary(facts: Facts, python: Python | None, tmux: str) -> str:
@@ -181,11 +182,11 @@ def _with_variables(wanted: Mapping[str, str], given: Mapping[str, str], *, pins
 
 
 def _program(folders: Sequence[str], facts: Facts, home: str, env: Mapping[str, str], given: Mapping[str, str]) -> str:
-    """Return the shortest way to name the program in one of `folders`, quoted for the shells at both ends."""
+    """Return the shortest way to name the program in one of `folders`, quoted for a shell."""
     installed = {*facts.all("own"), *facts.all("ours")}
     if next((each for each in _folders(given) if each in installed), None) in folders or not folders[0]:
         path = "fleettrio"
     else:
-        path = f"{folders[0]}/fleettrio".removeprefix(f"{home}/")  # the command starts in the home folder
-    words = (*_with_variables(env, given, pins=False), path)
-    return shlex.join(map(shlex.quote, words))
+        whole = f"{folders[0]}/fleettrio"
+        path = "~/" * whole.startswith(f"{home}/") + shlex.quote(whole.removeprefix(f"{home}/"))
+    return " ".join((*map(shlex.quote, _with_variables(env, given, pins=False)), path))

@@ -68,4 +68,4 @@ def _tunnel(config: Config, protocol: str, host: str, fleet_id: str) -> None:
     key, fleet = read_host_key(config.paths), load_fleet(config.paths)
     if fleet_id and (key is None or fleet is None or (key.host, fleet.fleet_id) != (host, fleet_id)):
         raise FleetTrioError(f"that machine is no longer host {host} of fleet {fleet_id}")
-    serve(_as_operator(config), __version__)
+    serve(_as_operator(config))

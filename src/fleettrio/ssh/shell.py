@@ -25,6 +25,7 @@ from fleettrio.transports.text.sanitise import one_line
 __all__ = (
     "MARKER",
     "MARKER_LIMIT_S",
+    "SSH_FAILED",
     "ConnectError",
     "Login",
     "ScriptFailed",
@@ -43,7 +44,7 @@ _OPTIONS = (
 )
 _DESTINATION = re.compile(r"(?!.*(?:^|[@/\[])-)(?:ssh://)?(?:[\w.@%+\\-]+@)?[\w.:%+/\[\]-]+")
 """ssh passes a destination to `ProxyCommand` and `Match exec`, so it may have nothing that a shell would interpret."""
-_SSH_FAILED = 255
+SSH_FAILED = 255
 _OUTPUT_LIMIT = 1 << 20
 _POLL_S = 0.01
 
@@ -122,7 +123,7 @@ class Login:
             with contextlib.suppress(BrokenPipeError), ssh.stdin:
                 ssh.stdin.writelines(given)
             code, said = ssh.wait(), os.fsdecode(_read(errors).rpartition(MARKER)[2])
-            if code == _SSH_FAILED:
+            if code == SSH_FAILED:
                 message = f"{step} failed: the connection to {self.destination} was lost"
                 raise ConnectError("ssh", message, "run the same command again")
             if code:
@@ -166,14 +167,12 @@ class Login:
                 break
             time.sleep(_POLL_S)
         said = last_lines(os.fsdecode(printed + (_read(errors) if errors else b"")))
-        if code == _SSH_FAILED:
+        if code == SSH_FAILED:
             message, hint = f"`ssh {self.destination}` failed", f"make `ssh {self.destination}` work, then try again"
         else:
             message = f"the login shell on {self.destination} did not run `sh`"
             hint = f"make its start-up files neither wait nor exit: `echo date | ssh {self.destination} sh` must work"
-        raise ConnectError(
-            "ssh" if code == _SSH_FAILED else "no-shell", f"{message}: {said}" if said else message, hint
-        )
+        raise ConnectError("ssh" if code == SSH_FAILED else "no-shell", f"{message}: {said}" if said else message, hint)
 
 
 def _read(file: IO[bytes]) -> bytes:

@@ -168,6 +168,13 @@ def test_unsupported_platform(machine):
     assert caught.value.reason == "unsupported-platform"
 
 
+@pytest.mark.parametrize(("reported", "expected"), [("14.5", "14.5"), ("10.16", "14.0")])
+def test_version_of_macos_is_not_taken_from_its_compatibility_mode(monkeypatch, reported, expected):
+    monkeypatch.setattr(conda.os, "uname", lambda: os.uname_result(("Darwin", "mac", "23.5.0", "", "x86_64")))
+    monkeypatch.setattr(conda.platform, "mac_ver", lambda: (reported, (), ""))
+    assert conda.local_target().version == expected
+
+
 def test_unreachable_channel_is_named_without_its_password(channel, prefix, monkeypatch):
     with held_port() as closed:
         address = f"127.0.0.1:{closed.getsockname()[1]}"

@@ -154,7 +154,7 @@ def test_installation_repair_and_removal(box):
 
     current, first = box.data / "current", (box.data / "current").resolve()
     assert (machine.command, machine.is_users_own) == ((f"{current}/bin/fleettrio",), False)
-    assert (machine.program, machine.copy_version) == (".local/bin/fleettrio", __version__)
+    assert (machine.program, machine.copy_version) == ("~/.local/bin/fleettrio", __version__)
     assert __version__ in box.run("", f"{machine.program} --version")
     assert (box.run("", shlex.quote(str(theirs))), "fleettrio-bridge" in notes[-1]) == ("theirs\n", True)
     assert [path for path in box.data.rglob("*") if not path.is_symlink() and path.stat().st_mode & 0o022] == []

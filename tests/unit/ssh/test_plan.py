@@ -71,6 +71,7 @@ def test_refusals(me, peer, options, reason):
         (BOX, {"replace": True}, False, False),
         (BOX, {"destination": "alias", "links": LINKS}, False, False),
         (but(BOX, node="moved"), {"links": LINKS, "replace": True}, False, False),
+        (but(BOX, node="renamed", system="Darwin"), {"destination": "alias", "links": LINKS}, False, False),
         (but(BOX, has_login=False), {}, True, False),
         (but(BARE, is_joining=True), {}, True, False),
         (BARE, {"replace": True}, True, True),

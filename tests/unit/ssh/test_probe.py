@@ -95,7 +95,7 @@ def test_users_own_installation_is_used(box, folder):
     machine = probe(box)
 
     assert (machine.command, machine.is_users_own) == ((str(program),), True)
-    assert box.run("", " ".join(shlex.split(machine.program))) == "ran\n"  # as `ssh box PROGRAM` would
+    assert box.run("", f"cd /; {machine.program}") == "ran\n"
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_command_selects_the_home_of_a_noisy_login_shell(box, shell, file, line)
     machine = probe(box)
 
     assert (machine.is_login_unread, machine.has_state) == (False, True)
-    for command in (shlex.join(machine.command), " ".join(shlex.split(machine.program))):
+    for command in (shlex.join(machine.command), machine.program):
         assert box.run("", command) == f"{box.home}/a b\n"
 
 

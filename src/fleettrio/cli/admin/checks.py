@@ -32,14 +32,13 @@ from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.harnesses.programs import can_run, hook_argv, hook_program, mcp_command
 from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
+from fleettrio.panes.terminal import OLDEST_TMUX
 from fleettrio.schema import Check
 from fleettrio.ssh.links import read_links
 
 __all__ = ("offline_checks",)
 
 _CONNECT_TIMEOUT_S = 2.0
-_MIN_TMUX = (3, 3)
-"""The oldest tmux version that pane handling was tested with."""
 _AMQP_HEADER = b"AMQP\x00\x00\x09\x01"
 
 
@@ -96,9 +95,9 @@ def _check_tmux() -> Check:
         return Check("tmux", ok=False, detail=f"{program} failed to run: {problem}", fix="reinstall tmux")
     version = found.stdout.decode("utf-8", "replace").strip()
     numbers = re.search(r"(\d+)\.(\d+)", version)
-    if numbers and (int(numbers[1]), int(numbers[2])) < _MIN_TMUX:
-        fix = "install tmux 3.3 or newer"
-        return Check("tmux", ok=False, detail=f"{version} is older than any tested version", fix=fix)
+    if numbers and (int(numbers[1]), int(numbers[2])) < OLDEST_TMUX:
+        fix = "install tmux {}.{} or newer".format(*OLDEST_TMUX)
+        return Check("tmux", ok=False, detail=f"{version} is too old", fix=fix)
     return Check("tmux", ok=True, detail=version)
 
 

@@ -7,8 +7,11 @@ from collections.abc import Iterator
 
 from fleettrio.cli.common.output import ProgressLine, note
 from fleettrio.deploy.downloads.child import Reporter
+from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("reporting",)
+
+_MAX_CHARS = 500
 
 
 @contextlib.contextmanager
@@ -18,6 +21,6 @@ def reporting() -> Iterator[Reporter]:
 
         def print_note(text: str) -> None:
             line.clear()
-            note(text)
+            note(one_line(text, _MAX_CHARS))
 
         yield Reporter(print_note, line.show)

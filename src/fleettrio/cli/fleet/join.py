@@ -26,7 +26,7 @@ from fleettrio.cli.common.grants import TRUST_ADVICE, describe_member
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, note, print_json, warn
-from fleettrio.config.broker import BrokerSettings
+from fleettrio.config.broker import LINK_CONNECT_LIMIT_S, BrokerSettings
 from fleettrio.config.editing import edit_toml, subtable
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.inbound.trust import rights_over
@@ -81,7 +81,7 @@ def join(line: tuple[str, ...], password_file: str | None, through_link: bool, a
     try:
         with contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout):
             invitation = read_invitation(" ".join(line)) if line not in ((), ("-",)) else _read_from_stdin()
-            socket = (config.broker_section.socket or str(config.paths.broker_socket)) if through_link else ""
+            socket = config.link_socket if through_link else ""
             _join(config, invitation, password_file, socket)
             echo(f"joined fleet {invitation.fleet_id} as {invitation.host}")
             _report_rights(config, invitation)
@@ -233,7 +233,7 @@ def _enrol(
     try:
         with tempfile.TemporaryDirectory() as folder:
             login = _write_login(Path(folder), invitation, user, password, socket)
-            settings = BrokerSettings(**login, connect_limit_s=15)
+            settings = BrokerSettings(**login, connect_limit_s=LINK_CONNECT_LIMIT_S)
             response = trio.run(
                 request_join,
                 settings,

@@ -141,6 +141,8 @@ class _Steps:
             echo(f"note: the fleet also has {', '.join(others)}; grants other than `own` apply on every host")
         if plan.founds and "daemon" not in platform_manager(self._paths, os.environ).installed():
             echo("to have the link return after this machine reboots, run `fleettrio service install`")
+        if peer.system == "Darwin":
+            echo(f"note: agents that start through ssh cannot open the keychain on {name}, where logins may be kept")
         if peer.profiles:
             echo(f"next: `fleettrio spawn {one_line(peer.profiles[0], 32)}@{name} 'Run the tests.'`")
         else:

@@ -78,7 +78,10 @@ def local_target() -> Target:
     """Return the target for this machine. May raise `DownloadError`."""
     here = os.uname()
     if here.sysname == "Darwin":
-        return target_of(here.sysname, here.machine, platform.mac_ver()[0])
+        version = platform.mac_ver()[0]
+        if version == "10.16":  # what macOS 11 and later tell a Python that was built for an earlier one
+            version = f"{int(here.release.partition('.')[0]) - 9}.0"
+        return target_of(here.sysname, here.machine, version)
     library, version = platform.libc_ver()
     return target_of(here.sysname, here.machine, version if library == "glibc" else "")
 

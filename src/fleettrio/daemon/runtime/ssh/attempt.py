@@ -15,7 +15,7 @@ import trio
 from fleettrio.config.settings import Config
 from fleettrio.ssh.far_end import Greeting, local_end
 from fleettrio.ssh.links import Link, operator_script
-from fleettrio.ssh.shell import MARKER, MARKER_LIMIT_S, Login, framed, last_lines
+from fleettrio.ssh.shell import MARKER, MARKER_LIMIT_S, SSH_FAILED, Login, framed, last_lines
 from fleettrio.ssh.tunnel import PROTOCOL, Ending, run_tunnel
 
 __all__ = ("Attempt", "Failure")
@@ -25,7 +25,6 @@ _CHANGED_KEY = re.compile("HOST IDENTIFICATION HAS CHANGED|Host key verification
 _REFUSED_LOGIN = re.compile(r"Permission denied \(|Too many authentication failures|Authentication failed")
 _KEPT_BYTES = 16_384
 _EXIT_LIMIT_S = 2.0
-_SSH_FAILED = 255
 _PIPE_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
@@ -125,7 +124,7 @@ class Attempt:
             return Failure(
                 "host-key", f"ssh does not accept the host key of {self._link.ssh}: it is new or has changed"
             )
-        if code == _SSH_FAILED and not self._has_begun and _REFUSED_LOGIN.search(self._ssh_errors):
+        if code == SSH_FAILED and not self._has_begun and _REFUSED_LOGIN.search(self._ssh_errors):
             return Failure("needs-login", output)
         if ending.reason in ("no-greeting", "malformed", "failed"):
             detail = f"{ending.detail}; last output: {output}" if output else ending.detail
