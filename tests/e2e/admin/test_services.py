@@ -173,7 +173,9 @@ def test_install_waits_until_a_connected_host_has_connected_again(systemd, broke
 
         (overrides / "network.conf").unlink()
         run(laptop, "service", "uninstall")
+        assert laptop.paths.down_marker.exists()  # or an ssh link would start the daemon again
         run(laptop, "up", "--wait-ready")
+        assert not laptop.paths.down_marker.exists()
         run(laptop, "service", "install")
         assert is_connected(laptop)
 

@@ -1,16 +1,24 @@
-"""What both hosts do and show while their ssh link is down."""
+"""Requests, status and notifications on both hosts while their ssh link is down."""
 
 import json
+import shlex
+import sys
 
 import pytest
 
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.mcp_clients import RawMcpClient
 from tests.support.ssh.network import STATE, add_machine, allow_login, network
 
 pytestmark = pytest.mark.slow
 
 NOTIFY = '\n[notify]\non = ["host"]\ncommand = ["sh", "-c", "cat >> ~/notified"]\n'
+PROGRAM = f"""
+import pathlib, sys, fleettrio
+with fleettrio.connect(token=(pathlib.Path.home() / "{STATE}/keys/operator.token").read_text().strip()) as client:
+    client.send(sys.argv[1], "from Python")
+"""
 
 
 @pytest.fixture(scope="module")
@@ -59,6 +67,7 @@ def test_sends_wait_for_the_link_and_other_requests_name_it(hosts):
         sent = sender.ok("send", to, "plain")
         assert "ssh link" in " ".join((sent.text + sent.err).split())
         sender.ok("send", to, "with a file", "--attach", "note.txt")
+        sender.sh(shlex.join([sys.executable, "-c", PROGRAM, to]))
         line = sender.ok("send", "--lines", given=json.dumps({"to": to, "text": "in a batch"}).encode()).json()
         assert bool(line.get("warnings")) == (sender is laptop)
         for words in (("send", "--live", to, "now"), ("ping", to), ("peek", f"script@{host}"), ("ask", to, "why?")):
@@ -66,12 +75,25 @@ def test_sends_wait_for_the_link_and_other_requests_name_it(hosts):
             assert (failed.code, "ssh link" in " ".join(failed.err.split())) == (NO_BROKER, True)
     assert box.cli("broker", "check").code == NO_BROKER
     waiting = box.popen(box.command("send", "human@laptop", "awaited", "--wait", "--timeout", "5m"))
-    wait_until("the awaited message is queued", lambda: box.json("status")["outstanding"] == 4)
+    wait_until("the awaited message is queued", lambda: box.json("status")["outstanding"] == 5)
     laptop.ok("connect", "box")
-    wait_until("the messages arrive", lambda: (len(received(box)), len(received(laptop))) == (3, 4))
+    wait_until("the messages arrive", lambda: (len(received(box)), len(received(laptop))) == (4, 5))
     laptop.ok("reply", received(laptop)["awaited"], "the answer")
     output, _ = waiting.communicate(timeout=120)
     assert (waiting.returncode, b"the answer" in output) == (0, True)
+
+
+def test_a_tool_call_on_box_waits_for_the_link(hosts):
+    laptop, box = hosts
+    token = box.json("token", "create", "--name", "model")["token"]
+    laptop.ok("disconnect", "box")
+    wait_until("box knows why it has no broker", lambda: checks(box) == {"ssh-down": False})
+    with box.popen("exec .fleettrio/bin/fleettrio mcp", FLEETTRIO_TOKEN=token) as server:
+        (client := RawMcpClient(server)).initialize()
+        result = client.call("fleet_send", to="human@laptop", text="from a tool", queue=False)
+    assert not result["isError"], result
+    laptop.ok("connect", "box")
+    wait_until("it arrives", lambda: "model@box" in [each["sender"] for each in laptop.json("inbox")["messages"]])
 
 
 def test_lost_login_fails_doctor_and_notifies_only_the_opener(hosts):
