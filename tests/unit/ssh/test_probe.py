@@ -1,4 +1,4 @@
-"""What `connect` finds on the other machine."""
+"""Detection of the other machine's system, Python, tmux and fleettrio."""
 
 import os
 import shlex
