@@ -137,6 +137,8 @@ class _Steps:
         else:
             rest = f"{name} can message your agents, and with --own also steer them"
             echo(f"you can start, watch and approve agents on {name}; {rest}")
+        if plan.joins:
+            echo(f"on {name}, address the agents of this host as NAME@{plan.host}")
         if plan.joins and (others := sorted(owner.members.keys() - {plan.host, name})):
             echo(f"note: the fleet also has {', '.join(others)}; grants other than `own` apply on every host")
         if plan.founds and "daemon" not in platform_manager(self._paths, os.environ).installed():

@@ -408,7 +408,8 @@ class Roster:
         text = f"unknown agent {address!r}" + (f" in the latest directory from {host}" if host in self.bridged else "")
         if suggestions:
             return UnknownRecipient(text, f"did you mean {' or '.join(suggestions)}?")
-        return UnknownRecipient(text, "`fleettrio list` shows the known agents", "fleet_list shows the known agents")
+        shows = "shows the known agents" + "; a new one takes a few seconds to appear" * (host in self.peers)
+        return UnknownRecipient(text, f"`fleettrio list` {shows}", f"fleet_list {shows}")
 
     def _not_seen_yet(self, address: str, host: str) -> UnknownRecipient:
         if host in self.bridged:
