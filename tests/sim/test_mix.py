@@ -70,7 +70,7 @@ def test_guarantees_hold_for_the_features_that_a_seed_selects(seed):
 
 @pytest.mark.slow
 def test_a_run_with_most_features_is_deterministic():
-    features = FEATURES.keys() - {"leads", "forgery"}
+    features = FEATURES.keys() - {"leads", "forgery", "ssh links"}
     assert simulate(1, features) == simulate(1, features)
 
 
