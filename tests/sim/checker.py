@@ -88,7 +88,9 @@ def _check_one_outcome(
     if not statuses:
         if message.send_state not in ("", "refused"):
             return [f"{name} was accepted but has no status"]
-        return [f"{name} was delivered but never accepted"] if was_delivered else []
+        if not was_delivered or exempt.apply("one outcome", unlisted_member=message.is_unlisted):
+            return []
+        return [f"{name} was delivered but never accepted"]
     last = statuses[-1].state
     if exempt.apply("one outcome", other_fleet=message.kind == "COORD" and last == "unknown"):
         # Another lead's host is never queried. It sends a receipt if it has the message (see

@@ -74,6 +74,8 @@ class Message:
     """The state that the send call returned, or empty if it never returned. A scheduled send gets it when it is due."""
     send_reason: str = ""
     """The reason for `send_state`. Only `Sender.send_with` records it."""
+    is_unlisted: bool = False
+    """Whether this member of a broadcast was missing from its sender's roster, so that it may never be tracked."""
     mailbox: Gid | None = None
     """The gid that the sender's host uses for the recipient, if that is another lead or the send is not yet due."""
     was_cancelled: bool = False

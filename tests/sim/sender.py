@@ -158,6 +158,8 @@ class Sender:
         self._world.faults.fault_counts["two-members-on-one-host"] += 1
         messages = [self.record(sender, members[0], "BROADCAST", "idle", lifetime_s)]
         messages += [self.record(sender, to, "BROADCAST", "idle", lifetime_s, messages[0]) for to in members[1:]]
+        for message in messages:
+            message.is_unlisted = process.executor.gateway.roster.find(message.to.gid) is None
         await process.executor.handle(
             ask.BroadcastRequested(
                 call=self._new_call(process, messages),

@@ -178,19 +178,19 @@ class SteerableTransport(AgentTransport):
         if world.rng.random() < 0.1:
             return Delivery.nothing("the pane was in copy mode")
         world.history.record_injection(body, agent.party, process.host.store_number)
+        row = process.executor.gateway.being_injected(agent.party.gid)  # a stop during the write ends the injection
         if agent.style == COMMAND:
-            self._submit(body)
+            self._submit(body, row)
         await world.pass_time(world.rng.uniform(0.05, 0.5))
         process.step()
         if agent.style != COMMAND:
-            self._submit(body)
+            self._submit(body, row)
         await world.pass_time(world.rng.uniform(0.01, 0.3))
         process.step()
         return Delivery(DeliveryOutcome.SUBMITTED, saw_work=True)
 
-    def _submit(self, body):
+    def _submit(self, body, row):
         agent = self._agent
-        row = self._process.executor.gateway.being_injected(agent.party.gid)
         self._process.host.checker.on_written(self._process, agent)
         if agent.running is None and (row.when != "now" or agent.style != HOOKS):
             agent.record_end_known(self._process, agent.turns)
