@@ -27,7 +27,7 @@ def client():
         client = Client("claude", hosts["desk"], model)
         (programs := client.home / ".fleettrio/bin").mkdir(parents=True)
         settings = client.home / "container.json"
-        settings.write_text(json.dumps(client.facts.files(model.url, "/work")[".claude.json"]))
+        settings.write_text(json.dumps(client.facts.files(model.url, "/project")[".claude.json"]))
         installed = Path(shutil.which("claude")).parents[1]
         wrapper = bwrap_wrapper(installed).replace('"$@"', f'--file 9 /tmp/.claude.json "$@" 9< {settings}')
         (programs / "bwrap").write_text(f"#!/bin/sh\n{wrapper}\n")
