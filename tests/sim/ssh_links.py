@@ -6,8 +6,6 @@ Invariants:
 2. After the links have returned, no host still reports an outage.
 """
 
-import functools
-
 import msgspec
 
 from fleettrio.core.model.events import SshLink, SshLinksChanged
@@ -40,7 +38,7 @@ class LinkedHost(Host):
 class SshLinks(Feature):
     name, is_route = "ssh links", True
     conflicts = ("relays",)  # all links lead to one broker
-    excluded_faults = frozenset({"cloned-state"})  # both copies of a store would send what waits in it
+    excluded_faults = frozenset({"cloned-state"})  # both copies of a store would send its queued messages
 
     def __init__(self, stage):
         super().__init__(stage)
@@ -90,8 +88,8 @@ class SshLinks(Feature):
     async def send(self, sender, to, lifetime_s):
         process = self.stage.hosts[sender.host].process
         is_known = process is not None and process.executor.gateway.ssh.crosses(to.host)
-        send = functools.partial(self.stage.sender.send_with, sender, to, lifetime_s, "queue", to=(to.gid,))
-        if (message := await send()) and is_known:
+        message = await self.stage.sender.send_with(sender, to, lifetime_s, "queue", to=(to.gid,))
+        if message and is_known:
             self._sent.append(message)
 
     async def recover(self):

@@ -47,7 +47,7 @@ READ_LIMIT = 16 * 1024 * 1024
 """Input of more than this many bytes is ignored, because parsing it would take too long."""
 ANSWER_LIMIT = 4 * 1024 * 1024
 TAIL_BYTES, TAIL_DELAY_S = 1024 * 1024, 0.2
-"""How much of a transcript is sent, and when. Harnesses write it about 0.1 s late."""
+"""The maximum size of a transcript's tail, and the delay before reading it. Harnesses write about 0.1 s late."""
 HEAD_BYTES = 4_096
 """How much of an event is searched for its session."""
 SPOOL_LIMIT = 256

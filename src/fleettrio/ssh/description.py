@@ -1,4 +1,4 @@
-"""What `connect` needs to know about each of the two hosts. Different releases exchange it: only add optional keys."""
+"""The description of a host from which `connect` plans. Different releases exchange it: only add optional keys."""
 
 from __future__ import annotations
 
