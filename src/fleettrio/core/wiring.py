@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from fleettrio.core.agents.call_rights import CallRights
 from fleettrio.core.agents.cascade import CASCADE, Cascade
 from fleettrio.core.agents.connections import Connections
 from fleettrio.core.agents.listeners import Listeners
@@ -337,6 +338,7 @@ class Components:
             self.tasks,
             self.timers,
             self.trust,
+            CallRights(me, self.trust, self.spawns),
             on_interrupted=self._task_interrupted,
         )
 

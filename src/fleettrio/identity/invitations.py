@@ -19,7 +19,7 @@ from fleettrio.identity.owner import add_host, owned_fleet
 from fleettrio.identity.private_files import read_private, write_private
 from fleettrio.ids import HostId, WallMs
 from fleettrio.wire.enrolment import JoinRequest
-from fleettrio.wire.fleet import DEFAULT_GRANTS, STEERING_GRANTS, HostKey, series_of
+from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey, extra_grants, series_of
 from fleettrio.wire.invitation import Invitation, JoinRefused
 
 __all__ = ("InvitationRecord", "admit", "close", "issue", "list_invitations", "prune")
@@ -61,8 +61,8 @@ def issue(paths: Paths, invitation: Invitation, grants: frozenset[str] | None, *
     record = InvitationRecord(
         id=invitation.id,
         host=invitation.host,
-        grants=None if grants is None else grants - STEERING_GRANTS,
-        extra_grants=STEERING_GRANTS.intersection(grants or ()),
+        grants=None if grants is None else grants - extra_grants(grants),
+        extra_grants=extra_grants(grants or ()),
         own=own,
         new_gen=invitation.new_gen,
         expires_at=invitation.expires_at,

@@ -142,7 +142,8 @@ def change_grants(
 ) -> Fleet:
     """Add grants to a trusted host, or remove them. Sign nothing if that changes nothing.
 
-    `own` includes `OWN_GRANTS`. They are added to this host as well, but removed only from `host`.
+    `own` stands for the grants of `_with_own`. This host gets them as well. With `remove`, it keeps `OWN_GRANTS`, and
+    `host` neither manages nor is managed by any other.
     """
     with revising(paths, now) as (fleet, sign):
         entry = _entry(fleet, host)
@@ -152,16 +153,22 @@ def change_grants(
         changed = _with_grants(fleet, host, entry.grants - named if remove else entry.grants | named, now)
         if own and not remove:
             changed = _with_own(paths, changed, host, now)
+        for other in fleet.hosts if own and remove else ():
+            changed = _with_grants(changed, host, changed.grants(host) - {f"manage:{other}"}, now)
+            changed = _with_grants(changed, other, changed.grants(other) - {f"manage:{host}"}, now)
         return fleet if changed is fleet else sign(changed)
 
 
 def _with_own(paths: Paths, fleet: Fleet, host: HostId, now: WallMs) -> Fleet:
-    """Add `OWN_GRANTS` to `host` and to the owner's host."""
+    """Add `OWN_GRANTS` to `host` and to the owner's host, and let `host` and every own host manage each other."""
     key = read_host_key(paths)
     if key is None:
         raise ConfigError(["this host has no key yet"], hint="fleettrio init")
     for each in (host, HostId(key.host)):
         fleet = _with_grants(fleet, each, fleet.grants(each) | OWN_GRANTS, now)
+    for other in [each for each in fleet.hosts if each != host and fleet.trusts(each) and "own" in fleet.grants(each)]:
+        fleet = _with_grants(fleet, host, fleet.grants(host) | {f"manage:{other}"}, now)
+        fleet = _with_grants(fleet, other, fleet.grants(other) | {f"manage:{host}"}, now)
     return fleet
 
 

@@ -138,24 +138,29 @@ def grant_changes(own: bool | None, plan: Plan, me: Description, peer: Descripti
     mine, theirs = members[plan.host].grants, members[plan.peer].grants
     if own or (own is None and "own" in mine & theirs):
         changes = [
-            GrantChange(plan.host, (OWN_GRANTS | _spawns(peer)) - mine),
-            GrantChange(plan.peer, (OWN_GRANTS | _spawns(me)) - theirs),
+            GrantChange(plan.host, (OWN_GRANTS | _over(plan.peer, peer)) - mine),
+            GrantChange(plan.peer, (OWN_GRANTS | _over(plan.host, me)) - theirs),
         ]
     else:
-        changes = [GrantChange(plan.host, (_CONTROL - {"own"} | _spawns(peer)) - mine)]
+        changes = [GrantChange(plan.host, (_CONTROL - {"own"} | _over(plan.peer, peer)) - mine)]
     if own is False and plan.is_owner:
-        control = frozenset(each for each in theirs if each in _CONTROL or each.startswith("spawn:"))
+        control = frozenset(each for each in theirs if each in _CONTROL or each.startswith(("spawn:", "manage:")))
         changes.append(GrantChange(plan.peer, control, removes=True))
     elif own is False:  # the owner needs its grants for its other links, and could give them to itself anyway
         changes.append(GrantChange(plan.host, mine & {"own"}, removes=True))
+        changes.append(GrantChange(plan.peer, theirs & {f"manage:{plan.host}"}, removes=True))
     return [change for change in changes if change.grants]
 
 
-def _spawns(target: Description) -> frozenset[str]:
-    return frozenset(f"spawn:{profile}" for profile in target.profiles)
+def _over(host: str, target: Description) -> frozenset[str]:
+    """Return the grants for one host: `manage` serves the operator, and `spawn` also a lead."""
+    return frozenset({f"manage:{host}", *(f"spawn:{profile}" for profile in target.profiles)})
 
 
 def can_steer(owner: Description, host: str, target: str) -> bool:
     """Return whether `host` may watch or approve the agents of `target`."""
     grants = owner.members[host].grants
-    return bool(grants & STEERING_GRANTS - {"own"}) or "own" in grants & owner.members[target].grants
+    return (
+        bool(grants & {*STEERING_GRANTS - {"own"}, f"manage:{target}"})
+        or "own" in grants & owner.members[target].grants
+    )

@@ -17,6 +17,7 @@ from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, WallMs
 from fleettrio.limits import MAX_BUDGET
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.records import (
+    MAX_BODY,
     Body,
     OpenBody,
     Record,
@@ -40,6 +41,7 @@ from fleettrio.wire.records import (
 
 __all__ = (
     "APPROVE",
+    "CALL",
     "DENY",
     "INTERRUPT",
     "MAX_FATES",
@@ -337,6 +339,8 @@ class RpcBody(OpenBody, frozen=True, kw_only=True):
 
 PEEK, TURN, INTERRUPT, APPROVE, DENY = "peek", "turn", "interrupt", "approve", "deny"
 """The operations of STEER. `TURN` returns the id of the running turn to a requester that may interrupt it."""
+CALL = "call"
+"""The operation of a host call, which runs one of the daemon's methods. Release 0.3.0 refuses it."""
 STEER_GRANTS = {PEEK: "peek", TURN: "interrupt", INTERRUPT: "interrupt", APPROVE: "approve", DENY: "approve"}
 _NO_TASK = MsgId("")
 
@@ -357,6 +361,9 @@ class SteerBody(Body, frozen=True, kw_only=True):
     """Whether to approve it even if its text was cut. Release 0.3.0 neither sends nor checks this."""
     withdraw: Annotated[bool, a_flag] = False
     """Interrupt `task` only if the agent is unavailable, and end it with the outage's reason."""
+    method: Annotated[str, a_word] = ""
+    params: Annotated[bytes, bytes_up_to(MAX_BODY)] = b""
+    """A host call's method, and its parameters as MessagePack."""
 
 
 class SteeredBody(OpenBody, frozen=True, kw_only=True):

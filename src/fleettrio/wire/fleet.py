@@ -9,7 +9,7 @@ machine by starting a higher series, which revokes all keys of the lower ones.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -26,6 +26,7 @@ __all__ = (
     "Fleet",
     "FleetHost",
     "HostKey",
+    "extra_grants",
     "grant_for",
     "is_grant",
     "needs_grant",
@@ -35,9 +36,9 @@ __all__ = (
 
 DEFAULT_GRANTS = frozenset({"send", "ask", "reply", "broadcast"})
 STEERING_GRANTS = frozenset({"peek", "interrupt", "approve", "own"})
-"""The grants of `Fleet.may_steer`. Releases before 0.3.0 reject these names, so files store them separately."""
+"""The grants of `Fleet.may_steer`."""
 ALL_GRANTS = DEFAULT_GRANTS | STEERING_GRANTS | {"stop", "pause", "report"}
-"""Every grant but `spawn:<profile>`."""
+"""Every grant but `spawn:<profile>` and `manage:<host>`."""
 OWN_GRANTS = frozenset({"own", "pause", "stop"})
 """The grants that the fleet's owner gives to each of its own machines."""
 SERIES_SIZE = 1000
@@ -165,22 +166,30 @@ class Fleet(msgspec.Struct, frozen=True):
         if kind in _UNRESTRICTED_KINDS:
             return True
         grants = self.grants(host)
-        if kind in (Kind.SPAWN, Kind.STOP) and any(grant.startswith("spawn:") for grant in grants):
+        if kind in (Kind.SPAWN, Kind.STOP) and any(grant.startswith(("spawn:", "manage:")) for grant in grants):
             return True
         return _GRANT_OF.get(kind) in grants or (kind == Kind.CHUNK and "reply" in grants)
 
     def may_steer(self, host: str, target_host: str, grant: str) -> bool:
         """Return whether the operator of `host` may `peek` at, `interrupt` or `approve` for agents on `target_host`.
 
-        The grant itself applies to the whole fleet. `own` gives all three, but only between hosts that both have it.
+        The grant itself applies to the whole fleet. `own` gives all three, but only between hosts that both have it,
+        and so does `manage:HOST` on that host.
         """
         return self.same_user(host, target_host) or (self.trusts(host) and grant in self.grants(host))
 
     def same_user(self, host: str, target_host: str) -> bool:
-        """Return whether the operator of `host` is known to be the user of `target_host`: both hosts have `own`."""
-        if host == target_host:
+        """Return whether the operator of `host` is known to be the user of `target_host`.
+
+        That is so if it manages that host, or if both have `own`.
+        """
+        if self.manages(host, target_host):
             return True
         return self.trusts(host) and "own" in self.grants(host) and "own" in self.grants(target_host)
+
+    def manages(self, host: str, target_host: str) -> bool:
+        """Return whether `host` is `target_host`, or has the grant `manage:` for it."""
+        return host == target_host or (self.trusts(host) and f"manage:{target_host}" in self.grants(host))
 
     def is_expired(self, now: WallMs | int) -> bool:
         """Return whether this revision has expired.
@@ -212,5 +221,10 @@ def solo_fleet(fleet_id: FleetId, key: HostKey) -> Fleet:
 
 
 def is_grant(grant: str) -> bool:
-    prefix, colon, profile = grant.partition(":")
-    return grant in ALL_GRANTS or (prefix == "spawn" and bool(colon) and is_name(profile))
+    prefix, _, name = grant.partition(":")
+    return grant in ALL_GRANTS or (prefix in ("spawn", "manage") and is_name(name))
+
+
+def extra_grants(grants: Iterable[str]) -> frozenset[str]:
+    """Select the grants that a release before 0.3.0 would reject, and that files therefore store separately."""
+    return frozenset(each for each in grants if each in STEERING_GRANTS or (each[:7] == "manage:" and is_grant(each)))

@@ -24,7 +24,7 @@ from fleettrio._accel import verify_many
 from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fields import fail, load, maps, number, octets, text
 from fleettrio.wire.fingerprint import words
-from fleettrio.wire.fleet import STEERING_GRANTS, Fleet, FleetHost, HostKey, is_grant
+from fleettrio.wire.fleet import Fleet, FleetHost, HostKey, extra_grants, is_grant
 from fleettrio.wire.fleetmerge import merge, newest_first, supersedes
 from fleettrio.wire.gids import is_fleet_id, is_name
 from fleettrio.wire.plain import dump_plain
@@ -137,13 +137,13 @@ def _read_signed(outer: Mapping[str, Any], pinned_owner: bytes | None) -> Fleet:
 
 def _host_map(host: FleetHost) -> dict[str, Any]:
     lead = {"coordId": host.coord_id} if host.coord_id else {}
-    extra = sorted(host.grants & STEERING_GRANTS)
+    extra = sorted(extra_grants(host.grants))
     return {
         **lead,
         **({"extraGrants": extra} if extra else {}),
         "host": host.host,
         "keys": [{"gen": key.gen, "key": key.key} for key in host.keys],
-        "grants": sorted(host.grants - STEERING_GRANTS),
+        "grants": sorted(host.grants.difference(extra)),
         "notAfter": host.not_after,
     }
 
@@ -168,5 +168,5 @@ def _read_host(entry: Mapping[str, Any]) -> FleetHost:
     coord_id = text(entry, "coordId", what) if "coordId" in entry else ""
     if coord_id and not is_name(coord_id):
         fail(f"{what}: {coord_id!a} is not a valid coordId")
-    granted = frozenset(grants) | STEERING_GRANTS.intersection(extra)
+    granted = frozenset(grants) | extra_grants(extra)
     return FleetHost(HostId(name), keys, granted, WallMs(number(entry, "notAfter", what)), coord_id)

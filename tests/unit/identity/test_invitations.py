@@ -115,8 +115,8 @@ def test_own_invitation_gives_both_hosts_their_grants_in_one_revision_on_joining
     assert [ask(paths, invitation), ask(paths, invitation)] == ["admitted", "admitted"]
     fleet = load_fleet(paths)
     assert fleet.rev == before.rev + 1
-    assert fleet.grants("laptop") == (grants or earlier) | OWN_GRANTS
-    assert fleet.grants("desk") == before.grants("desk") | OWN_GRANTS
+    assert fleet.grants("laptop") == (grants or earlier) | OWN_GRANTS | {"manage:desk"}
+    assert fleet.grants("desk") == before.grants("desk") | OWN_GRANTS | {"manage:laptop"}
     assert fleet.hosts["desk"].not_after > before.hosts["desk"].not_after  # so that a merge keeps the change
 
 
@@ -126,8 +126,13 @@ def test_joined_host_becomes_own_once_and_loses_the_grants_alone(paths):
     assert (first.rev, again.rev) == (3, 3)
     assert first.may_steer("laptop", "desk", "peek")
     assert first.may_steer("desk", "laptop", "approve")
+    assert first.manages("desk", "laptop")
+    assert first.manages("laptop", "desk")
     removed = owner.change_grants(paths, "laptop", frozenset(), NOW, own=True, remove=True)
-    assert (removed.grants("laptop"), removed.grants("desk")) == (DEFAULT_GRANTS, first.grants("desk"))
+    assert (removed.grants("laptop"), removed.grants("desk")) == (
+        DEFAULT_GRANTS,
+        first.grants("desk") - {"manage:laptop"},
+    )
     assert not removed.may_steer("desk", "laptop", "peek")
 
 

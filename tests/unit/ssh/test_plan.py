@@ -87,10 +87,11 @@ def test_one_way_from_a_member_leaves_the_owners_grants():
     owner = but(OWNER, members={host: but(one, grants=one.grants | OWN_GRANTS) for host, one in MEMBERS.items()})
     changes = grant_changes(False, plan(BOX, owner, "desk"), BOX, owner)
     assert [(each.host, sorted(each.grants), each.removes) for each in changes] == [
-        ("box", ["approve", "interrupt", "peek"], False),
+        ("box", ["approve", "interrupt", "manage:desk", "peek"], False),
         ("box", ["own"], True),
     ]
-    assert grant_changes(None, plan(BOX, owner, "desk"), BOX, owner) == []
+    added = grant_changes(None, plan(BOX, owner, "desk"), BOX, owner)
+    assert [(each.host, each.grants) for each in added] == [("box", {"manage:desk"}), ("desk", {"manage:box"})]
 
 
 def test_versions_compare_by_number():

@@ -16,7 +16,7 @@ TRUST_ADVICE = (
 own_option = click.option(
     "--own",
     is_flag=True,
-    help="The host is your own machine: give it and this host the grants own, pause and stop, to steer each other.",
+    help="The host is your own machine: give it and this host the grants own, manage, pause and stop.",
 )
 
 
@@ -25,7 +25,7 @@ def parse_grants(text: str) -> frozenset[str]:
     for grant in sorted(grants):
         if not is_grant(grant):
             choices = " ".join(sorted(ALL_GRANTS))
-            raise click.UsageError(f"unknown grant {grant!r} (valid grants: {choices} spawn:PROFILE)")
+            raise click.UsageError(f"unknown grant {grant!r} (valid grants: {choices} manage:HOST spawn:PROFILE)")
     return grants
 
 
@@ -44,5 +44,6 @@ def describe_own(hosts: set[str]) -> list[str]:
     """Say what `--own` allows, given all the hosts that then have the grant."""
     return [
         f"own: {', '.join(sorted(hosts))} can peek at, interrupt and approve each other's agents, and no others",
+        "manage: they can also start any installed client on each other, and read each other's work and history",
         "pause, stop: these two grants are fleet-wide, so they also apply to the agents of every other host",
     ]

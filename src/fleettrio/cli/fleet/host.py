@@ -192,8 +192,8 @@ def add(line: tuple[str, ...], grants: str | None, own: bool, coord_id: str | No
 def grant(host_id: str, grants: tuple[str, ...], own: bool, remove: bool) -> None:
     """Add or remove a host's grants.
 
-    Run this on the fleet owner's host. HOST keeps its other grants. Each grant but `own` applies on every host of the
-    fleet, and allows HOST to:
+    Run this on the fleet owner's host. HOST keeps its other grants. Each grant but `own` and `manage` applies on
+    every host of the fleet, and allows HOST to:
 
     \b
       send, ask, reply, broadcast  exchange messages (the default)
@@ -201,6 +201,8 @@ def grant(host_id: str, grants: tuple[str, ...], own: bool, remove: bool) -> Non
       interrupt      interrupt any agent's turn
       approve        approve or deny an agent's permission request
       own            do those three, only on hosts that also have `own`
+      manage:OTHER   do those three on the host OTHER, start and stop any
+                     agent there, and read its agents' work and history
       pause          pause and resume delivery
       stop           stop any agent
       spawn:PROFILE  spawn agents from that profile, and stop them

@@ -33,7 +33,7 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.identity.owner import owned_fleet, replacing_generation
 from fleettrio.ids import HostId, WallMs
 from fleettrio.schema import Empty, Status
-from fleettrio.wire.fleet import DEFAULT_GRANTS, STEERING_GRANTS, Fleet
+from fleettrio.wire.fleet import DEFAULT_GRANTS, STEERING_GRANTS, Fleet, extra_grants
 from fleettrio.wire.gids import NAME_RULE, is_name
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
 
@@ -128,7 +128,7 @@ def invite(
         new_gen=new_gen,
     )
     line = invitation.line()
-    me = _require_daemon(needs_current=replace or own or not STEERING_GRANTS.isdisjoint(granted or ()))
+    me = _require_daemon(needs_current=replace or own or bool(extra_grants(granted or ())))
     issue(config.paths, invitation, granted, own=own)  # first, so that the daemon removes the login in any case
     if managed:
         reconcile_logins(config)  # withdraws the login of an earlier line

@@ -228,6 +228,7 @@ class Spawns:
             cwd=body.cwd,
             worktree=body.worktree,
             at=now.wall,
+            spawner=Gid(envelope.sender),
         )
         entity = Entity(
             gid=spawn_id,

@@ -17,6 +17,7 @@ Rules:
 8. A *withdrawal* is an interrupt that applies only to an unavailable agent, and only to the requester's own task. That
    task ends with the outage's reason, which is stored first (`core.outbound.attempts`). It also ends a task
    that a disconnected pull client has fetched and not acknowledged.
+9. A host call (`core.agents.call_rights`) is authorised and passed on. The core does not look into it.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from fleettrio.core.agents.call_rights import CallRights
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -50,7 +52,7 @@ from fleettrio.core.tasks.tracker import TaskTracker
 from fleettrio.core.tasks.turns import Turn, Turns
 from fleettrio.errors import NO_BROKER
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
-from fleettrio.wire.bodies import INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
+from fleettrio.wire.bodies import CALL, INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
 from fleettrio.wire.kinds import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -63,7 +65,7 @@ BRIDGE_S = 5.0
 """Added for a bridged host, to allow for the polling intervals of both couriers."""
 MAX_JOBS = 32
 """The number of requests that this host carries out at a time."""
-_READS = (PEEK, TURN)
+_READS = (PEEK, TURN, CALL)
 _NO_OWN_TASK = "it is not working on a task of yours"
 _INTERRUPTING = Hold("its turn is being interrupted")
 
@@ -80,6 +82,7 @@ class _Request(msgspec.Struct, frozen=True):
     call: int | None = None
     then: _Then | None = None
     """Takes the response to a request that this gateway has made by itself."""
+    limit_s: float = 0.0
 
 
 class Steering:
@@ -97,6 +100,7 @@ class Steering:
         open_tasks: OpenTasks,
         timers: Timers,
         trust: Trust,
+        call_rights: CallRights,
         *,
         on_interrupted: Callable[[Task, Now], list[Action]],
     ) -> None:
@@ -111,6 +115,7 @@ class Steering:
         self._on_interrupted = on_interrupted
         self._timers = timers
         self._trust = trust
+        self._call_rights = call_rights
         self._sent: dict[MsgId, _Request] = {}
         self._served = Recent[HostId](1_024)
         self._asked_at = Recent[WallMs](1_024)
@@ -134,7 +139,8 @@ class Steering:
         return any(at and max(row.ts, now.wall - 1_000 * (ACT_S + BRIDGE_S)) <= at for at in times)
 
     def _on_client_call(self, event: SteerRequested, now: Now) -> list[Action]:
-        return self._ask(_Request(event.host, event.msg_id, event.trace_id, event.body, event.call), now)
+        request = _Request(event.host, event.msg_id, event.trace_id, event.body, event.call, limit_s=event.limit_s)
+        return self._ask(request, now)
 
     def interrupt_request(self, row: SentRow, msg_id: MsgId, then: _Then, now: Now) -> list[Action]:
         """Interrupt the work on a message in the name of its sender. `then` gets the response, or the failure."""
@@ -156,7 +162,8 @@ class Steering:
         if refused := self._immediate.check_sendable(request.call, Kind.STEER, host, now):
             return _failed(request, refused, now)
         self._sent[request.msg_id] = request
-        wait_s = (READ_S if body.op in _READS else ACT_S) + (BRIDGE_S if host in self._roster.bridged else 0)
+        wait_s = request.limit_s or (READ_S if body.op in _READS else ACT_S)
+        wait_s += BRIDGE_S if host in self._roster.bridged else 0
         self._timers.set(("steer", request.msg_id), Seconds(now.mono + wait_s))
         envelope = control(self._me, Kind.STEER, host, trace_id=request.trace_id, now=now)
         envelope = msgspec.structs.replace(envelope, msg_id=request.msg_id)
@@ -238,12 +245,15 @@ class Steering:
     def _authorise(self, request: _Request, now: Now) -> Turn | list[Task] | None:
         """Raise `Refused` unless the request can be carried out. Return the turn or waiting tasks that it is about."""
         body, host = request.body, request.host
-        if body.op not in STEER_GRANTS:
+        if body.op not in (*STEER_GRANTS, CALL) or (body.op == CALL and body.withdraw):
             raise Refused("unknown-kind", f"this version does not support {body.op!a}")
-        if body.agent not in self._roster.entities or body.agent == self._me.human:
+        if body.op != CALL and (body.agent not in self._roster.entities or body.agent == self._me.human):
             raise Refused("recipient-gone", "there is no such agent")
         if len(self._jobs) >= MAX_JOBS:
             raise Refused("busy", "too many requests are being carried out")
+        if body.op == CALL:
+            self._call_rights.check(host, body)
+            return None
         grant, is_operator = STEER_GRANTS[body.op], body.by == human_of(self._me.fleet_id, host)
         is_granted = is_operator and not body.withdraw and self._trust.may_steer(host, grant)
         if grant == "interrupt":
@@ -252,19 +262,13 @@ class Steering:
         if not is_operator:
             raise Refused("not-a-person", "only an operator can do that")
         if not is_granted:
-            raise Refused(*self._lack_of(grant, host))
+            raise Refused(*self._trust.lack_of(grant, host))
         return None
-
-    def _lack_of(self, grant: str, host: HostId) -> tuple[str, str]:
-        """Return the reason and the text for an operator who may not steer."""
-        if self._trust.allows_steering:
-            return "not-granted", f"{host} does not have the `{grant}` grant"
-        return "steering-off", f"{self._me.host} refuses steering from other hosts"
 
     def _not_own(self, request: _Request, text: str, *, is_operator: bool) -> Refused:
         if not is_operator:
             return Refused("not-yours", text)
-        reason, lack = self._lack_of("interrupt", request.host)
+        reason, lack = self._trust.lack_of("interrupt", request.host)
         return Refused(reason, f"{text}, and {lack}")
 
     def _waiting_to_interrupt(self, request: _Request, now: Now, *, is_operator: bool, is_granted: bool) -> list[Task]:
@@ -328,7 +332,7 @@ class Steering:
         request = self._jobs.pop(event.job)
         body, response = request.body, event.response
         if body.op != INTERRUPT:
-            noted = [] if response.reason or body.op == PEEK else [self._journal(request, None)]
+            noted = [] if response.reason or body.op in _READS else [self._journal(request, None)]
             return [*noted, *self._respond(request, response, now)]
         (turn, earlier), actions = self._interrupting.pop(body.agent), list[Action]()
         writing = self._inbox.push_delivery.current_injection(body.agent)

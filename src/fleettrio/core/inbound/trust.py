@@ -91,6 +91,16 @@ class Trust:
         """Return whether the operator of `host` may `peek` at, `interrupt` or `approve` for this host's agents."""
         return (self.allows_steering or host == self._host) and self.fleet.may_steer(host, self._host, grant)
 
+    def is_managed_by(self, host: HostId) -> bool:
+        """Return whether the operator of `host` may do here what this host's own may do to its agents."""
+        return (self.allows_steering or host == self._host) and self.fleet.manages(host, self._host)
+
+    def lack_of(self, grant: str, host: HostId) -> tuple[str, str]:
+        """Return the reason and the text for an operator who may not steer."""
+        if self.allows_steering:
+            return "not-granted", f"{host} does not have the `{grant}` grant"
+        return "steering-off", f"{self._host} refuses steering from other hosts"
+
     def rights(self) -> dict[HostId, list[str]]:
         """Return what other hosts may do to this host's agents besides messaging them."""
         return rights_over(self.fleet, self._host, steering=self.allows_steering)
@@ -119,6 +129,7 @@ def rights_over(fleet: Fleet, target: HostId, *, steering: bool) -> dict[HostId,
     found = {}
     for host in sorted(filter(fleet.trusts, fleet.hosts.keys() - {target})):
         rights = [one for one in ("peek", "interrupt", "approve") if steering and fleet.may_steer(host, target, one)]
+        rights += ["manage"] if steering and fleet.manages(host, target) else []
         found[host] = rights + sorted(one for one in fleet.grants(host) if one.startswith(("pause", "stop", "spawn:")))
     return {host: rights for host, rights in found.items() if rights}
 

@@ -374,6 +374,8 @@ class SteerRequested(Request, frozen=True):
     body: SteerBody
     msg_id: MsgId
     trace_id: TraceId
+    limit_s: float = 0.0
+    """How long to wait for another host's response, if not the default."""
 
 
 class ReportRequested(Request, frozen=True):

@@ -666,6 +666,8 @@ class SpawnRow(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     detail: str = ""
     at: WallMs = WallMs(0)
+    spawner: Gid = Gid("")
+    """The entity that requested the spawn. Releases before 0.4.0 did not record it."""
 
 
 class Spawnable(msgspec.Struct, frozen=True, kw_only=True):

@@ -18,7 +18,10 @@ from fleettrio.ids import FleetId, Gid, HostId, Now
 
 __all__ = ("RightsNotices", "describe_rights", "setting_name")
 
-_REMEDY = "`fleettrio doctor` lists all such rights; [host] remote_steering = false refuses peek, interrupt and approve"
+_REMEDY = (
+    "`fleettrio doctor` lists all such rights; "
+    "[host] remote_steering = false refuses peek, interrupt, approve and manage"
+)
 
 
 def setting_name(fleet_id: FleetId) -> str:

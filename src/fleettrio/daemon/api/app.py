@@ -42,6 +42,7 @@ from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.server import token_socket
+from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import Connection, serve, serve_all
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.launch.inheritance import Inheritance
@@ -82,6 +83,7 @@ async def run_local_socket(
     See `api.server.listener.serve` for start-up and errors.
     """
     uses = TokenUse()
+    HostCalls(executor)
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
     attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
     activity = ActivityMethods(executor, traffic)

@@ -19,7 +19,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
 import trio
@@ -150,6 +150,8 @@ class Executor(Requester):
         """The open session with the coordinator's broker."""
         self._bridge: Sink[BridgeAction] | None = None
         self._spooled_replies: Callable[[], Awaitable[bool]] | None = None
+        self.host_calls: Callable[[do.Steer], Awaitable[Mapping[str, bytes]]] | None = None
+        """Performs a host call, once the API has started."""
         self._files = files
         self.workers: dict[Gid, DeliveryWorker] = {}
         """The registered delivery worker of each agent."""
@@ -242,6 +244,9 @@ class Executor(Requester):
     def set_reply_spool(self, send: Callable[[], Awaitable[bool]]) -> None:
         """Make `send_spooled_replies` call `send`."""
         self._spooled_replies = send
+
+    def set_host_calls(self, perform: Callable[[do.Steer], Awaitable[Mapping[str, bytes]]]) -> None:
+        self.host_calls = perform
 
     async def send_spooled_replies(self) -> bool:
         """Send the replies that agents have saved, and return whether none is left. Call this before a turn ends."""

@@ -50,6 +50,7 @@ _KEYS = (
     ("outbox", "gid"),
     ("idempotency", "sender"),
     ("spawn", "spawn_id"),
+    ("spawn", "spawner"),
     ("due", "id"),  # a nudge's id is its agent's gid
 )
 """The columns that hold a gid and are part of a primary key."""

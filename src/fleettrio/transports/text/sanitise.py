@@ -19,8 +19,18 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from typing import Any
 
-__all__ = ("BODY_MARK", "changes", "clean", "clean_unframed", "clean_with_changes", "escape", "one_line")
+__all__ = (
+    "BODY_MARK",
+    "changes",
+    "clean",
+    "clean_strings",
+    "clean_unframed",
+    "clean_with_changes",
+    "escape",
+    "one_line",
+)
 
 MARK = "·"
 BODY_MARK = "│ "
@@ -107,6 +117,15 @@ def clean(data: bytes | str) -> str:
     if isinstance(raw, bytes) and not raw.translate(None, _PLAIN):
         return raw.decode("ascii").rstrip("\n")
     return _sanitise(data)[0]
+
+
+def clean_strings(value: Any) -> Any:
+    """Sanitise every string in a decoded response, since another host may not have."""
+    if isinstance(value, dict):
+        return {name: clean_strings(item) for name, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [clean_strings(item) for item in value]
+    return clean(value) if isinstance(value, str) else value
 
 
 def changes(data: bytes | str) -> list[str]:

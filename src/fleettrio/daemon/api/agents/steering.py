@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from collections.abc import Sequence
+from typing import TypeVar
 
 import msgspec
 import trio
@@ -24,7 +24,7 @@ from fleettrio.ids import Gid, HostId
 from fleettrio.integrations.harnesses.dialogs import is_incomplete
 from fleettrio.schema import steering as schema
 from fleettrio.transports.steering import SteeringError, check_complete
-from fleettrio.transports.text.sanitise import clean
+from fleettrio.transports.text.sanitise import clean, clean_strings
 from fleettrio.wire.bodies import APPROVE, DENY, INTERRUPT, PEEK, STEER_GRANTS, TURN, SteerBody, SteeredBody
 
 __all__ = ("SteeringMethods",)
@@ -202,7 +202,9 @@ class SteeringMethods:
         if response.reason:
             raise self._refusal(host, body, response.reason, response.detail)
         try:
-            return msgspec.convert({**_cleaned(response.result or {}), **known, "agent": address}, result_type)
+            return msgspec.convert(
+                {**clean_strings(dict(response.result or {})), **known, "agent": address}, result_type
+            )
         except msgspec.ValidationError as error:
             text = f"{host} sent an invalid response: {clean(str(error))}"
             raise CallError(FAILED, "malformed", text, f"update fleettrio on {host}") from None
@@ -235,12 +237,3 @@ def _checked_id(value: str) -> str:
     if len(value) > 64 or not value.isprintable():
         raise CallError(USAGE, "usage", f"{value!a} is not an id", "copy it from `fleettrio peek`")
     return value
-
-
-def _cleaned(value: Any) -> Any:
-    """Sanitise every string in a result, since another host may not have."""
-    if isinstance(value, Mapping):
-        return {name: _cleaned(item) for name, item in value.items()}
-    if isinstance(value, list | tuple):
-        return [_cleaned(item) for item in value]
-    return clean(value) if isinstance(value, str) else value

@@ -18,7 +18,7 @@ from fleettrio.daemon.runtime.tasks.peek import peek
 from fleettrio.ids import Gid
 from fleettrio.transports.steering import INTERRUPT_S, Interruptible, SteeringError
 from fleettrio.transports.text.sanitise import one_line
-from fleettrio.wire.bodies import APPROVE, INTERRUPT, PEEK, SteeredBody
+from fleettrio.wire.bodies import APPROVE, CALL, INTERRUPT, PEEK, SteeredBody
 
 __all__ = ("run_steering",)
 
@@ -45,6 +45,10 @@ async def _run(action: Steer, executor: Executor, paths: Paths) -> None:
 
 async def _perform(action: Steer, executor: Executor, paths: Paths) -> Mapping[str, Any]:
     request, allow = action.request, action.request.op == APPROVE
+    if request.op == CALL:
+        if executor.host_calls is None:
+            raise SteeringError("busy", "its daemon is starting")
+        return await executor.host_calls(action)
     if request.op == PEEK:
         return await peek(request.agent, request.lines, action.host, executor, paths)
     if request.op == INTERRUPT:
