@@ -43,7 +43,7 @@ def headline(package: pathlib.Path, folder: pathlib.Path, prelude: str = "", **v
 def test_missing_broker_and_extension_are_explained(package: pathlib.Path, tmp_path: pathlib.Path) -> None:
     rows = headline(package, tmp_path, RABBITMQ_SBIN=str(tmp_path))
     assert [name for name, row in rows.items() if row.measured is None] == ["hop.baseline"]
-    assert "RabbitMQ" in rows["hop.baseline"].notes[0]
+    assert "RABBITMQ_SBIN" in rows["hop.baseline"].notes[0]
     assert "compiler" in rows["send"].notes[0]
     assert rows["G11"].ratio is not None
 
