@@ -17,6 +17,8 @@ NURSERY_OWNERS = {
     "daemon/main.py",
     "daemon/runtime/session.py",
     "daemon/api/agents/steering.py",
+    "daemon/api/teams/members.py",
+    "daemon/api/teams/places.py",
     "daemon/api/hooks/questions.py",
     "daemon/api/server/listener.py",
     "daemon/broker/amqp.py",

@@ -23,16 +23,11 @@ from typing import NamedTuple
 
 from fleettrio._util.git import find_worktree_root
 from fleettrio.attachments.base import FileError
-from fleettrio.attachments.git_secrets import (
-    filters_of,
-    moved_plaintext,
-    secret_changes,
-    secret_in_history,
-    worktree_filters,
-)
-from fleettrio.attachments.likely_secrets import by_place, secret_error
-from fleettrio.attachments.omissions import Omitted, describe, name_list, read_omissions, write_omissions
-from fleettrio.attachments.scratch_repository import SUBMODULE, ScratchRepository
+from fleettrio.attachments.git_secrets import secret_in_history
+from fleettrio.attachments.likely_secrets import secret_error
+from fleettrio.attachments.omissions import Omitted, describe, read_omissions, write_omissions
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.attachments.snapshot import Snapshot, omissions_of, take_snapshot
 from fleettrio.errors import FAILED
 from fleettrio.schema import AgentView
 from fleettrio.wire.causal import is_object_id
@@ -95,7 +90,12 @@ def announced_commits(agents: Collection[AgentView], to: Iterable[str]) -> list[
     """Return the HEAD of each agent that an address in `to` may select, with "" for each one that is unknown."""
 
     def addresses(agent: AgentView) -> set[str]:
-        names = (agent.name, f"role:{agent.role}", f"session:{agent.session}")
+        names = (
+            agent.name,
+            f"role:{agent.role}",
+            f"session:{agent.session}",
+            *(f"group:{name}" for name in agent.groups),
+        )
         return {agent.gid, *names, *(f"{name}@{agent.host}" for name in names)}
 
     return [head for one in to for head in [agent.head for agent in agents if one in addresses(agent)] or [""]]
@@ -131,9 +131,7 @@ def build_handover(
                 otherwise = "name a later commit as the base, or attach single files"
                 raise secret_error(f"git work whose commits change {found[0]}", found[1], "--attach-git", otherwise)
             within = Path(directory).resolve() if confined else None
-            included, omitted = _stage(repo, [folder.resolve() for folder in private], into, within, tokens)
-            omitted["submodule"] = _changed_submodules(repo, Path(scratch), confined=confined)
-            return _write(repo, base, into, included, omitted)
+            return _write(repo, base, into, take_snapshot(repo, into, private, within, tokens))
     except OSError as error:
         text = f"cannot attach git work: {error}"
         hint = "check the permissions, and that TMPDIR has free space"
@@ -205,111 +203,13 @@ def _merge_base(repo: ScratchRepository, commit: str) -> str:
     return repo.git("merge-base", repo.head, commit, empty_on=_NOT_FOUND) if repo.head and is_object_id(commit) else ""
 
 
-def _stage(
-    repo: ScratchRepository, private: list[Path], into: Path, within: Path | None, tokens: Collection[bytes]
-) -> tuple[list[str], dict[str, set[str]]]:
-    """Update the temporary index from the worktree. Return notes on what it includes, and the omissions.
-
-    `within` is the working directory of a confined caller.
-    """
-    (changed, others), top = repo.changes(), repo.tree.resolve()
-    in_output, in_private = _prefixes(repo.tree, [into]), _prefixes(repo.tree, private)
-    untracked = {path for path in others if not path.casefold().startswith(in_output)}
-    conflicts = {change.path for change in changed if change.status == "U"}
-    deleted = {change.path for change in changed if not int(change.mode)}
-    written = {*(change.path for change in changed), *untracked} - deleted
-    nested = {path for path in written if path.endswith("/")}
-    submodules = {change.path for change in changed if change.mode == SUBMODULE}
-    own = {path for path in written if path.casefold().startswith(in_private)}
-    outside = {path for path in untracked - own if within and not (top / path).is_relative_to(within)}
-    rest = written - nested - submodules - own - outside
-    # Without its filter, such a file would be committed as plain text (git-crypt) or in full (Git LFS).
-    filtered = set(worktree_filters(repo, rest))
-    hidden = {path for path in (rest & untracked) - filtered if within and by_place((top / path).relative_to(within))}
-    added = rest - filtered - hidden
-
-    kept = conflicts - deleted - added
-    repo.git_paths("update-index", "--force-remove", paths=sorted(deleted | kept))
-    if repo.head and kept:  # a tree cannot hold a conflict, so these keep their committed version
-        repo.git("update-index", "-z", "--index-info", data=repo.git("ls-tree", "-z", repo.head, "--", *kept))
-    repo.add(sorted(added))
-
-    uncommitted = repo.diff("diff-index", "--cached", repo.head or repo.git("mktree"))
-    plaintext = moved_plaintext(repo, uncommitted)
-    secret = set(secret_changes(repo, uncommitted, tokens)) - plaintext if within else set()
-    if withheld := plaintext | secret:
-        undo = "".join(change.undo for change in uncommitted if change.path in withheld)
-        repo.git("update-index", "-z", "--index-info", data=undo)
-    included = {
-        "untracked files": (untracked & added) - withheld,
-        "files with unresolved conflicts, as they are in the worktree": conflicts - kept - withheld,
-    }
-    return [f"includes {text}: {name_list(paths)}" for text, paths in included.items() if paths], {
-        "unstaged-filter": filtered,
-        "plaintext": plaintext,
-        "secret": secret | hidden,
-        "outside": outside,
-        "nested-repository": nested - outside - own,
-        "own-files": own,
-    }
-
-
-def _prefixes(tree: Path, folders: Iterable[Path]) -> tuple[str, ...]:
-    """Return the case-folded path prefixes of those `folders` that are in `tree`. The disk may ignore case."""
-    top, *others = (os.path.join(folder, "").casefold() for folder in (tree, *folders))
-    return tuple(folder.removeprefix(top) for folder in others if folder.startswith(top))
-
-
-def _changed_submodules(repo: ScratchRepository, scratch: Path, *, confined: bool) -> set[str]:
-    """Return the checked-out submodules that differ from the commit in the index, or cannot be inspected."""
-    found = set()
-    for commit, path in re.findall(rf"(?<![^\0]){SUBMODULE} (\w+) \d\t([^\0]+)", repo.git("ls-files", "-z", "--stage")):
-        tree = repo.tree / path
-        if find_worktree_root(str(tree)) != str(tree):
-            continue
-        try:
-            inner = ScratchRepository(tree, scratch, confined=confined)
-            if (
-                inner.head != commit
-                or any(inner.changes())
-                or inner.git("diff-index", "--cached", "--name-only", commit)
-                or _changed_submodules(inner, scratch, confined=confined)
-            ):
-                found.add(path)
-        except FileError:
-            found.add(path)
-    return found
-
-
-def _commit(repo: ScratchRepository, empty_tree: str) -> str:
-    """Commit the temporary index on top of HEAD, with HEAD's date. Return HEAD if nothing differs."""
-    tree = repo.git("write-tree", "--missing-ok")  # a partial clone lacks the files outside its sparse checkout
-    if tree == (repo.git("rev-parse", f"{repo.head}^{{tree}}") if repo.head else empty_tree):
-        return repo.head
-    identity = {
-        "NAME": repo.settings.get("user.name", "").strip() or "fleettrio",
-        "EMAIL": repo.settings.get("user.email") or "fleettrio@localhost",
-        "DATE": f"@{repo.git('log', '-1', '--format=%ct', repo.head, '--') or 0 if repo.head else 0} +0000",
-    }
-    env = {f"GIT_{role}_{field}": value for role in ("AUTHOR", "COMMITTER") for field, value in identity.items()}
-    return repo.git("commit-tree", *(("-p", repo.head) if repo.head else ()), "-m", "Uncommitted work", tree, env=env)
-
-
-def _write(repo: ScratchRepository, base: str, into: Path, included: list[str], omitted: Omitted) -> Handover:
-    """Commit the temporary index, and write the attachments. Raises `FileError` if they would be empty."""
-    empty_tree = repo.git("mktree")
-    work = _commit(repo, empty_tree)
+def _write(repo: ScratchRepository, base: str, into: Path, snapshot: Snapshot) -> Handover:
+    """Write the attachments. Raises `FileError` if they would be empty."""
+    empty_tree, work = repo.git("mktree"), snapshot.commit
     old, commits = base or empty_tree, repo.commits(base)
     changes = [*repo.commit_changes(commits), *repo.diff("diff-tree", "-r", old, work or empty_tree)]
-    filters = filters_of(repo, {change.path for change in changes if change.new})
-    omitted = {
-        **omitted,
-        "submodule": {*omitted["submodule"], *(change.path for change in changes if change.mode == SUBMODULE)},
-        "lfs": {path for path, name in filters.items() if name == "lfs"},
-        "stored-form": {path for path, name in filters.items() if name != "lfs"},
-    }
-    omitted = {reason: paths for reason, paths in omitted.items() if paths}
-    notes = [*included, *describe(omitted)]
+    omitted = omissions_of(repo, snapshot, changes)
+    notes = [*snapshot.included, *describe(omitted)]
     if work == base:
         text = f"there is no git work to attach: {repo.tree} has no changes" + (f" since {base[:12]}" if base else "")
         hint = "name an earlier commit as the base" if base else "add some files first"

@@ -2,7 +2,7 @@
 
 The temporary repository borrows the objects and has a copy of the index. Its configuration has only the settings that
 decide what counts as a change, so attributes that name a filter or a diff driver select no program. The real
-repository is used only for commands that read refs and settings.
+repository is used only for commands that read refs and settings, unless `write` is called.
 """
 
 from __future__ import annotations
@@ -61,9 +61,10 @@ class ScratchRepository:
 
     def __init__(self, tree: Path, folder: Path, *, confined: bool) -> None:
         self.tree = tree
-        self._confined = confined
-        self._git_dir = git_dir = Path(self.query("rev-parse", "--absolute-git-dir"))
-        common = (tree / self.query("rev-parse", "--git-common-dir")).resolve()
+        self.folder = folder
+        self.is_confined = confined
+        self.git_dir = git_dir = Path(self.query("rev-parse", "--absolute-git-dir"))
+        self.common_dir = common = (tree / self.query("rev-parse", "--git-common-dir")).resolve()
         entries = (entry.partition("\n") for entry in self.query("config", "-z", "--list").split("\0"))
         self.settings = {key: value if has_value else "true" for key, has_value, value in entries}
         self.head = self.query("rev-parse", "-q", "--verify", "HEAD", empty_on=(1,))
@@ -99,6 +100,10 @@ class ScratchRepository:
         The exit codes in `empty_on` give an empty result instead of an error.
         """
         return self._run((), command, git_environment(str(self.tree), user_config=True), empty_on=empty_on)
+
+    def write(self, *command: str, given: IO[bytes] | None = None) -> str:
+        """Run a command that adds objects or refs to the real repository, and reads no worktree file."""
+        return self._run((), command, git_environment(str(self.tree), user_config=True), given=given)
 
     def git(
         self,
@@ -165,7 +170,7 @@ class ScratchRepository:
     def add(self, paths: Sequence[str]) -> None:
         """Add files and symlinks to the index."""
         options = self._options
-        if self._confined:  # git would follow a symlink that replaces a file after it was listed
+        if self.is_confined:  # git would follow a symlink that replaces a file after it was listed
             _copy_files(self.tree, paths, self._scratch / "files")
             options = [*options, "-C", str(self._scratch / "files")]
         command = ("update-index", "--add", "--replace", "-z", "--stdin")
@@ -179,7 +184,7 @@ class ScratchRepository:
 
     def _owns_objects(self, common: Path) -> bool:
         """Return whether the git directory belongs to the worktree, and holds all of its objects itself."""
-        git_dir, objects = self._git_dir, common / "objects"
+        git_dir, objects = self.git_dir, common / "objects"
         if git_dir == common:  # a submodule's git directory is elsewhere, and names its worktree
             is_own = self.tree in (git_dir.parent, (git_dir / self.settings.get("core.worktree", "")).resolve())
         else:
@@ -195,6 +200,7 @@ class ScratchRepository:
         env: Mapping[str, str],
         *,
         data: str = "",
+        given: IO[bytes] | None = None,
         output: IO[bytes] | None = None,
         empty_on: tuple[int, ...] = (),
     ) -> str:
@@ -202,7 +208,8 @@ class ScratchRepository:
         try:
             result = subprocess.run(
                 ["git", "-C", self.tree, *options, *GIT_OPTIONS, *command],
-                input=os.fsencode(data),
+                input=None if given else os.fsencode(data),
+                stdin=given,
                 stdout=output or subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 env=env,
@@ -219,7 +226,7 @@ class ScratchRepository:
             return ""
         if is_owner_refused(result.returncode, result.stderr):
             raise _failure(f"{failed}: {OTHER_OWNER}", f"do that, or {_HINT}")
-        if self._confined:
+        if self.is_confined:
             raise _failure(failed, f"run `fleettrio send --attach-git` in a shell to see why, or {_HINT}")
         errors = [line for line in os.fsdecode(result.stderr).splitlines() if not line.startswith("warning:")]
         cause = escaped(errors[0].removeprefix("fatal: ").removeprefix("error: ")) if errors else "it was killed"

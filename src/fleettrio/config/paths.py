@@ -57,6 +57,16 @@ class Paths(msgspec.Struct, frozen=True):
         return self.state_dir / "files"
 
     @property
+    def projects_dir(self) -> Path:
+        """The folder of the repositories that this host keeps for `spawn --from-here`."""
+        return self.state_dir / "projects"
+
+    @property
+    def packs_dir(self) -> Path:
+        """The folder of the commits that are on their way to or from those repositories."""
+        return self.state_dir / "packs"
+
+    @property
     def log_file(self) -> Path:
         return self.state_dir / "daemon.log"
 

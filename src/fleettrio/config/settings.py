@@ -118,6 +118,8 @@ class HostSection(msgspec.Struct, frozen=True):
     """With `auto`, a host whose release cannot decrypt gets unencrypted messages. With `required`, no messages are
     exchanged with such a host.
     """
+    same_project: bool = False
+    """Make `send --same-project` the default for senders that are in a git repository."""
     remote_steering: bool = True
     """If false, no other host may peek at, interrupt or approve for this host's agents, whatever its grants. A sender
     can still interrupt its own task.
@@ -202,6 +204,8 @@ class FilesSection(msgspec.Struct, frozen=True):
 class ClientsSection(msgspec.Struct, frozen=True):
     """`[clients]`: the coding agents that run in a terminal, such as Claude Code."""
 
+    builtin_profiles: bool = True
+    """Whether each installed client is a spawn profile for the operator, unless a `[[profile]]` has its name."""
     tools_wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 10.0
     """How long delivery to a newly started client waits for it to list the MCP tools, in seconds."""
     approval_wait_s: Annotated[float, msgspec.Meta(ge=0, le=43_200)] = 0.0

@@ -294,6 +294,14 @@ class Gateway:
         """Return the open tasks that a message is for: as the result of a request, or as this gateway's notice."""
         return self.components.waiting_tasks.continued_by(row)
 
+    def may_fetch(self, gid: Gid, host: HostId, by: Gid) -> bool:
+        """Return whether the entity `by` of `host` may read a local agent's work."""
+        return self.components.call_rights.may_fetch(gid, host, by)
+
+    def why_skipped(self, gid: Gid, host: HostId, by: Gid, project: str) -> tuple[str, str] | None:
+        """Return the reason code and text if stopping a group must leave this local member alone."""
+        return self.components.stops.why_skipped(gid, host, by, project)
+
     def may_stop(self, host: HostId, gid: Gid) -> bool:
         """Return whether `host` may stop a local agent."""
         return self.components.stops.is_authorised(host, gid)

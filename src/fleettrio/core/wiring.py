@@ -112,6 +112,7 @@ from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.core.tasks.worker_failures import WorkerFailures
 from fleettrio.ids import Gid, HostId, MsgId, Now
+from fleettrio.wire.bodies import TEAMS
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -119,7 +120,7 @@ __all__ = ("Components",)
 
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    abilities = ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, announced_limit(settings.body_limit)
+    abilities = ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, TEAMS, announced_limit(settings.body_limit)
     return *SUPPORTED_KINDS, *abilities, *announced_words(settings)
 
 
@@ -259,7 +260,7 @@ class Components:
             version=settings.version,
             trace_id=settings.trace_id,
             kinds=_announced_kinds(settings),
-            profiles=tuple(profile.name for profile in settings.profiles),
+            profiles=self._profile_names,
             pauses=lambda: self.pauses.announced(),  # noqa: PLW0108 (built later)
             quotes_clients=not settings.requires_encryption,
         )
@@ -288,6 +289,13 @@ class Components:
         )
         self.traces = Traces(me, self.roster, self.links, self.timers)
 
+    def _profile_names(self) -> tuple[str, ...]:
+        return tuple(self.spawns.profiles)
+
+    def _profiles_changed(self, now: Now) -> list[Action]:
+        self.presence.schedule_heartbeat(now)
+        return [action for host in sorted(self.roster.bridged) for action in self.directories.resend(host, now)]
+
     def _build_agents(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
         self.connections = Connections(me.human, self.roster, self.presence, self.ledger, self.timers)
@@ -307,13 +315,15 @@ class Components:
             self.ledger,
             self.presence,
             self.control_server,
+            self.trust,
             standalone=settings.standalone,
-            grants=self.trust.grants,
+            on_profiles=self._profiles_changed,
             set_depth=self.depths.spawned,
             seen=self.agents.on_agent_seen,
             profiles=settings.profiles,
             rows=restored.spawns,
         )
+        self.call_rights = CallRights(me, self.trust, self.spawns)
         self.stops = Stops(
             me,
             self.roster,
@@ -322,7 +332,9 @@ class Components:
             self.control_server,
             self.spawns,
             self.agents,
-            grants=self.trust.grants,
+            self.trust,
+            self.call_rights,
+            has_tasks=lambda gid: bool(self.tasks.of(gid)),
         )
         self.listeners = Listeners(self.roster, self.presence, self.calls, self.timers)
         self.backlog = Backlog(me, self.roster, self.links, self.outbox, self.timers)
@@ -338,7 +350,7 @@ class Components:
             self.tasks,
             self.timers,
             self.trust,
-            CallRights(me, self.trust, self.spawns),
+            self.call_rights,
             on_interrupted=self._task_interrupted,
         )
 
@@ -554,6 +566,7 @@ class Components:
             self.epochs,
             self.encryption,
             kinds=_announced_kinds(settings),
+            profiles=self._profile_names,
         )
         self.bridge = Bridge(
             self.links.bridge,

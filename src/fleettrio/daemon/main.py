@@ -37,7 +37,7 @@ from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.inbound import budgets
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
-from fleettrio.core.model.rows import Entity, Spawnable
+from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits, LoopLimits
 from fleettrio.core.notify import operator, rights
 from fleettrio.core.outbound import resting
@@ -60,6 +60,7 @@ from fleettrio.daemon.api.views.digest import Digests
 from fleettrio.daemon.clock import StallDetector, SystemClock, stall_limit
 from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import Launcher
+from fleettrio.daemon.launch.profiles import Profiles
 from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.daemon.metrics.collector import Collector
 from fleettrio.daemon.metrics.endpoint import Endpoint, open_listeners
@@ -98,7 +99,6 @@ from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
 from fleettrio.integrations import reply_spool
 from fleettrio.transports.agent_state import AgentStateTracker
-from fleettrio.transports.conversations import at_spawn
 from fleettrio.transports.factory import terminate_orphans
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.worker_token import worker_token
@@ -155,7 +155,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
     ):
         await adopt_identity(store, identity, config.paths)
         contents = await store.load(clock.wall())
-        gateway = build_gateway(config, identity, contents, clock.wall())
+        gateway = build_gateway(config, identity, contents, clock.wall(), profiles := Profiles(config, env))
         watch_send, watch_recv = trio.open_memory_channel[do.WatchEntity](WATCH_CAPACITY)
         read_send, read_recv = trio.open_memory_channel[StoreRequest](READ_CAPACITY)
         launch_send, launch_recv = trio.open_memory_channel[do.Launch | do.EndAgent](LAUNCH_CAPACITY)
@@ -198,7 +198,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             exits = ExitTracker(config, gateway)
             await local.start(_run_agents, watch_recv, executor, environments, exits, replies, token)
             local.start_soon(run_steering, steer_recv, executor, config.paths)
-            launches = _start_launches(local, launch_recv, config, executor, environments, env, token)
+            launches = _start_launches(local, launch_recv, config, profiles, executor, environments, env, token)
             _start_store_upkeep(local, store, clock, config)
             local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
@@ -256,13 +256,14 @@ def _start_launches(
     nursery: trio.Nursery,
     actions: trio.MemoryReceiveChannel[do.Launch | do.EndAgent],
     config: Config,
+    profiles: Profiles,
     executor: Executor,
     inheritance: Inheritance,
     env: Mapping[str, str],
     token: str,
 ) -> LaunchRunner:
-    launcher, profiles = Launcher(config.paths, env), {each.name: each for each in config.profiles}
-    launches = LaunchRunner(launcher, profiles, executor, inheritance, env, token)
+    launches = LaunchRunner(Launcher(config.paths, env), profiles, executor, inheritance, env, token)
+    nursery.start_soon(launches.follow_profiles)
     nursery.start_soon(_run_launches, actions, launches)
     return launches
 
@@ -359,7 +360,9 @@ def _coordinator(config: Config, identity: Identity, stored: Mapping[str, str]) 
     return CoordinatorSettings(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet, opens=opens)
 
 
-def build_gateway(config: Config, identity: Identity, contents: StoreContents, now: WallMs) -> Gateway:
+def build_gateway(
+    config: Config, identity: Identity, contents: StoreContents, now: WallMs, profiles: Profiles
+) -> Gateway:
     """Build this host's gateway from its configuration, its identity and the contents of its store."""
     me, coordinator = _gateway_identity(identity, identity.fleet_id), _coordinator(config, identity, contents.settings)
     is_missing = bool(config.coordinator.uris) and coordinator is None
@@ -391,6 +394,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             budgets=contents.settings.get(budgets.SETTING, ""),
             opens=contents.settings.get(encryption.setting_name(me.fleet_id), ""),
             requires_encryption=config.host.encryption == "required",
+            same_project=config.host.same_project,
             allows_steering=config.host.remote_steering,
             known_rights=None if is_owner else contents.settings.get(rights.setting_name(me.fleet_id), ""),
             loops=LoopLimits(
@@ -405,20 +409,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             bridged=frozenset(HostId(host) for host in config.bridge.hosts if host != me.host),
             coordinator=coordinator,
             coordinator_error=no_coordinator,
-            profiles=tuple(
-                Spawnable(
-                    name=profile.name,
-                    max_agents=profile.max,
-                    transport=profile.transport,
-                    role=profile.role,
-                    harness=profile.harness,
-                    groups=profile.groups,
-                    reply=profile.reply,
-                    fresh=profile.fresh,
-                    conversation=at_spawn(profile.transport, profile.harness),
-                )
-                for profile in config.profiles
-            ),
+            profiles=profiles.spawnable(),
         ),
         RestoredState(
             entities=tuple(entities.values()),

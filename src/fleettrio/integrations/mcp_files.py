@@ -3,9 +3,9 @@
 1. The daemon checks the call and identifies its caller, then sends the proxy a ticket.
 2. The proxy starts this process, with the ticket and its own tag on standard input.
 3. This process presents the ticket on a new connection, and receives a `Job`.
-4. It calls `list`, `upload` or `download` as the tool's caller, and finally `done` with its `Outcome`.
+4. It calls the methods for files or projects as the tool's caller, and finally `done` with its `Outcome`.
 
-If a method fails or the tool call is cancelled, the daemon closes the connection and reports the error itself.
+If a method for files fails or the tool call is cancelled, the daemon closes the connection and reports the error.
 A separate process keeps the proxy small and responsive, and still starts if fleettrio is upgraded during a session.
 """
 
@@ -25,20 +25,33 @@ from fleettrio.attachments.base import Call, FileError
 from fleettrio.attachments.confined import Confinement
 from fleettrio.attachments.handover import handover_instructions
 from fleettrio.attachments.outgoing import GitWork, upload_all
+from fleettrio.attachments.projects.fetching import fetch_work
+from fleettrio.attachments.projects.sending import send_project
 from fleettrio.attachments.reading import check_count
 from fleettrio.attachments.saving import save
 from fleettrio.config.paths import resolve_paths, resolve_socket
 from fleettrio.integrations.harnesses.programs import DOWNLOAD_PREFIX, TOKEN_VARIABLE
 from fleettrio.schema import METHODS, Mcp
 from fleettrio.schema.files import Attachment, FileList
+from fleettrio.schema.projects import Fetched
+from fleettrio.schema.spawns import Spawn, StartPoint
 
-__all__ = ("DONE", "Job", "Outcome")
+__all__ = ("DONE", "FAILURE", "Failure", "Job", "Outcome")
 
-DONE = "done"
+DONE, FAILURE = "done", "failure"
+
+
+class Failure(msgspec.Struct):
+    """Takes the place of a method's result, under the key `FAILURE`."""
+
+    reason: str
+    message: str
+    hint: str
+    exit_code: int
 
 
 class Job(msgspec.Struct, kw_only=True):
-    """Either files to attach, or a message whose files to `save`."""
+    """Files to attach, a message whose files to `save`, a spawn whose `project` to send, or agents to `fetch`."""
 
     cwd: str = ""
     paths: list[str] = []
@@ -47,6 +60,8 @@ class Job(msgspec.Struct, kw_only=True):
     to: list[str] = []
     """The recipients, whose commits determine the default base."""
     save: FileList | None = None
+    project: Spawn | None = None
+    fetch: list[str] = []
 
 
 class Outcome(msgspec.Struct, kw_only=True):
@@ -56,6 +71,8 @@ class Outcome(msgspec.Struct, kw_only=True):
     paths: list[str] = []
     notes: list[str] = []
     error: tuple[str, str, str] | None = None
+    start: StartPoint | None = None
+    fetched: list[Fetched] = []
 
 
 class _Ended(Exception):
@@ -78,9 +95,13 @@ class _Daemon:
 
     def receive(self, kind: Any) -> Any:
         try:
-            return msgspec.convert(msgspec.json.decode(self._lines.readline())["result"], kind)
+            result = msgspec.json.decode(self._lines.readline())["result"]
         except (OSError, KeyError, msgspec.DecodeError):
             raise _Ended from None
+        if FAILURE in result:
+            failure = msgspec.convert(result[FAILURE], Failure)
+            raise FileError(failure.message, reason=failure.reason, hint=failure.hint, exit_code=failure.exit_code)
+        return msgspec.convert(result, kind)
 
     def call(self, method: str, params: msgspec.Struct) -> Any:
         self.send(method, params)
@@ -106,11 +127,22 @@ def _save(call: Call, listed: FileList, prefix: str) -> Outcome:
     return Outcome(paths=list(map(str, paths)), notes=instructions.lines() if instructions else [])
 
 
+def _move_project(call: Call, job: Job, downloads: Path) -> Outcome:
+    paths = resolve_paths(os.environ)
+    directory = str(Confinement(job.cwd, paths, downloads).directory())
+    if job.project is None:
+        return Outcome(fetched=[*fetch_work(call, directory, job.fetch, confined=True)])
+    sent = send_project(call, directory, job.project, paths, confined=True)
+    return Outcome(start=sent.start, notes=sent.notes)
+
+
 def _run(call: Call, job: Job, tag: str) -> Outcome:
     # Saved files can only be attached again if their paths contain no symlink.
     os.environ["TMPDIR"] = os.path.realpath(os.environ.get("TMPDIR") or "/tmp")  # noqa: S108
     downloads = Path(os.environ["TMPDIR"], f"{DOWNLOAD_PREFIX}{tag}-")
     try:
+        if job.project or job.fetch:
+            return _move_project(call, job, downloads)
         return _save(call, job.save, downloads.name) if job.save else _attach(call, job, downloads)
     except FileError as problem:
         return Outcome(error=(problem.reason, str(problem), problem.hint))

@@ -341,8 +341,9 @@ def _involves_files(request: dict[str, Any]) -> bool:
     if not _is_request(request) or request["method"] != "tools/call" or not isinstance(params, dict):
         return False
     arguments = params.get("arguments")
-    attaches = isinstance(arguments, dict) and (arguments.get("attach") or arguments.get("attach_git"))
-    return bool(attaches or params.get("name") == "fleet_files") and isinstance(params.get("_meta") or {}, dict)
+    attaches = isinstance(arguments, dict) and any(map(arguments.get, ("attach", "attach_git", "from_here")))
+    saves = params.get("name") in ("fleet_files", "fleet_fetch")
+    return (attaches or saves) and isinstance(params.get("_meta") or {}, dict)
 
 
 def _start_file_job(secrets: str, env: Mapping[str, str]) -> None:

@@ -145,15 +145,16 @@ class Tmux:
         Returns False if it was not pressed. Raises as `paste`.
         """
         test = f"#{{&&:{_WRITABLE},#{{C:{shown}}}}}" if shown else _WRITABLE
-        return await self._press(pane, form, ord("\r"), test)
+        return await self._press(pane, form, b"\r", test)
 
     async def send_key(self, pane: str, key: str) -> bool:
-        """Press `Escape` or a control key such as `C-c` in this pane only. Returns and raises as `send_enter`."""
-        return await self._press(pane, key, 0x1B if key == "Escape" else ord(key[-1]) & 0x1F, _WRITABLE)
+        """Press `Escape`, `Down` or a control key such as `C-c` in this pane only. See `send_enter` for the result."""
+        sent = {"Escape": b"\x1b", "Down": b"\x1b[B"}.get(key) or bytes([ord(key[-1]) & 0x1F])
+        return await self._press(pane, key, sent, _WRITABLE)
 
-    async def _press(self, pane: str, key: str, byte: int, test: str) -> bool:
-        name = _buffer_name()
-        as_paste = f'set-buffer -b {name} "\\{byte:03o}" ; paste-buffer -d -b {name} -t {pane}'
+    async def _press(self, pane: str, key: str, sent: bytes, test: str) -> bool:
+        name, escaped = _buffer_name(), "".join(f"\\{byte:03o}" for byte in sent)
+        as_paste = f'set-buffer -b {name} "{escaped}" ; paste-buffer -d -b {name} -t {pane}'
         as_key = f"send-keys -t {pane} {key}"
         command = f"if-shell -F -t {pane} '#{{pane_synchronized}}' '{as_paste}' '{as_key}'"
         return await self._guarded(pane, command, test)

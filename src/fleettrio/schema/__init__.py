@@ -28,12 +28,14 @@ from fleettrio.schema import (
     operator,
     overview,
     pauses,
+    projects,
     regions,
     relaunch,
     rotation,
     sends,
     spawns,
     steering,
+    teams,
 )
 from fleettrio.schema.agents import AgentView, Attach, Attached, Detach, Resting, Token, Unavailable
 from fleettrio.schema.base import Done, Empty, Hello, Welcome
@@ -185,6 +187,8 @@ METHODS: base.Methods = {
     **asks.METHODS,
     **spawns.METHODS,
     **relaunch.METHODS,
+    **teams.METHODS,
+    **projects.METHODS,
     **dead_letters.METHODS,
     **hooks.METHODS,
     **mcp.METHODS,

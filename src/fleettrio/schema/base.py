@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta
 
 __all__ = (
+    "Commit",
     "Depth",
     "Done",
     "Empty",
@@ -22,6 +23,7 @@ __all__ = (
 Line = Annotated[str, Meta(max_length=256)]
 """A name, address, id or label. The limit fits every valid value and keeps log lines short."""
 Path = Annotated[str, Meta(max_length=4096)]
+Commit = Annotated[str, Meta(pattern=r"^[0-9a-f]{40}(?:[0-9a-f]{24})?\Z")]
 Seconds = Annotated[float, Meta(ge=0)]
 DEPTH_LIMIT = 65_536
 Depth = Annotated[int, Meta(ge=1, le=DEPTH_LIMIT)]
@@ -34,6 +36,7 @@ class Empty(msgspec.Struct, forbid_unknown_fields=True):
 
     - `status`: Return the state of the daemon, its broker connection and the fleet.
     - `list`: List the hosts and agents in the fleet.
+    - `places`: Return each agent's project, branch and task.
     - `doctor`: Run the daemon's diagnostic checks.
     - `reload`: Reload the fleet file.
     - `accept_clock`: Confirm that this host's clock is correct after it was ahead.

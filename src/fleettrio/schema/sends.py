@@ -33,7 +33,7 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Send a message. Each recipient gets its own message, and all share one trace."""
 
     to: Annotated[list[Line], Meta(max_length=100)]
-    """Recipient addresses, such as `name`, `name@host` or `role:NAME`."""
+    """Recipient addresses, such as `name`, `name@host`, `role:NAME` or `group:NAME`."""
     body: bytes
     when: Annotated[str, Meta(pattern="^(idle|turn|now)$")] = "idle"
     """Deliver once the agent is waiting for input (`idle`, `turn`), or even while it is working (`now`)."""
@@ -92,6 +92,10 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """How often the conversation may change direction before it is held. Operator only."""
     files: Attachments | msgspec.UnsetType = msgspec.UNSET
     """Up to 16 files from `upload`. With files, the body may be empty."""
+    same_project: bool | msgspec.UnsetType = msgspec.UNSET
+    """Limit each role and group to agents in the sender's repository. The default is `[host] same_project`."""
+    directory: Path | msgspec.UnsetType = msgspec.UNSET
+    """The operator's working directory, which determines its repository if `cwd` is not given."""
 
 
 class Broadcast(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

@@ -7,10 +7,23 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from fleettrio.schema.base import Line, Methods, Path
+from fleettrio.schema.base import Commit, Line, Methods, Path
 from fleettrio.schema.messages import MessageView
 
-__all__ = ("ControlResult", "Ordered", "Orphan", "Prune", "Pruned", "Spawn", "Stop")
+__all__ = ("BRANCH_PREFIX", "ControlResult", "Ordered", "Orphan", "Prune", "Pruned", "Spawn", "StartPoint", "Stop")
+
+BRANCH_PREFIX = "fleettrio/"
+"""With the agent's name and the start of its global id, the branch of its worktree."""
+
+
+class StartPoint(msgspec.Struct, forbid_unknown_fields=True):
+    """A commit that `project.import` has put on the host."""
+
+    project: Commit
+    """The project's root commit."""
+    commit: Commit
+    folder: Annotated[str, Meta(max_length=1000)] = ""
+    """The agent's working directory, relative to the top of the worktree."""
 
 
 class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -22,12 +35,17 @@ class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     name: Line = ""
     """The agent's name. If empty, the target host derives it from the profile's name."""
     cwd: Path = ""
-    """An absolute path on the target host, under one of the profile's roots. Defaults to the profile's directory."""
+    """A path on the target host, under one of the profile's roots, that starts with `/` or `~/`.
+
+    Defaults to the profile's directory.
+    """
     worktree: bool = False
     """Give the agent its own git worktree and branch of the repository at `cwd`."""
     groups: Annotated[list[Line], Meta(max_length=32)] = []
     brief: bytes | None = None
     """The initial prompt, sent once the agent is ready."""
+    start: StartPoint | msgspec.UnsetType = msgspec.UNSET
+    """Give the agent a worktree at this commit, of the clone at `cwd` or else of the host's own repository."""
 
 
 class Stop(msgspec.Struct, forbid_unknown_fields=True):
@@ -37,6 +55,12 @@ class Stop(msgspec.Struct, forbid_unknown_fields=True):
     """`name`, `name@host`, a global id, or the id of the SPAWN request that started the agent."""
     reason: Line = ""
     """A reason to record with the request."""
+    discard_ignored: bool | msgspec.UnsetType = msgspec.UNSET
+    """Remove the worktree even if it has ignored files. This also applies to an agent that was stopped earlier."""
+    as_member: bool | msgspec.UnsetType = msgspec.UNSET
+    """Fail with `open-tasks`, `other-spawner` or `other-project` instead of stopping such a member of a group."""
+    project: Commit | msgspec.UnsetType = msgspec.UNSET
+    """With `as_member`: the caller's root commit."""
 
 
 class ControlResult(msgspec.Struct):

@@ -85,6 +85,9 @@ class Peeked(msgspec.Struct, kw_only=True):
     """Which of `interrupt`, `approve` and `stop` this host's operator may do to the agent."""
     unavailable: Unavailable | None = None
     """Set while the agent's model cannot be used."""
+    project: str = ""
+    branch: str = ""
+    """The last two are as in `places`."""
 
 
 class Interrupt(msgspec.Struct, forbid_unknown_fields=True):

@@ -68,6 +68,8 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     pasted: list[str] = []
     busy: list[str] = []
     dialog: list[str] = []
+    first_run: list[str] = []
+    first_run_yes: list[str] = []
     busy_title: str = ""
     idle_title: str = ""
     dialog_title: str = ""
@@ -148,6 +150,11 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     """The program's own command that starts a new conversation."""
     new_screen: re.Pattern[str] | None = None
     """Matches the screen of a conversation without a prompt, for a program that reports no session before one."""
+
+    first_run: re.Pattern[str] | None = None
+    """Matches the whole of a question that comes before the first prompt, and that `approve` may answer."""
+    first_run_yes: re.Pattern[str] | None = None
+    """Matches that question while its approving answer is selected. Down selects the next answer."""
 
     def alters(self, text: str) -> bool:
         """Return whether the program would change `text` if it were pasted."""
@@ -251,7 +258,9 @@ def parse_harness(name: str, data: bytes) -> Harness:
         placeholder=_compile(name, "placeholder", file.placeholder),
         pasted=_compile(name, "pasted", file.pasted),
         busy=_compile(name, "busy", file.busy),
-        dialog=_compile(name, "dialog", file.dialog),
+        first_run=_compile(name, "first_run", file.first_run),
+        first_run_yes=_compile(name, "first_run_yes", file.first_run_yes),
+        dialog=_compile(name, "dialog", [*file.dialog, *file.first_run]),
         busy_title=_compile(name, "busy_title", [file.busy_title] if file.busy_title else []),
         idle_title=_compile(name, "idle_title", [file.idle_title] if file.idle_title else []),
         dialog_title=_compile(name, "dialog_title", [file.dialog_title] if file.dialog_title else []),

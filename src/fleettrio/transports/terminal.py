@@ -39,6 +39,7 @@ from fleettrio.panes.foreground import MAX_CANONICAL_LINE, foreground, is_canoni
 from fleettrio.panes.terminal import EnterForm, Screen, TerminalError
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
+from fleettrio.transports.first_run import answer, question_on
 from fleettrio.transports.harness import Harness, Reading, not_ready, read_screen
 from fleettrio.transports.keys import KeyInterrupter, View
 from fleettrio.transports.nonces import PromptConfirmations
@@ -177,7 +178,7 @@ class SteerableTerminal(Terminal, Protocol):
     """A terminal whose agent can be interrupted, and whose scrollback can be read."""
 
     async def send_key(self, key: str) -> bool:
-        """Press `Escape` or a control key such as `C-c`, and return whether it was pressed."""
+        """Press `Escape`, `Down` or a control key such as `C-c`, and return whether it was pressed."""
 
     async def history(self, lines: int) -> str:
         """Return the screen, after up to `lines` lines of scrollback."""
@@ -276,6 +277,20 @@ class TerminalTransport:
                 await KeyInterrupter(self, self._harness, is_running, is_blocked=is_blocked).run()
             except TerminalError as error:
                 raise SteeringError("not-interrupted", str(error)) from error
+
+    async def first_run_question(self) -> str:
+        """Return the question that the program shows before its first prompt, or ""."""
+        with contextlib.suppress(TerminalError, SteeringError):
+            return question_on(await self.view(), self._harness) if self._harness.first_run else ""
+        return ""
+
+    async def answer_first_run(self, *, allow: bool) -> None:
+        """Answer that question (see `transports.first_run`). Raises `SteeringError`."""
+        async with self._lock:
+            try:
+                await answer(self, lambda: self._terminal.press(self._harness.enter, ""), self._harness, allow=allow)
+            except TerminalError as error:
+                raise SteeringError("not-decidable", str(error)) from error
 
     async def view(self) -> View:
         snapshot = await self._snapshot()

@@ -48,6 +48,7 @@ __all__ = (
     "MAX_OUTCOMES",
     "PEEK",
     "STEER_GRANTS",
+    "TEAMS",
     "TURN",
     "Directory",
     "EntityPresence",
@@ -68,6 +69,7 @@ __all__ = (
     "RpcBody",
     "RpcCall",
     "SpawnBody",
+    "StartPoint",
     "SteerBody",
     "SteeredBody",
     "StopBody",
@@ -77,6 +79,10 @@ __all__ = (
 
 MAX_OUTCOMES = 256
 """Maximum number of messages listed in one OUTCOME, QUERY or RECALL."""
+
+TEAMS = "TEAMS"
+"""The word by which a host announces host calls, and the later fields of SPAWN and STOP, among its kinds."""
+_AN_OBJECT = msgspec.Meta(description="a commit id", pattern=r"^[0-9a-f]{40}(?:[0-9a-f]{24})?\Z")
 
 # --- presence -----------------------------------------------------------------------------------
 
@@ -280,6 +286,14 @@ class PongBody(Body, frozen=True, kw_only=True):
     trust_rev: Annotated[int, a_number]
 
 
+class StartPoint(Record, frozen=True, kw_only=True):
+    """A commit that the requester has sent, and the agent's folder in it. `project` is its root commit."""
+
+    project: Annotated[str, _AN_OBJECT]
+    commit: Annotated[str, _AN_OBJECT]
+    folder: Annotated[str, a_line] = ""
+
+
 class SpawnBody(Body, frozen=True, kw_only=True):
     """The body of SPAWN: a request to start an agent from a profile. `salt` determines the new agent's gid."""
 
@@ -289,6 +303,8 @@ class SpawnBody(Body, frozen=True, kw_only=True):
     cwd: Annotated[str, a_line] = ""
     worktree: Annotated[bool, a_flag] = False
     salt: Annotated[bytes, a_salt]
+    start: StartPoint | None = None
+    """Where the worktree starts, if not at the HEAD of `cwd`. It is sent only to a host that announces `TEAMS`."""
 
 
 class StopBody(Body, frozen=True, kw_only=True):
@@ -296,6 +312,12 @@ class StopBody(Body, frozen=True, kw_only=True):
 
     gid: Annotated[Gid, a_gid]
     reason: Annotated[str, a_line] = ""
+    discard_ignored: Annotated[bool, a_flag] = False
+    """Whether ignored files may be deleted with the worktree."""
+    as_member: Annotated[bool, a_flag] = False
+    """Whether a group was named, so that only an agent of this requester and project, without tasks, is stopped."""
+    project: Annotated[str, a_word] = ""
+    """The requester's root commit, if any. The last three are sent only to a host that announces `TEAMS`."""
 
 
 class PauseBody(Body, frozen=True, kw_only=True):

@@ -148,6 +148,7 @@ def _owned_paths(paths: Paths) -> list[Path]:
         paths.of_coordinator.fleet_file,
         paths.default_bridge_root,
         paths.files_dir,
+        paths.packs_dir,
         paths.ssh_dir,
         paths.down_marker,
         state / "setup",
@@ -179,10 +180,10 @@ def _print_remaining(paths: Paths) -> None:
             echo(f"kept: {display_path(path)}", indent="  ")
     if _owned_paths(paths):
         echo("  to delete keys, messages, settings and logs, run `fleettrio uninstall --purge`", indent="  ")
-    elif worktrees := sorted(paths.state_dir.glob("worktrees/*")):
+    elif worktrees := [*sorted(paths.state_dir.glob("worktrees/*")), *sorted(paths.projects_dir.glob("*"))]:
         for worktree in worktrees:
             echo(f"kept: {display_path(worktree)}", indent="  ")
-        echo("  agents' worktrees may hold unsaved work; review each, then use `git worktree remove`", indent="  ")
+        echo("  agents may have left work there; review each, then use `git worktree remove` or delete it", indent="  ")
     elif remaining:
         echo("  contains unrelated files; review them, then run:", indent="  ")
         echo(f"  rm -r {shlex.quote(str(remaining[0]))}", indent="  ")

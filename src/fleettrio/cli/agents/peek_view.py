@@ -9,7 +9,7 @@ from typing import NamedTuple
 from fleettrio._util.durations import format_duration
 from fleettrio.cli.common.body import quote_body
 from fleettrio.cli.common.display import one_line
-from fleettrio.cli.common.fleet_view import format_outage
+from fleettrio.cli.common.fleet_view import format_outage, format_place
 from fleettrio.cli.common.output import width
 from fleettrio.schema.steering import DialogView, Peeked, TaskView
 
@@ -37,6 +37,8 @@ def format_peeked(peeked: Peeked) -> Sections:
     """Format the agent's state, task, queue, output and dialog."""
     paused = f", paused by {peeked.paused}" if peeked.paused else ""
     state = [one_line(f"{peeked.agent}: {peeked.status} for {_age(peeked.since)}{paused}", 200)]
+    if peeked.project:
+        state.append(f"  in {one_line(format_place(peeked.project, peeked.branch), 220)}")
     if peeked.unavailable:
         state += [f"  {line}" for line in format_outage(peeked.agent, peeked.unavailable)]
     elif peeked.turn and "interrupt" in peeked.may:
@@ -91,8 +93,8 @@ def _dialog(peeked: Peeked) -> list[str]:
         return [*lines, *(f"  {command}" for command in commands)]
     if dialog.request:
         lines.append("  this host lacks the `approve` grant to decide it")
-    where = f"answer it in the agent's terminal on {peeked.agent.partition('@')[2]}"
-    return [*lines, f"  {one_line(where + (f': {peeked.attach}' if peeked.attach else ''), 600)}"]
+    how = f": {command_line('peek', peeked.agent, '--terminal')}" if peeked.attach else ""
+    return [*lines, f"  answer it in the agent's terminal on {one_line(peeked.agent.partition('@')[2], 40)}{how}"]
 
 
 def _label(task: TaskView) -> str:

@@ -1,4 +1,4 @@
-"""`fleettrio relaunch`: start agents again after a reboot, with their conversations.
+"""`fleettrio relaunch`: start agents again, with their conversations.
 
 The daemon starts spawned agents. The others start as with `fleettrio HARNESS --detach`, in this command's environment,
 because their API keys were not saved. An agent stays away unless it gets the provider and restrictions that it had.
@@ -21,7 +21,7 @@ from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect, try_connect
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, print_json, warn
 from fleettrio.cli.common.panes import NewPane
-from fleettrio.client.connection import Client
+from fleettrio.client.connection import CallFailed, Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.launch.errors import LaunchError
@@ -32,6 +32,7 @@ from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.schema import Empty
 from fleettrio.schema.relaunch import Candidate, Candidates, Relaunched, RelaunchReport, Respawn
+from fleettrio.schema.teams import RELAUNCH_S, Members, RelaunchOn, Team
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("relaunch",)
@@ -53,8 +54,10 @@ class _Request(msgspec.Struct, frozen=True):
     options: list[str]
 
 
-@click.command(epilog="\b\nExamples:\n  fleettrio relaunch\n  fleettrio relaunch --dry-run\n  fleettrio relaunch lead")
-@click.argument("names", nargs=-1, metavar="[NAME]...")
+@click.command(
+    epilog="\b\nExamples:\n  fleettrio relaunch\n  fleettrio relaunch --dry-run\n  fleettrio relaunch group:crew"
+)
+@click.argument("names", nargs=-1, metavar="[NAME[@HOST]]...")
 @click.option("--dry-run", is_flag=True, help="Show what would be started.")
 @click.option("--fresh", is_flag=True, help="Start the named agents with new conversations.")
 @click.option(
@@ -70,12 +73,14 @@ class _Request(msgspec.Struct, frozen=True):
 def relaunch(
     names: tuple[str, ...], dry_run: bool, fresh: bool, accept: tuple[str, ...], options: str, as_json: bool
 ) -> int:
-    """Start agents again after a reboot, with their conversations.
+    """Start agents again, with their conversations.
 
-    Without names, starts the agents that were running when the host went down. With names, also starts agents that have
-    exited. They start in the background, one at a time, and keep their ids and inboxes. Initial prompts and interrupted
-    tasks are not repeated. An agent stays away if a variable or option that could select its provider or restrict it
-    is missing or has changed. Exits with 3 if an agent cannot be started.
+    Without names, starts the agents that were running when the host went down. With names or group:NAME, also starts
+    agents that have exited or that `stop --keep` put away, here or on a host that this one manages.
+
+    They start in the background, one at a time, and keep their ids and inboxes. Initial prompts and interrupted tasks
+    are not repeated. An agent stays away if a variable or option that could select its provider or restrict it is
+    missing or has changed. Exits with 3 if an agent cannot be started.
     """
     if (fresh or accept) and not names:
         raise click.UsageError(f"{'--fresh' if fresh else '--accept'} requires the names of the agents")
@@ -87,13 +92,17 @@ def relaunch(
         raise click.UsageError(f"cannot split the value of --with into words: {error}") from None
     records, results = LaunchRecords(resolve_paths(os.environ)), []
     with _connect(dry_run=dry_run) as client:
-        chosen = _choose(_candidates(client), names, client.welcome.host)
-        for name in chosen:
-            with ProgressLine() as line, locked(records.folder):  # two commands must not start the same agent
+        for name in _choose(client, names):
+            with ProgressLine() as line:
                 line.show(f"starting {name}")
-                if (agent := _candidates(client).get(name)) is None:
-                    continue
-                results.append(_relaunch(client, agent, records, request))
+                result = (
+                    _relaunch_there(client, name, request)
+                    if "@" in name
+                    else _relaunch_here(client, name, records, request)
+                )
+            if result is None:
+                continue
+            results.append(result)
             if not as_json:
                 _print_result(results[-1], dry_run=dry_run)
         if as_json:
@@ -115,14 +124,44 @@ def _candidates(client: Client) -> dict[str, Candidate]:
     return {agent.name: agent for agent in found.agents}
 
 
-def _choose(agents: dict[str, Candidate], names: tuple[str, ...], host: str) -> list[str]:
+def _choose(client: Client, names: tuple[str, ...]) -> list[str]:
+    """Return the names of local agents, and the addresses of others."""
+    agents, host, chosen = _candidates(client), client.welcome.host, list[str]()
     if not names:
         return [agent.name for agent in agents.values() if agent.state == "lost"]
-    chosen = list(dict.fromkeys(name.removesuffix(f"@{host}") for name in names))
-    if unknown := [name for name in chosen if name not in agents]:
-        hint = f"run the command on the agent's host; this host has {', '.join(agents) or 'no agents'}"
-        raise FleetTrioError(f"there is no agent {unknown[0]!r} on {host}", hint=hint)
-    return chosen
+    for name in (name.removesuffix(f"@{host}") if ":" not in name else name for name in names):
+        if "@" in name or ":" in name:
+            team: Members = client.call("team", Team([name]))
+            chosen += (member.address.removesuffix(f"@{host}") for member in team.members)
+        elif name in agents:
+            chosen.append(name)
+        else:
+            hint = f"name another host's agent as {name}@HOST; this host has {', '.join(agents) or 'no agents'}"
+            raise FleetTrioError(f"there is no agent {name!r} on {host}", hint=hint)
+    return [*dict.fromkeys(chosen)]
+
+
+def _relaunch_there(client: Client, address: str, request: _Request) -> Relaunched:
+    name, _, host = address.partition("@")
+    params = RelaunchOn(
+        host=host,
+        name=name,
+        fresh=request.fresh,
+        dry_run=request.dry_run,
+        accept=request.accept,
+        options=shlex.join(request.options),
+    )
+    try:
+        result: Relaunched = client.call("relaunch.on", params, RELAUNCH_S + 20)
+    except CallFailed as error:
+        return Relaunched(address, "failed", error.reason, "; ".join(filter(None, (str(error), error.hint))))
+    return msgspec.structs.replace(result, name=address)
+
+
+def _relaunch_here(client: Client, name: str, records: LaunchRecords, request: _Request) -> Relaunched | None:
+    with locked(records.folder):  # two commands must not start the same agent
+        agent = _candidates(client).get(name)
+        return _relaunch(client, agent, records, request) if agent else None
 
 
 def _relaunch(client: Client, agent: Candidate, records: LaunchRecords, request: _Request) -> Relaunched:

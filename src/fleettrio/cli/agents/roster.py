@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import click
+import msgspec
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.fleet_view import (
@@ -14,8 +15,10 @@ from fleettrio.cli.common.fleet_view import (
     print_link_hints,
 )
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import echo, format_time, print_json, print_table
+from fleettrio.cli.common.output import echo, format_time, note, print_json, print_table
+from fleettrio.client.tracker import is_earlier_daemon
 from fleettrio.schema import AgentView, Empty, Fleet, HostView, Ping, Pong
+from fleettrio.schema.teams import Place, Places
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("list_agents", "ping")
@@ -27,10 +30,19 @@ def list_agents(as_json: bool) -> int:
     """List the agents and hosts in the fleet."""
     with connect() as client:
         fleet: Fleet = client.call("list", Empty())
+        may_peek = client.welcome.is_person and not is_earlier_daemon(client.welcome.version)
+        found: Places = client.call("places", Empty()) if may_peek else Places([])
+    places = {place.gid: place for place in found.places}
     if as_json:
-        print_json(fleet)
+        listed = msgspec.to_builtins(fleet)
+        for agent in listed["agents"]:
+            agent.update(msgspec.to_builtins(places.get(agent["gid"]) or Place(gid=agent["gid"])))
+        print_json(listed)
         return 0
     _print_agents(fleet.agents)
+    _print_places(fleet.agents, places)
+    for host in found.unanswered:
+        note(f"{host} did not say in time where its agents work")
     print()
     _print_hosts(fleet.hosts)
     if fleet.coordination:
@@ -77,6 +89,22 @@ def _print_agents(agents: list[AgentView]) -> None:
     for agent in agents:
         if agent.problem:
             echo(one_line(f"problem: {agent.address}: {agent.problem}; run fleettrio doctor", 800), indent="  ")
+
+
+def _print_places(agents: list[AgentView], places: dict[str, Place]) -> None:
+    rows = [
+        (
+            agent.address,
+            place.project or "-",
+            place.branch or "-",
+            one_line(f"{place.task.short} {place.task.text}", 80) if place.task else "-",
+        )
+        for agent in agents
+        if (place := places.get(agent.gid))
+    ]
+    if rows:
+        print()
+        print_table(("AGENT", "PROJECT", "BRANCH", "TASK"), rows, keep_whole=("AGENT", "PROJECT"), wide_in_pipe=True)
 
 
 def _format_role(agent: AgentView) -> str:

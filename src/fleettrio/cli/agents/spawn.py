@@ -1,35 +1,54 @@
-"""`spawn`, `stop` and `prune`: start and stop agents on any host, and clean up after them."""
+"""`fleettrio spawn`: start agents on any host."""
 
 from __future__ import annotations
 
 import os
+import sys
+import time
 
 import click
+import msgspec
 
+from fleettrio.cli.agents.control import (
+    DEFAULT_TIMEOUT,
+    await_outcome,
+    exit_code,
+    print_result,
+    report_outcome,
+    result_of,
+)
+from fleettrio.cli.agents.peek_view import command_line, decision_command, quote
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import BodyArgument, json_option, not_blank, timeout_option
-from fleettrio.cli.common.output import echo, note, print_error, print_json
-from fleettrio.cli.common.wait import describe, wait_for, worst_exit
-from fleettrio.client.connection import Client
-from fleettrio.errors import WAITING, is_failure
-from fleettrio.schema import ControlResult, Empty, Fleet, Prune, Pruned, Spawn, Stop
+from fleettrio.cli.common.output import note, print_json, warn
+from fleettrio.cli.common.paths import working_directory
+from fleettrio.cli.common.transfer import progress_bar
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.config.paths import resolve_paths
+from fleettrio.errors import FAILED, WAITING
+from fleettrio.schema import ControlResult, Empty, Fleet, Spawn
+from fleettrio.schema.spawns import BRANCH_PREFIX
+from fleettrio.schema.steering import Decide, Peek, Peeked
+from fleettrio.schema.teams import TeamReport, TeamResult
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("prune", "spawn", "stop")
+__all__ = ("spawn",)
 
-_DEFAULT_TIMEOUT = "10m"
+_ANNOUNCE_S = 3.0
 
 
 @click.command(
     epilog="\b\nExamples:\n"
-    "  fleettrio spawn coder\n"
+    "  fleettrio spawn claude@box --from-here --count 3 --group crew\n"
     "  fleettrio spawn coder@beta 'please fix issue 149' --cwd /srv/app --worktree\n"
-    "  fleettrio spawn coder@beta --name w9 --group crew --no-wait",
+    "  fleettrio spawn coder --name w9 --no-wait",
 )
 @click.argument("profile", metavar="PROFILE[@HOST]")
 @click.argument("prompt", cls=BodyArgument, required=False, metavar="[PROMPT|-]")
 @click.option("--name", callback=not_blank, help="Agent name (default: derived from the profile name).")
+@click.option("--from-here", is_flag=True, help="Give the agent a worktree of this repository, as it is now.")
+@click.option("--count", type=click.IntRange(1, 1_000), metavar="N", help="Start N agents, one after the other.")
 @click.option(
     "--cwd", default="", metavar="DIR", help="Working directory on the target host, under one of the profile's roots."
 )
@@ -38,12 +57,14 @@ _DEFAULT_TIMEOUT = "10m"
 @click.option(
     "--wait/--no-wait", default=True, show_default=True, help="Wait until the agent is ready or fails to start."
 )
-@timeout_option(_DEFAULT_TIMEOUT)
+@timeout_option(DEFAULT_TIMEOUT)
 @json_option
 def spawn(
     profile: str,
     prompt: str | None,
     name: str,
+    from_here: bool,
+    count: int | None,
     cwd: str,
     worktree: bool,
     groups: tuple[str, ...],
@@ -51,10 +72,18 @@ def spawn(
     timeout: float,
     as_json: bool,
 ) -> int:
-    """Start an agent from a profile, on any host.
+    """Start agents from a profile, on any host.
 
-    `fleettrio list` shows each host's profiles. PROMPT is sent as the agent's first message once it is ready, and the
-    reply arrives in your inbox. Ctrl-C stops waiting but does not cancel the start.
+    `fleettrio list` shows each host's profiles, which include its installed clients, such as claude. PROMPT is sent as
+    each agent's first message once it is ready, and the reply arrives in your inbox. Ctrl-C stops waiting but does not
+    cancel the start.
+
+    With --from-here, each agent gets a worktree at your HEAD, with your uncommitted work as one more commit. The host
+    needs no clone, and is sent only what it lacks; with --cwd, that clone supplies the history. `fleettrio fetch`
+    brings the work back.
+
+    A client may first ask whether to trust the folder. On a terminal, this command passes the question on. Otherwise
+    the agent is blocked until `fleettrio approve`.
     """
     profile_name, at, host = profile.partition("@")
     if at and not host:
@@ -71,58 +100,100 @@ def spawn(
         brief=None if prompt is None else read_body(prompt, None),
     )
     with connect() as client:
+        if from_here or count:
+            report = _send_project(client, request) if from_here else TeamReport([])
+            _spawn_team(client, request, report, count or 1, time.monotonic() + timeout * wait, as_json=as_json)
+            return exit_code(report.agents, wait=wait)
         result: ControlResult = client.call("spawn", request)
-        code = _report_outcome(client, result, timeout, wait=wait, as_json=as_json)
+        code = report_outcome(client, result, timeout, wait=wait, as_json=as_json)
+        if wait and code == 0 and _pass_on_questions(client, result.gid, may_ask=not as_json) == "failed":
+            return FAILED
         if code in (0, WAITING) and not as_json:
             _print_next_steps(client, result, is_ready=wait and code == 0)
     return code
 
 
-@click.command(
-    epilog="\b\nExamples:\n  fleettrio stop coder\n  fleettrio stop w9@beta --reason 'its branch is merged'",
-)
-@click.argument("target", metavar="NAME[@HOST]")
-@click.option("--reason", default="", help="Reason to record with the request.")
-@click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until the agent has stopped.")
-@timeout_option(_DEFAULT_TIMEOUT)
-@json_option
-def stop(target: str, reason: str, wait: bool, timeout: float, as_json: bool) -> int:
-    """Stop an agent and delete its inbox.
-
-    This is permanent, and messages queued for the agent fail. A git worktree created for it is removed unless
-    anything exists only there, even an ignored file. Instead of a name, you can give the id printed by
-    `fleettrio spawn`.
-
-    To end only the agent's current turn, use `fleettrio interrupt`.
-    """
-    with connect() as client:
-        result: ControlResult = client.call("stop", Stop(target, reason))
-        return _report_outcome(client, result, timeout, wait=wait, as_json=as_json)
-
-
 def _resolve_cwd(cwd: str, *, is_local: bool) -> str:
-    """Return the absolute working directory. Relative paths are allowed only for this host."""
+    """Return the working directory. Relative paths are allowed only for this host."""
     if cwd and is_local:
         return os.path.abspath(os.path.expanduser(cwd))
-    if cwd and not cwd.startswith("/"):
-        raise click.UsageError(f"--cwd must be an absolute path on the remote host, not {cwd!r}")
+    if cwd and cwd.partition("/")[0] not in ("", "~"):
+        raise click.UsageError(f"--cwd must be an absolute path on the remote host, or start with '~/', not {cwd!r}")
     return cwd
 
 
-def _report_outcome(client: Client, result: ControlResult, timeout: float, *, wait: bool, as_json: bool) -> int:
-    message = result.message
-    code = worst_exit([message])
-    # An agent that stops itself loses its identity, so it cannot wait for the result.
-    if wait and not is_failure(message.exit_code) and result.gid != message.sender_gid:
-        note(f"{message.short} to {message.recipient}")
-        return wait_for(client, [message], "delivered", timeout, as_json=as_json)
+def _send_project(client: Client, request: Spawn) -> TeamReport:
+    """Send this worktree to the host, and make it the start of `request`."""
+    from fleettrio.attachments.projects.sending import send_project  # not at start-up: only this option needs it
+
+    with progress_bar("sending the project") as progress:
+        sent = send_project(client.call, working_directory(), request, resolve_paths(os.environ), progress=progress)
+    for line in sent.notes:
+        note(one_line(line, 2_000))
+    request.start = sent.start
+    return TeamReport([], sent.start.commit, sent.size)
+
+
+def _spawn_team(
+    client: Client, request: Spawn, report: TeamReport, count: int, deadline: float, *, as_json: bool
+) -> None:
+    """Start the agents one at a time, because simultaneous starts can invalidate a shared login."""
+    host = request.host or client.welcome.host
+    for number in range(1, count + 1):
+        name = f"{request.name}-{number}" if request.name and count > 1 else request.name
+        label = f"{name or request.profile}@{host}" + f" ({number} of {count})" * (count > 1 and not name)
+        try:
+            sent: ControlResult = client.call("spawn", msgspec.structs.replace(request, name=name))
+        except CallFailed as error:
+            if number == 1:
+                raise
+            result = TeamResult(agent=label, outcome="failed", reason=error.reason, detail=str(error))
+        else:
+            result = result_of(label, view := await_outcome(client, sent, deadline))
+            if result.outcome == "ready":
+                result.agent = f"{view.detail}@{host}"
+                result.branch = f"{BRANCH_PREFIX}{view.detail}-{sent.gid[:8]}" * bool(request.worktree or request.start)
+                result.outcome = _pass_on_questions(client, sent.gid, may_ask=not as_json)
+        report.agents.append(result)
+        if not as_json:
+            print_result(result)
     if as_json:
-        print_json(result)
-    elif not code:
-        echo(f"{message.short}  {describe(message)}", indent=" " * 10)
-    if code:
-        print_error(f"{message.short} to {message.recipient}: {message.sentence}", f"fleettrio show {message.short}")
-    return code
+        print_json(report)
+
+
+def _pass_on_questions(client: Client, gid: str, *, may_ask: bool) -> str:
+    """Show the operator each question at which a new agent stops. Return `ready`, `blocked` or `failed`."""
+    while client.welcome.is_person and (peeked := _peek(client, gid)) and not peeked.task:
+        agent, dialog = peeked.agent, peeked.dialog
+        if peeked.status == "away":
+            warn(f"{agent} has exited; `{command_line('stop', agent)}` removes it")
+            return "failed"
+        if dialog is None:
+            break
+        if not dialog.request:
+            command = command_line("peek", agent, "--terminal")
+            warn(f"{agent} has stopped at a question, such as a login; answer it: {command}")
+            return "blocked"
+        print(f"{one_line(agent, 140)} asks:", *quote(dialog.text), sep="\n", file=sys.stderr)
+        if not (may_ask and sys.stdin.isatty() and sys.stderr.isatty()):
+            warn(f"{agent} takes no task until you approve or deny this: {decision_command('approve', agent, dialog)}")
+            return "blocked"
+        client.call("approve" if click.confirm("Approve this?", err=True) else "deny", Decide(agent, dialog.request))
+    return "ready"
+
+
+def _peek(client: Client, gid: str) -> Peeked | None:
+    """Peek at a new agent, whose announcement may trail its receipt. Return None if this host may not."""
+    deadline = time.monotonic() + _ANNOUNCE_S
+    while True:
+        try:
+            peeked: Peeked = client.call("peek", Peek(gid, lines=0))
+        except CallFailed as error:
+            if error.reason != "no-such-agent" or time.monotonic() > deadline:
+                return None
+            time.sleep(0.1)
+        else:
+            return peeked
 
 
 def _print_next_steps(client: Client, result: ControlResult, *, is_ready: bool) -> None:
@@ -140,28 +211,3 @@ def _print_next_steps(client: Client, result: ControlResult, *, is_ready: bool) 
         for agent in fleet.agents:
             if agent.gid == result.gid and agent.attach:
                 note(f"to view the agent: {agent.attach}")
-
-
-@click.command(epilog="\b\nExamples:\n  fleettrio prune\n  fleettrio prune --yes")
-@click.option("--yes", is_flag=True, help="Remove the leftovers instead of only listing them.")
-@json_option
-def prune(yes: bool, as_json: bool) -> int:
-    """Clean up panes, worktrees and inboxes of former agents.
-
-    Lists the leftovers, and removes them with --yes. Worktrees with unsaved work are always kept. Messages in a
-    removed inbox are rejected, and their senders are notified.
-    """
-    with connect() as client:
-        pruned: Pruned = client.call("prune", Prune(yes), 300.0)
-    if as_json:
-        print_json(pruned)
-    for orphan in pruned.orphans if not as_json else ():
-        state = "removed" if orphan.gone else "kept"
-        echo(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 1500), indent="  ")
-    if not pruned.orphans:
-        note("nothing to prune")
-    elif not yes:
-        note("nothing was removed; `fleettrio prune --yes` removes these, except worktrees with unsaved work")
-    elif any(orphan.kind == "worktree" and not orphan.gone for orphan in pruned.orphans):
-        note("hint: save the work that you need, then run `git worktree remove --force PATH`")
-    return 3 if yes and not all(orphan.gone for orphan in pruned.orphans) else 0

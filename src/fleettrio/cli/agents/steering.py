@@ -33,13 +33,24 @@ _request_option = click.option(
 @click.option(
     "--lines", "-n", type=click.IntRange(0, 200), default=40, show_default=True, metavar="N", help="Lines of output."
 )
+@click.option("--terminal", is_flag=True, help="Open the agent's terminal, to type in it. Ctrl-b d leaves it.")
 @click.option("--json", "as_json", is_flag=True, help="Output as JSON; with --follow, one line per change.")
-def peek(agent: str, follow: bool, lines: int, as_json: bool) -> int:
+def peek(agent: str, follow: bool, lines: int, terminal: bool, as_json: bool) -> int:
     """Show an agent's current task, queue, output and open dialog.
 
     This does not disturb the agent, and its output is not stored. Only an operator can peek. For an agent on another
     host, this host needs the `peek` grant, or both hosts need `own`.
+
+    With --terminal you can answer any dialog, such as a login. It uses ssh for a host that `fleettrio connect` linked.
     """
+    if terminal and (follow or as_json):
+        raise click.UsageError("--terminal cannot be combined with --follow or --json")
+    if terminal:
+        from fleettrio.cli.agents.terminal import open_terminal
+
+        with connect() as client:
+            found, host = client.call("peek", Peek(agent, lines=0)), client.welcome.host
+        return open_terminal(found, host)
     if follow:
         from fleettrio.cli.agents.peek_follow import follow_agent
 
@@ -146,7 +157,7 @@ def _confirm_current(method: str, params: Decide, problem: CallFailed, *, may_as
     print(sections.state[0], *sections.task, *sections.dialog, sep="\n", file=sys.stderr)
     if not peeked.dialog.request:
         text = f"the dialog of {peeked.agent} can only be answered in its terminal"
-        raise FleetTrioError(text, hint=f"to see its screen: {command_line('peek', agent)}")
+        raise FleetTrioError(text, hint=command_line("peek", agent, *["--terminal"] * bool(peeked.attach)))
     lacks_option = method == "approve" and peeked.dialog.incomplete and not params.incomplete
     if lacks_option or not (may_ask and sys.stdin.isatty() and sys.stderr.isatty()):
         command = decision_command(method, peeked.agent, peeked.dialog)

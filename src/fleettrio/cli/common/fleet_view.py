@@ -18,6 +18,7 @@ __all__ = (
     "format_host_status",
     "format_lead",
     "format_outage",
+    "format_place",
     "format_state",
     "format_trust",
     "print_agent_hints",
@@ -225,3 +226,7 @@ def print_problems(status: Status) -> None:
         echo(f"problem: {one_line(problem, 500)}", indent="         ")
     if status.next_step and status.next_step not in status.problems:
         echo(f"next: {one_line(status.next_step, 500)}", indent="      ")
+
+
+def format_place(project: str, branch: str) -> str:
+    return f"{project} ({branch})" if branch else project

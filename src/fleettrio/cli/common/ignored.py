@@ -35,7 +35,7 @@ RULES: Mapping[str, tuple[_Rule, ...]] = {
         _NEEDS_WAIT._replace(applies=lambda given: not (given["wait"] or given["each"])),
         _Rule(
             "--when --intent --priority --expires --remind --no-reply --live --supersedes --path --no-causal "
-            "--on-stale --claim --key --rerun-failed --any --attempts --fresh --queue --budget",
+            "--on-stale --claim --key --rerun-failed --any --attempts --fresh --queue --budget --same-project",
             "with --retry, which resends the message unchanged",
             lambda given: given["retry"],
         ),

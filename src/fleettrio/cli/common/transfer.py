@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import os
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -33,7 +34,7 @@ _STALL_S = 5.0
 @contextlib.contextmanager
 def progress_bar(label: str) -> Iterator[Progress]:
     """Yield a function that updates a progress bar. The bar is erased when the block exits."""
-    if not sys.stderr.isatty():
+    if not sys.stderr.isatty() or os.environ.get("TERM") == "dumb":  # there it would leave an empty line
         yield no_progress
         return
     bar, visible_at = _new_bar(), time.monotonic() + _DELAY_S

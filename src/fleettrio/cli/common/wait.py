@@ -167,6 +167,11 @@ class Waiter:
         self._cursor = 0
         self._started = time.monotonic()
 
+    @property
+    def views(self) -> list[MessageView]:
+        """The latest state of each message."""
+        return [*self._tracker.views.values()]
+
     def run(self, deadline: float) -> None:
         """Call `wait` repeatedly until no message is pending or the monotonic `deadline` passes."""
         tracker = self._tracker

@@ -19,6 +19,7 @@ import msgspec
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.output import note
+from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.messages.batch import Input, Runner
 from fleettrio.cli.messages.batch_summary import Repeat, print_bad_lines
 from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, scan
@@ -64,6 +65,8 @@ def send_each(
         with connect() as client:
             welcome = client.welcome
             adapt(template, welcome.version)
+            if not is_earlier_daemon(welcome.version):
+                template.directory = reportable_directory(required=False)
             saved = _note_path(welcome.gid, template.to, path) if path != "-" and is_file(stream) else None
             if not key:
                 key = _own_key(saved)

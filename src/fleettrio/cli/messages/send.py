@@ -87,6 +87,11 @@ _INPUT_WAIT_S = 3.0
     metavar="N",
     help="With --any: the task is safe to repeat, so if a member fails, try another, up to N attempts in all.",
 )
+@click.option(
+    "--same-project/--no-same-project",
+    default=None,
+    help="Limit a role or group to agents in this repository (default: `[host] same_project`).",
+)
 @click.option("--fresh", is_flag=True, help="Start a new conversation, so that the model sees no earlier task.")
 @click.option("--queue", is_flag=True, help="If the broker is unreachable, send after reconnecting instead of failing.")
 @click.option(
@@ -156,8 +161,8 @@ def send(
     copied at once, so later changes are not sent. The recipient saves them with `fleettrio files`. On a terminal, the
     command shows a long transfer while it makes progress; Ctrl-C only stops watching.
 
-    With --any, the recipients form a pool, usually role:NAME. The task stays queued on this host until a member is
-    free, and then goes to that member alone.
+    With --any, the recipients form a pool, usually role:NAME or group:NAME. The task stays queued on this host until a
+    member is free, and then goes to that member alone.
 
     In a git worktree, the message records the current commit and the hashes of the files it refers to (given with
     --path or named in the body). A recipient in the same repository sees what has changed since, and so do you in
@@ -176,9 +181,9 @@ def send(
 
     With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
     sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
-    supersedes, cwd, paths, on_stale, claim, key, rerun_failed, depth, any, attempts, fresh, queue, call, budget and, in
-    seconds, expires_s, after_s and remind_s. The exit code is that of the worst outcome. One result is printed per
-    line, in order:
+    supersedes, cwd, paths, on_stale, claim, key, rerun_failed, depth, any, attempts, fresh, queue, call, budget,
+    same_project, directory and, in seconds, expires_s, after_s and remind_s. The exit code is that of the worst
+    outcome. One result is printed per line, in order:
 
     \b
       {"line": 1, "messages": [{"msg_id", "gid", "state"}]}
@@ -238,7 +243,7 @@ _LINES_PARAMS = frozenset({"lines", "wait", "timeout", "rerun_failed", "as_json"
 _EACH_FIELDS = ("when", "intent", "any", "attempts", "fresh", "queue", "budget", "live", "rerun_failed")
 _EACH_PARAMS = frozenset(
     {*_EACH_FIELDS, "each", "key", "wait", "timeout", "as_json"}
-    | {"priority", "expires", "after", "remind", "no_reply", "no_causal"}
+    | {"same_project", "priority", "expires", "after", "remind", "no_reply", "no_causal"}
 )
 
 
@@ -293,6 +298,7 @@ def _send_each(
         "after_s": _delay_s(after),
         "remind_s": options["remind"],
         "wants_reply": False if options["no_reply"] else None,
+        **({} if options["same_project"] is None else {"same_project": options["same_project"]}),
     }
     limit_s, repeated = timeout if "--timeout" in given else math.inf, [*arguments, *_repeated_options()]
     return send_each(
@@ -307,6 +313,8 @@ def _repeated_options() -> list[str]:
         value = context.params[option.name or ""]
         if flag == "--wait":
             words.append(flag if value == "answer" else f"{flag}={value}")
+        elif option.name == "same_project":
+            words.append(option.opts[0] if value else option.secondary_opts[0])
         elif flag not in ("--after", "--rerun-failed") and value != "":
             text = f"{value:.15g}" if isinstance(value, float) else str(value)
             words += [flag] if option.is_flag else [flag, text]

@@ -11,6 +11,7 @@ from fleettrio.cli.common.output import echo, note, print_error, print_json, war
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, warn_unencrypted, worst_exit
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
+from fleettrio.client.tracker import is_earlier_daemon
 from fleettrio.errors import UNKNOWN, worst_code
 
 TYPE_CHECKING = False
@@ -61,6 +62,7 @@ def send_message(
     no_causal: bool = False,
     expires: float | None = None,
     remind: float = 0.0,
+    same_project: bool | None = None,
     **fields: Any,
 ) -> SendResult:
     """Send a message with the options of `send`. `fields` are the options that `schema.Send` has under the same name.
@@ -82,6 +84,10 @@ def send_message(
         "remind_s": remind,
         **{name: value for name, value in fields.items() if value or name not in _NEWER_FIELDS},
     }
+    if same_project is not None:
+        request["same_project"] = same_project
+    if no_causal and not is_earlier_daemon(client.welcome.version):
+        request["directory"] = reportable_directory(required=False)
     try:
         return _submit_call(client, request) if is_call else submit(client, "send", request)
     except CallFailed as problem:

@@ -140,15 +140,17 @@ class _Steps:
         if plan.joins:
             echo(f"on {name}, address the agents of this host as NAME@{plan.host}")
         if plan.joins and (others := sorted(owner.members.keys() - {plan.host, name})):
-            echo(f"note: the fleet also has {', '.join(others)}; grants other than `own` apply on every host")
+            echo(f"note: the fleet also has {', '.join(others)}; all grants but `own` and `manage` are fleet-wide")
         if plan.founds and "daemon" not in platform_manager(self._paths, os.environ).installed():
             echo("to have the link return after this machine reboots, run `fleettrio service install`")
         if peer.system == "Darwin":
             echo(f"note: agents that start through ssh cannot open the keychain on {name}, where logins may be kept")
-        if peer.profiles:
-            echo(f"next: `fleettrio spawn {one_line(peer.profiles[0], 32)}@{name} 'Run the tests.'`")
+        with connect() as client:
+            profiles = next(each.profiles for each in client.call("list", Empty()).hosts if each.host == name)
+        if profiles:
+            echo(f"next: in a git repository, run `fleettrio spawn {one_line(profiles[0], 32)}@{name} --from-here`")
         else:
-            echo(f"next: in a project on {name}, run `{self._there.machine.program} claude --name coder`")
+            echo(f"next: install Claude Code on {name}, then run `fleettrio spawn claude@{name} --from-here`")
 
 
 def _free_port() -> str:

@@ -5,7 +5,7 @@ Rules:
 2. `places` shows no more than `peek` does, and needs the same grant.
 3. A project may come from any entity of a managing host. Its SPAWN is authorised separately.
 4. An agent's work is also open to the entity that spawned it, and to that entity's operator, while their host has the
-   grant for its profile.
+   grant for its profile. `stopped` is open to all, and lists only such agents.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from fleettrio.core.agents.spawn import Spawns
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.handlers import Refused
-from fleettrio.ids import HostId
+from fleettrio.ids import Gid, HostId
 from fleettrio.wire.bodies import SteerBody
 
 __all__ = ("CallRights",)
 
-_PROJECT_METHODS = ("project", "project_upload")
-_WORK_METHODS = ("work", "work_download", "work_fetched")
+_PROJECT_METHODS = ("project.offer", "project.upload", "project.import")
+_WORK_METHODS = ("work.pack", "work.download", "work.fetched")
 
 
 class CallRights:
@@ -34,7 +34,7 @@ class CallRights:
     def check(self, host: HostId, body: SteerBody) -> None:
         """Raise `Refused` unless the entity `body.by` of `host` may call `body.method`."""
         is_operator = body.by == human_of(self._me.fleet_id, host)
-        if body.method in _WORK_METHODS and self._is_spawner(host, body, is_operator=is_operator):
+        if body.method == "stopped" or (body.method in _WORK_METHODS and self.may_fetch(body.agent, host, body.by)):
             return
         if not is_operator and body.method not in _PROJECT_METHODS:
             others = " or the agent's spawner" if body.method in _WORK_METHODS else ""
@@ -45,8 +45,9 @@ class CallRights:
         elif not self._trust.is_managed_by(host):
             raise Refused(*self._trust.lack_of(f"manage:{self._me.host}", host))
 
-    def _is_spawner(self, host: HostId, body: SteerBody, *, is_operator: bool) -> bool:
-        spawn = self._spawns.rows.get(body.agent)
-        if spawn is None or spawn.host != host or not (is_operator or spawn.spawner == body.by):
-            return False
-        return host == self._me.host or f"spawn:{spawn.profile}" in self._trust.grants(host)
+    def may_fetch(self, gid: Gid, host: HostId, by: Gid) -> bool:
+        """Return whether the entity `by` of `host` may read an agent's work."""
+        is_manager = self._trust.is_managed_by(host)
+        if not self._spawns.is_spawner(gid, host, by):
+            return is_manager and by == human_of(self._me.fleet_id, host)
+        return is_manager or f"spawn:{self._spawns.rows[gid].profile}" in self._trust.grants(host)

@@ -24,10 +24,11 @@ import msgspec
 from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, DropEntity, Launch, OpenInbox, RecordEntity, RecordSpawn, WatchEntity
 from fleettrio.core.model.depth import MAX_DEPTH
-from fleettrio.core.model.envelopes import GatewayIdentity
-from fleettrio.core.model.events import Adopted, AgentSeen, Launched, SpawnFailed, SpawnReady
+from fleettrio.core.model.envelopes import GatewayIdentity, human_of
+from fleettrio.core.model.events import Adopted, AgentSeen, Launched, ProfilesChanged, SpawnFailed, SpawnReady
 from fleettrio.core.model.handlers import Handlers, Refused
 from fleettrio.core.model.rows import AUTO, Entity, InboxRow, InboxState, Spawnable, SpawnRow, SpawnState
 from fleettrio.core.state.ledger import Ledger, queue_owner
@@ -35,6 +36,7 @@ from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.bodies import SpawnBody
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import derive_gid, is_name
+from fleettrio.wire.selectors import name_advice
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("CRASHED", "Admission", "Spawns", "unknown_profile_error")
@@ -47,9 +49,11 @@ class Admission:
     """Decides whether this host accepts a SPAWN request.
 
     Rules:
-    1. A request names a profile, never a command. A remote requester needs a grant for that specific profile.
+    1. A request names a profile, never a command. A remote requester needs a grant for that specific profile, unless it
+       is an operator who manages this host. Nobody else may use a built-in profile.
     2. Each profile limits its number of agents. An agent whose program has exited does not count.
     3. Agents can spawn agents only below a hop depth of `MAX_DEPTH`. From there on an operator has to do it.
+    4. Only a host that manages this one may choose the files of the worktree, since a client runs what they configure.
     """
 
     def __init__(
@@ -58,17 +62,34 @@ class Admission:
         roster: Roster,
         profiles: Mapping[str, Spawnable],
         rows: Mapping[Gid, SpawnRow],
-        grants: Callable[[HostId], frozenset[str]],
+        trust: Trust,
     ) -> None:
         self._me = me
         self._roster = roster
         self._profiles = profiles
         self._rows = rows
-        self._grants = grants
+        self._trust = trust
 
-    def is_authorised(self, host: str, profile: str) -> bool:
-        """Return whether `host` may spawn agents of this profile."""
-        return host == self._me.host or f"spawn:{profile}" in self._grants(HostId(host))
+    def authorise(self, name: str, host: HostId, by: str, *, has_project: bool) -> None:
+        """Raise `Refused` unless the entity `by` of `host` may spawn agents of this profile."""
+        profile, is_manager = self._profiles.get(name), self._trust.is_managed_by(host)
+        if is_manager and by == human_of(self._me.fleet_id, host):
+            return
+        is_builtin = profile is not None and profile.is_builtin
+        if not is_manager and (has_project or is_builtin):
+            raise Refused("not-authorised", self._trust.lack_of(f"manage:{self._me.host}", host)[1])
+        if is_builtin:
+            raise Refused("not-authorised", f"only the operator can use the built-in profile {name}")
+        if host != self._me.host and f"spawn:{name}" not in self._trust.grants(host):
+            raise Refused("not-authorised", f"{host} was not granted spawn:{name}"[:200])
+
+    def check_project(self, name: str, host: HostId, by: str) -> None:
+        """Raise `Refused` if a spawn would fail, so that its project is not sent in vain."""
+        self.authorise(name, host, by, has_project=True)
+        if name not in self._profiles:
+            raise Refused("no-such-profile", unknown_profile_error(self._me.host, name, self._profiles))
+        if problem := self.check_capacity(self._profiles[name]):
+            raise Refused(*problem)
 
     def check(self, body: SpawnBody, envelope: Envelope) -> tuple[str, str] | None:
         """Return the reason code and error text if the agent cannot be started, otherwise None."""
@@ -80,7 +101,7 @@ class Admission:
         if body.name and not is_name(body.name):
             return "name", f"invalid agent name {body.name!r}: use at most 32 characters from a-z, 0-9 and -"
         if body.name and self._roster.by_name(body.name):
-            return "name", f"an agent named {body.name} already exists on {self._me.host}"
+            return "name", f"an agent named {body.name} already exists on {self._me.host}; {name_advice(body.name)}"
         if invalid := [group for group in body.groups if not is_name(group)]:
             return "group", f"invalid group name {invalid[0]!r}"
         return self.check_capacity(profile)
@@ -116,8 +137,7 @@ class Admission:
 
 def unknown_profile_error(host: HostId, wanted: str, available: Collection[str]) -> str:
     """Return the error text for a profile that does not exist on `host`."""
-    choices = f"available: {', '.join(available) or 'none'}"
-    return f"{host} has no profile {wanted!r} ({choices}; profiles are loaded when its daemon starts)"
+    return f"{host} has no profile or installed client {wanted!r} (available: {', '.join(available) or 'none'})"
 
 
 class Spawns:
@@ -130,23 +150,25 @@ class Spawns:
         ledger: Ledger,
         presence: HeartbeatSender,
         control_server: ControlServer,
+        trust: Trust,
         *,
         standalone: bool,
-        grants: Callable[[HostId], frozenset[str]],
+        on_profiles: Callable[[Now], list[Action]],
         set_depth: Callable[[Gid, int], None],
         seen: Callable[[AgentSeen, Now], list[Action]],
         profiles: Iterable[Spawnable],
         rows: Iterable[SpawnRow],
     ) -> None:
         self.rows: dict[Gid, SpawnRow] = {row.spawn_id: row for row in rows}
-        self.profiles: Mapping[str, Spawnable] = {profile.name: profile for profile in profiles}
+        self.profiles = {profile.name: profile for profile in profiles}
         self._me = me
         self._roster = roster
         self._ledger = ledger
         self._presence = presence
         self._control_server = control_server
         self._standalone = standalone
-        self.admission = Admission(me, roster, self.profiles, self.rows, grants)
+        self.admission = Admission(me, roster, self.profiles, self.rows, trust)
+        self._on_profiles = on_profiles
         self._set_depth = set_depth
         self._seen = seen
         self._unannounced: set[Gid] = set()
@@ -157,7 +179,13 @@ class Spawns:
             SpawnReady: self._ready,
             SpawnFailed: self._failed,
             Adopted: self._adopted,
+            ProfilesChanged: self._profiles_changed,
         }
+
+    def _profiles_changed(self, event: ProfilesChanged, now: Now) -> list[Action]:
+        self.profiles.clear()
+        self.profiles.update((profile.name, profile) for profile in event.profiles)
+        return self._on_profiles(now)
 
     # --- queries
 
@@ -176,6 +204,11 @@ class Spawns:
         entity, profile = self._roster.entities.get(gid), self.profile_of(gid)
         return (entity.reply if entity else "") or (profile.reply if profile else AUTO)
 
+    def is_spawner(self, gid: Gid, host: HostId, by: Gid) -> bool:
+        """Return whether the entity `by` of `host` spawned an agent, or is the operator of the one that did."""
+        row = self.rows.get(gid)
+        return row is not None and row.host == host and by in (row.spawner, human_of(self._me.fleet_id, host))
+
     def needs_adoption(self, gid: Gid) -> bool:
         """Return whether the agent's process must be located after a restart before delivery can resume."""
         row = self.rows.get(gid)
@@ -190,8 +223,7 @@ class Spawns:
         spawn_id = Gid(envelope.spawn_id or "")
         if derive_gid(self._me.fleet_id, self._me.host, body.salt) != spawn_id:
             raise Refused("wrong-host", "the spawn id does not match the gid derived from its salt on this host")
-        if not self.admission.is_authorised(envelope.host, body.profile):
-            raise Refused("not-authorised", f"{envelope.host} was not granted spawn:{body.profile}"[:200])
+        self.admission.authorise(body.profile, HostId(envelope.host), envelope.sender, has_project=bool(body.start))
         if known := self.rows.get(spawn_id):
             return self._answer_known(known, envelope, row, now)
         if self._roster.knows(spawn_id) or spawn_id in (self._me.gid, self._me.human):
@@ -218,6 +250,7 @@ class Spawns:
 
     def _begin(self, spawn_id: Gid, body: SpawnBody, envelope: Envelope, now: Now) -> list[Action]:
         profile = self.profiles[body.profile]
+        name, groups = body.name or self.admission.free_name(profile.name), (*profile.groups, *body.groups)
         spawn = SpawnRow(
             spawn_id=spawn_id,
             host=HostId(envelope.host),
@@ -226,29 +259,32 @@ class Spawns:
             trace_id=envelope.trace_id,
             depth=envelope.depth or 0,
             cwd=body.cwd,
-            worktree=body.worktree,
+            worktree=body.worktree or body.start is not None,
             at=now.wall,
             spawner=Gid(envelope.sender),
+            name=name,
+            groups=tuple(dict.fromkeys(groups)),
         )
         entity = Entity(
             gid=spawn_id,
-            name=body.name or self.admission.free_name(profile.name),
+            name=name,
             salt=body.salt,
             role=profile.role,
             takes="push",
-            groups=tuple(dict.fromkeys((*profile.groups, *body.groups))),
+            groups=spawn.groups,
             harness=profile.harness,
             status="starting",
             since=now.wall,
             transport=profile.transport,
             cwd=body.cwd,
+            repo=body.start.project if body.start else "",
             wakes=True,
             fresh=profile.fresh,
             conversation=profile.conversation,
         )
         self.rows[spawn_id] = spawn
         self._roster.put_starting(entity)
-        return [RecordSpawn(spawn), RecordEntity(entity), Launch(spawn, entity)]
+        return [RecordSpawn(spawn), RecordEntity(entity), Launch(spawn, entity, start=body.start)]
 
     # --- launcher events
 

@@ -26,12 +26,12 @@ from fleettrio.core.state.outbox import GRACE_MS, SCAN_INTERVAL_S, Outbox
 from fleettrio.core.state.outcomes import is_open
 from fleettrio.errors import FAILED, MalformedEnvelope
 from fleettrio.ids import Gid, MsgId, Now, Seconds, SpawnId, WallMs
-from fleettrio.wire.bodies import SpawnBody, StopBody
+from fleettrio.wire.bodies import TEAMS, SpawnBody, StopBody
 from fleettrio.wire.envelope import Kind, decode_envelope, default_lifetime_ms, encode_envelope
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.plain import dump_plain
 
-__all__ = ("PROMPT", "SpawnClient")
+__all__ = ("PROMPT", "SpawnClient", "requester")
 
 PROMPT = "prompt"
 WORKER = "worker"
@@ -74,11 +74,12 @@ class SpawnClient:
         return actions
 
     def _spawn(self, event: SpawnRequested, now: Now) -> list[Action]:
-        sender = self._sender(event.call, event.sender, Kind.SPAWN)
+        sender = requester(event.call, self._roster, event.sender, Kind.SPAWN)
         if isinstance(sender, Fail):
             return [sender]
         invalid_body = None if event.brief is None else self._outbound.recipients.check_body(event.call, event.brief)
-        if failed := self._check_profile(event) or invalid_body:
+        too_old = self._check_release(event) if event.start else None
+        if failed := too_old or self._check_profile(event) or invalid_body:
             return [failed]
         spawn_id = derive_gid(self._me.fleet_id, event.host, event.salt)
         step = self._outbound.next_hop(sender)
@@ -90,6 +91,7 @@ class SpawnClient:
             cwd=event.cwd,
             worktree=event.worktree,
             salt=event.salt,
+            start=event.start,
         )
         request = ControlRequest(
             kind=Kind.SPAWN,
@@ -131,31 +133,36 @@ class SpawnClient:
         return [RecordSent(row, body=event.brief), RecordJob(job), *actions]
 
     def _stop(self, event: StopRequested, now: Now) -> list[Action]:
-        sender = self._sender(event.call, event.sender, Kind.STOP)
+        sender = requester(event.call, self._roster, event.sender, Kind.STOP)
         if isinstance(sender, Fail):
             return [sender]
-        if failed := self._check_is_agent(event):
+        too_old = self._check_release(event) if event.discard_ignored or event.as_member else None
+        if failed := self._check_is_agent(event) or too_old:
             return [failed]
+        body = StopBody(
+            gid=event.gid,
+            reason=event.reason,
+            discard_ignored=event.discard_ignored,
+            as_member=event.as_member,
+            project=event.project,
+        )
         request = ControlRequest(
             kind=Kind.STOP,
             host=event.host,
             sender=sender,
-            body=StopBody(gid=event.gid, reason=event.reason).to_bytes(),
+            body=body.to_bytes(),
             msg_id=event.msg_id,
             trace_id=self._outbound.next_hop(sender).trace_id or event.trace_id,
             fields=(("spawn_id", SpawnId(event.gid)),),
         )
         return self._control_client.send(event.call, request, now)
 
-    def _sender(self, call: int, gid: Gid, kind: Kind) -> Entity | Fail:
-        sender = self._roster.entities.get(gid)
-        if sender is None:
-            text = "you are no longer attached"
-            return Fail(call, FAILED, "no-identity", text, "fleettrio attach")
-        if sender.role == WORKER:
-            text = f"{sender.name} is a worker, and workers cannot {'start' if kind == Kind.SPAWN else 'stop'} agents"
-            return Fail(call, FAILED, "not-allowed", text, "ask the lead or the operator")
-        return sender
+    def _check_release(self, event: SpawnRequested | StopRequested) -> Fail | None:
+        """Fail a request with a field that its host has not announced, and so might ignore."""
+        if self._roster.announces(event.host, TEAMS):
+            return None
+        text = f"{event.host} does not support this request: it needs fleettrio 0.4.0 or later"
+        return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {event.host}")
 
     def _check_profile(self, event: SpawnRequested) -> Fail | None:
         """Fail early if the profile is not among those that the target host has announced."""
@@ -223,6 +230,17 @@ class SpawnClient:
         self._timers.set(
             ("prompt", action.row.id), max(at_wall(action.row.at, now), Seconds(now.mono + SCAN_INTERVAL_S))
         )
+
+
+def requester(call: int, roster: Roster, gid: Gid, kind: Kind) -> Entity | Fail:
+    """Return the local entity `gid` if it may send a SPAWN or STOP."""
+    sender = roster.entities.get(gid)
+    if sender is None:
+        return Fail(call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")
+    if sender.role == WORKER:
+        text = f"{sender.name} is a worker, and workers cannot {'start' if kind == Kind.SPAWN else 'stop'} agents"
+        return Fail(call, FAILED, "not-allowed", text, "ask the lead or the operator")
+    return sender
 
 
 def _contents(job: ScheduledJob) -> tuple[MsgId, bytes]:

@@ -3,13 +3,16 @@
     any state ──STOP──► stopping ──in-flight write completes──► (program is terminated) ──► gone
 
 Rules:
-1. A host with the `stop` grant may stop any agent here. A host with the grant for a profile may stop the agents that it
-   spawned from that profile. The operator cannot be stopped.
+1. A host with the `stop` grant, or that manages this one, may stop any agent here. A host with the grant for a profile
+   may stop the agents that it spawned from that profile. The operator cannot be stopped.
 2. Queued messages become `failed(recipient-gone)` immediately. A write in progress completes before the program is
    terminated.
 3. Only programs that this host launched are terminated. An attached program keeps running, and the receipt says so.
 4. The receipt is sent once all of this is done. Concurrent requests for the same agent complete together.
 5. If the program cannot be terminated, the requests fail. The agent stays `stopping`, and the next request tries again.
+6. A request for a member of a group fails if the agent has tasks, or belongs to another spawner or project.
+7. Whoever may fetch an agent's work may have its ignored files discarded, even after it was stopped. A restart forgets
+   that, and so keeps them.
 """
 
 from __future__ import annotations
@@ -18,12 +21,14 @@ from collections.abc import Callable
 
 import msgspec
 
+from fleettrio.core.agents.call_rights import CallRights
 from fleettrio.core.agents.registry import AgentRegistry
 from fleettrio.core.agents.spawn import Spawns
 from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
+from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model.actions import Action, CloseInbox, DropEntity, EndAgent, RecordEntity, WatchEntity
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import AgentEnded
@@ -61,8 +66,10 @@ class Stops:
         control_server: ControlServer,
         spawns: Spawns,
         registry: AgentRegistry,
+        trust: Trust,
+        call_rights: CallRights,
         *,
-        grants: Callable[[HostId], frozenset[str]],
+        has_tasks: Callable[[Gid], bool],
     ) -> None:
         self._me = me
         self._roster = roster
@@ -71,7 +78,10 @@ class Stops:
         self._control_server = control_server
         self._spawns = spawns
         self._registry = registry
-        self._grants = grants
+        self._trust = trust
+        self._call_rights = call_rights
+        self._has_tasks = has_tasks
+        self._discarding: set[Gid] = set()
         self._not_stopped: set[Gid] = set()
         control_server.register(Kind.STOP, self._on_request, self._resume_request)
         self.handlers: Handlers = {AgentEnded: self._ended}
@@ -97,22 +107,30 @@ class Stops:
             return []
         closed = self._inbox.close(gid, GONE, now)  # a message is requeued if none of it was written
         if spawn := self._spawns.active_row(gid):
-            return [*closed, EndAgent(spawn)]
+            return [*closed, EndAgent(spawn, gid in self._discarding)]
         return [*closed, *self._remove(gid, _stop_detail(entity), now, may_be_running=entity.outlives_detach)]
 
     # --- request handling
 
     def _on_request(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
-        host, gid = HostId(message.envelope.host), Gid(StopBody.from_bytes(message.body).gid)
+        body = StopBody.from_bytes(message.body)
+        host, by, gid = HostId(message.envelope.host), Gid(message.envelope.sender), body.gid
         if gid != Gid(message.envelope.spawn_id or ""):
             raise Refused("malformed", "header and body name different agents")
         if gid in (self._me.human, self._me.gid):
             raise Refused("not-an-agent", "")
         if not self.is_authorised(host, gid):
             raise Refused("not-authorised", f"{host} has no stop grant and did not spawn this agent")
-        if gid in self._not_stopped:
-            self._not_stopped.remove(gid)
-            return [EndAgent(self._spawns.rows[gid])]
+        if body.as_member and (why := self.why_skipped(gid, host, by, body.project)):
+            return self._control_server.finish(row, now, InboxState.FAILED, reason=why[0], detail=why[1])
+        spawn = self._spawns.rows.get(gid)
+        if body.discard_ignored and spawn and spawn.tree:
+            if not self._call_rights.may_fetch(gid, host, by):
+                raise Refused("not-authorised", "only the agent's spawner or an operator can discard its files")
+            self._discarding.add(gid)
+        if spawn and (gid in self._not_stopped or (gid in self._discarding and not spawn.state.is_in_use)):
+            self._not_stopped.discard(gid)
+            return [EndAgent(spawn, gid in self._discarding)]
         if gid in self._roster.starting:
             return self._stop_starting(gid, now)
         entity = self._roster.entities.get(gid)
@@ -123,10 +141,20 @@ class Stops:
 
     def is_authorised(self, host: HostId, gid: Gid) -> bool:
         """Return whether `host` may stop the agent."""
-        if host == self._me.host or "stop" in (grants := self._grants(host)):
+        if self._trust.is_managed_by(host) or "stop" in (grants := self._trust.grants(host)):
             return True
         spawn = self._spawns.rows.get(gid)
         return spawn is not None and spawn.host == host and f"spawn:{spawn.profile}" in grants
+
+    def why_skipped(self, gid: Gid, host: HostId, by: Gid, project: str) -> tuple[str, str] | None:
+        """Return the reason code and text if the entity `by`, in `project`, may stop this agent only by name."""
+        entity, spawn = self._roster.entities.get(gid), self._spawns.rows.get(gid)
+        if spawn is None or (spawn.host, spawn.spawner or by) != (host, by):
+            return "other-spawner", "you did not spawn it"
+        if entity and project and entity.repo not in ("", project):
+            return "other-project", "it works in another project"
+        queued = (row for row in self._inbox.ledger.queue(gid).in_order() if row.wants_reply) if entity else ()
+        return ("open-tasks", "it has open tasks") if self._has_tasks(gid) or any(queued) else None
 
     def _stop_starting(self, gid: Gid, now: Now) -> list[Action]:
         spawn = self._spawns.rows[gid]
@@ -154,6 +182,7 @@ class Stops:
 
     def _ended(self, event: AgentEnded, now: Now) -> list[Action]:
         gid, finish = event.spawn_id, self._control_server.finish
+        self._discarding.discard(gid)
         if not event.may_be_running:
             self._not_stopped.discard(gid)
             return self._remove(gid, event.note, now)

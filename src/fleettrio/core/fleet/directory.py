@@ -10,6 +10,8 @@ Invariants:
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 
 from fleettrio.core.fleet.encryption import Encryption
@@ -51,6 +53,7 @@ class Directories:
         encryption: Encryption,
         *,
         kinds: tuple[str, ...],
+        profiles: Callable[[], tuple[str, ...]],
     ) -> None:
         self._settings = settings
         self._roster = roster
@@ -59,6 +62,7 @@ class Directories:
         self._epochs = epochs
         self._encryption = encryption
         self._kinds = kinds
+        self._profiles = profiles
         self._checked_rev = -1
         self._addresses: list[object] = []
         self._up_to_date: set[HostId] = set()
@@ -108,7 +112,7 @@ class Directories:
             roster_rev=self._roster.rev,
             version=settings.version,
             kinds=self._kinds,
-            profiles=tuple(profile.name for profile in settings.profiles),
+            profiles=self._profiles(),
             entities=tuple(filter(is_encodable, entries)),
             wants_reply=host in self._requested,
         )

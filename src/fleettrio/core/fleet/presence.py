@@ -51,7 +51,7 @@ class HeartbeatSender:
         version: str,
         trace_id: TraceId,
         kinds: tuple[str, ...],
-        profiles: tuple[str, ...],
+        profiles: Callable[[], tuple[str, ...]],
         pauses: Callable[[], tuple[PauseEntry, ...]],
         quotes_clients: bool,
     ) -> None:
@@ -165,7 +165,7 @@ class HeartbeatSender:
             trust_rev=self._roster.trust_rev,
             trust_digest=self._roster.trust_digest,
             entities=len(self._roster.entities),
-            profiles=self._profiles,
+            profiles=self._profiles(),
             kinds=self._kinds,
             version=self._version,
             clock=now.wall,

@@ -31,6 +31,7 @@ from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
 from fleettrio.wire.bodies import PauseEntry
 from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.selectors import parse_selector
 from fleettrio.wire.signing import SKEW_FIX, skew_problem
 
 __all__ = (
@@ -256,6 +257,10 @@ class Roster:
         is_online = peer is not None and not peer.has_left and wall - peer.heard_at <= OFFLINE_AFTER_MS
         return host in self.bridged or (host != self._me.host and not is_online)
 
+    def announces(self, host: HostId, word: str) -> bool:
+        """Return whether `host` is this one, or has announced an ability among its kinds."""
+        return host == self._me.host or (host in self.peers and word in self.peers[host].kinds)
+
     def unsupported_kind_error(self, host: HostId, kind: str) -> str:
         """Return error text if `host` is known not to support this message kind, otherwise an empty string."""
         peer = self.peers.get(host)
@@ -357,7 +362,8 @@ class Roster:
     def resolve(self, address: str) -> Target | UnknownRecipient:
         """Resolve an address to exactly one entity.
 
-        The forms are `name`, `name@host`, a gid, `role:<role>[@host]` and, for local agents only, `session:<id>`.
+        The forms are `name`, `name@host`, a gid, a role or group (`wire.selectors`) and, for local agents only,
+        `session:<id>`.
         """
         changes = (self.entities.changes, self.remote_entities.changes)
         if changes != self._resolved_at:
@@ -401,10 +407,8 @@ class Roster:
             known_hosts = ", ".join(sorted({self._me.host, *self.fleet_hosts, *self.peers}))
             hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else f"known hosts: {known_hosts}"
             return UnknownRecipient(f"unknown host {host!r}", hint)
-        if name.startswith("role:"):
-            roles = ", ".join(sorted({self._role(target.gid) for target in self._all()} - {""})[:20])
-            text = f"no agent{f' on {host}' if host else ''} has the role {name.removeprefix('role:')!r}"
-            return UnknownRecipient(text, f"known roles: {roles}" if roles else "attach an agent with --role")
+        if selector := parse_selector(address):
+            return UnknownRecipient(*selector.explain_miss(filter(None, (self.find(t.gid) for t in self._all()))))
         text = f"unknown agent {address!r}" + (f" in the latest directory from {host}" if host in self.bridged else "")
         if suggestions:
             return UnknownRecipient(text, f"did you mean {' or '.join(suggestions)}?")
@@ -461,9 +465,8 @@ class Roster:
         if name.startswith("session:"):
             entity = self.of_session(name.removeprefix("session:"))
             return [self._local_target(entity)] if entity is not None and host in ("", self._me.host) else []
-        if name.startswith("role:"):
-            role = name.removeprefix("role:")
-            return [t for t in self._all() if host in ("", t.host) and self._role(t.gid) == role]
+        if selector := parse_selector(address):
+            return [t for t in self._all() if (agent := self.find(t.gid)) and selector.matches(agent, t.host)]
         if host in ("", self._me.host) and (named := self.entities.named(name)):
             return [self._local_target(entity) for entity in named]
         return [
@@ -471,10 +474,6 @@ class Roster:
             for remote_entity in self.remote_entities.named(name)
             if host == remote_entity.host or not (host or remote_entity.host in self.revoked_hosts)
         ]
-
-    def _role(self, gid: Gid) -> str:
-        entity = self.find(gid)
-        return entity.role if entity else ""
 
     def _all(self) -> Iterator[Target]:
         yield from map(self._local_target, self.entities.values())

@@ -16,7 +16,7 @@ from fleettrio.core.model.rows import Claim, Entity, InboxRow, Peer, PeerEntity,
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.ids import Gid, HostId, MsgId, Tag, TraceId
-from fleettrio.wire.bodies import SteerBody
+from fleettrio.wire.bodies import StartPoint, SteerBody
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.files import Chunk, Content
 
@@ -368,12 +368,14 @@ class Launch(msgspec.Struct, frozen=True):
     row: SpawnRow
     entity: Entity
     again: bool = False
+    start: StartPoint | None = None
 
 
 class EndAgent(msgspec.Struct, frozen=True):
     """Terminate a spawned agent at any stage of its start-up. The result is `AgentEnded`."""
 
     row: SpawnRow
+    discard_ignored: bool = False
 
 
 class Reserve(msgspec.Struct, frozen=True):

@@ -14,7 +14,7 @@ import msgspec
 from fleettrio.core.model.actions import ChunkId, StoreAction
 from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.outage import Outage
-from fleettrio.core.model.rows import BridgeStage, InboxRow, JournalRow, Key, SentRow
+from fleettrio.core.model.rows import BridgeStage, InboxRow, JournalRow, Key, SentRow, Spawnable
 from fleettrio.core.model.topology import QueueOwner
 from fleettrio.ids import Gid, HostId, MsgId, Seconds, Tag
 from fleettrio.wire.bodies import SteeredBody
@@ -66,6 +66,7 @@ __all__ = (
     "OutageSeen",
     "ParcelsSeen",
     "ProcessStalled",
+    "ProfilesChanged",
     "PromptTyped",
     "PublishNotWritten",
     "PublishSettled",
@@ -514,6 +515,12 @@ class SpawnFailed(Event, frozen=True):
     spawn_id: Gid
     reason: str
     detail: str = ""
+
+
+class ProfilesChanged(Event, frozen=True):
+    """The configuration or the installed clients have changed. `profiles` are all that this host now has."""
+
+    profiles: tuple[Spawnable, ...]
 
 
 class Adopted(Event, frozen=True):

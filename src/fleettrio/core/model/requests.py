@@ -11,7 +11,7 @@ from fleettrio.core.model.events import Event
 from fleettrio.core.model.rows import Entity, InboxRow, Report, SentRow
 from fleettrio.core.model.tiers import Lane
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, TurnId
-from fleettrio.wire.bodies import SteerBody
+from fleettrio.wire.bodies import StartPoint, SteerBody
 
 __all__ = (
     "Acknowledged",
@@ -304,6 +304,7 @@ class SpawnRequested(Request, frozen=True, kw_only=True):
     worktree: bool = False
     groups: tuple[str, ...] = ()
     brief: bytes | None = None
+    start: StartPoint | None = None
 
 
 class StopRequested(Request, frozen=True, kw_only=True):
@@ -315,6 +316,9 @@ class StopRequested(Request, frozen=True, kw_only=True):
     msg_id: MsgId
     trace_id: TraceId
     reason: str = ""
+    discard_ignored: bool = False
+    as_member: bool = False
+    project: str = ""
 
 
 class RpcRequested(Request, frozen=True, kw_only=True):

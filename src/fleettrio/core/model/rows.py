@@ -667,7 +667,10 @@ class SpawnRow(msgspec.Struct, frozen=True, kw_only=True):
     detail: str = ""
     at: WallMs = WallMs(0)
     spawner: Gid = Gid("")
-    """The entity that requested the spawn. Releases before 0.4.0 did not record it."""
+    """The entity that requested the spawn. Releases before 0.4.0 did not record it, nor the fields below."""
+    name: str = ""
+    groups: tuple[str, ...] = ()
+    """The last two are the agent's at its start. They find its worktree once it has been stopped."""
 
 
 class Spawnable(msgspec.Struct, frozen=True, kw_only=True):
@@ -684,3 +687,5 @@ class Spawnable(msgspec.Struct, frozen=True, kw_only=True):
     fresh: bool = False
     conversation: Conversation = Conversation.UNTRACKED
     """That of a new agent."""
+    is_builtin: bool = False
+    """Whether it stands for an installed client. Only an operator who manages this host may use it."""

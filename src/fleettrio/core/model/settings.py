@@ -85,6 +85,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     refused_copies: tuple[str, ...] = ()
     """The refusals that earlier processes stored (`core.receipts.refused_copies`)."""
     requires_encryption: bool = False
+    same_project: bool = False
+    """Whether a role or group selects only agents in the sender's repository, unless a send says otherwise."""
     allows_steering: bool = True
     """Whether other hosts' grants to peek, interrupt and approve apply here."""
     known_rights: str | None = None

@@ -50,8 +50,7 @@ class Takers:
         self._members = members
 
     def takes_attempts(self, host: HostId) -> bool:
-        peer = self._roster.peers.get(host)
-        return self._roster.is_local(host) or (peer is not None and TAKES_ATTEMPTS in peer.kinds)
+        return self._roster.announces(host, TAKES_ATTEMPTS)
 
     def allows(self, member: Target, needs: Needs, row: SentRow) -> bool:
         """Return whether a member may get the task of `row`."""

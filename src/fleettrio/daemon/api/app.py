@@ -45,8 +45,10 @@ from fleettrio.daemon.api.server import token_socket
 from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import Connection, serve, serve_all
 from fleettrio.daemon.api.server.sessions import Sessions
+from fleettrio.daemon.api.teams.methods import team_methods
 from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import server_name
+from fleettrio.daemon.launch.profiles import Profiles
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.rotation import KeyRotator
 from fleettrio.daemon.runtime.ssh.keeper import SshLinks
@@ -83,7 +85,7 @@ async def run_local_socket(
     See `api.server.listener.serve` for start-up and errors.
     """
     uses = TokenUse()
-    HostCalls(executor)
+    host_calls = HostCalls(executor)
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
     attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
     activity = ActivityMethods(executor, traffic)
@@ -103,7 +105,7 @@ async def run_local_socket(
         HistoryMethods(executor),
         ClaimMethods(executor),
         AskMethods(executor, messages),
-        SpawnMethods(executor),
+        SpawnMethods(executor, host_calls, launches),
         messages.steering,
         PruneMethods(executor, launches.launcher),
         relaunch,
@@ -116,6 +118,7 @@ async def run_local_socket(
         hooks,
     )
     methods = {name: method for handler in handlers for name, method in handler.methods().items()}
+    methods |= team_methods(config.paths, executor, host_calls, launches)
     methods["pull"] = attach.reviving(methods["pull"])
     methods["detach"] = relaunch.unmarking(methods["detach"])
     methods["send_many"] = activity.noting_batches(methods["send_many"])
@@ -131,7 +134,7 @@ async def run_local_socket(
     shared_mcp = McpEndpoint(McpContext(shared, executor, sessions, on_disconnect))
     socket = functools.partial(
         serve,
-        callers=_callers(config, executor.gateway, executor.store.former_gids, uses, operator_token),
+        callers=_callers(config, executor.gateway, executor.store.former_gids, uses, operator_token, launches.profiles),
         batch_handlers=messages.sending.batch_handlers(),
         on_close=on_disconnect,
     )
@@ -150,7 +153,9 @@ async def run_local_socket(
     )
 
 
-def _callers(config: Config, gateway: Gateway, former: FormerGids, uses: TokenUse, operator_token: str) -> CallerRules:
+def _callers(
+    config: Config, gateway: Gateway, former: FormerGids, uses: TokenUse, operator_token: str, profiles: Profiles
+) -> CallerRules:
     """Build the rules that identify the operator and the local agents, including agents that are still starting."""
     roster, started = gateway.roster, gateway.spawns.active_row
 
@@ -165,7 +170,6 @@ def _callers(config: Config, gateway: Gateway, former: FormerGids, uses: TokenUs
             if (token := worker_token(operator_token, entity, started=started(entity.gid) is not None, gid=gid))
         }
 
-    has_sandboxes = any(profile.sandbox for profile in config.profiles)
     token_file = os.path.realpath(config.paths.token_file)
     read_process(os.getpid())  # on macOS the first look-up imports psutil, which a hook has no time for
     return CallerRules(
@@ -177,5 +181,5 @@ def _callers(config: Config, gateway: Gateway, former: FormerGids, uses: TokenUs
         extra_tokens=extra_tokens,
         uses=uses,
         doubt=functools.partial(terminal_doubt, server_name(config.paths)),
-        is_sandboxed=lambda pid: has_sandboxes and is_hidden_from(pid, token_file),
+        is_sandboxed=lambda pid: profiles.has_sandboxes and is_hidden_from(pid, token_file),
     )

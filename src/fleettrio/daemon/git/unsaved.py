@@ -24,9 +24,9 @@ import trio
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.git.files import FingerprintError, read_regular_file
 
-__all__ = ("Checkout", "linked_git_dir", "read_link", "unsaved_work")
+__all__ = ("CHANGED", "IGNORED", "Checkout", "linked_git_dir", "read_link", "unsaved_work")
 
-_CHANGED, _IGNORED, _NESTED = "uncommitted changes", "ignored files", "nested repositories"
+CHANGED, IGNORED, _NESTED = "uncommitted changes", "ignored files", "nested repositories"
 _SUBMODULE = "160000"
 _ENTRY = re.compile(
     r"(\w) (\d+) (\w+) (\d)\t([^\0]+)\0\s+ctime: (\d+):(\d+)\s+mtime: (\d+):(\d+)\s[^\0]*?size: (\d+)\s+flags: \w+\n"
@@ -103,24 +103,24 @@ async def _check_files(checkout: Checkout, prefix: str, found: dict[str, list[st
     """Compare HEAD, the index and the files of `checkout`, and those of its submodules."""
     index, staged = await _read_index(checkout)
     changed, untracked = await trio.to_thread.run_sync(_compare, checkout, index, abandon_on_cancel=True)
-    found[_CHANGED] += (prefix + name for name in (*staged, *changed))
+    found[CHANGED] += (prefix + name for name in (*staged, *changed))
     if untracked:
         listed = await checkout.git("ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
         ignored = set(listed.split("\0"))
         for name in untracked:
             is_nested = name.endswith(".git/") or _is_repository(checkout.tree / name)
-            found[_NESTED if is_nested else _IGNORED if name in ignored else _CHANGED].append(prefix + name)
+            found[_NESTED if is_nested else IGNORED if name in ignored else CHANGED].append(prefix + name)
     for name, entry in index.items():
         folder = checkout.tree / name
         if entry.mode != _SUBMODULE or name in changed or not _has_files(folder):
             continue
         git_dir = read_link(folder / ".git", "gitdir: ")
         if git_dir is None or not git_dir.is_relative_to(checkout.git_dir / "modules"):
-            found[_NESTED if _is_repository(folder) else _CHANGED].append(f"{prefix}{name}/")
+            found[_NESTED if _is_repository(folder) else CHANGED].append(f"{prefix}{name}/")
             continue
         submodule = Checkout(folder, git_dir)
         if (await submodule.git("rev-parse", "--verify", "HEAD")).strip() != entry.blob:
-            found[_CHANGED].append(prefix + name)
+            found[CHANGED].append(prefix + name)
         await _check_files(submodule, f"{prefix}{name}/", found)
 
 

@@ -7,7 +7,7 @@ Invariants:
 2. An agent survives a daemon restart and the termination of the daemon's process group.
 3. An agent's environment, which includes its token, never appears on a command line.
 4. An agent's working directory, with symlinks resolved, is under one of its profile's roots, or is the same folder in
-   its worktree. If it cannot start there, it does not start.
+   its worktree. If it cannot start there, it does not start. A project that was sent needs no root.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from fleettrio.config.profiles import Profile
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.herdr import HerdrRuntime
+from fleettrio.daemon.launch.projects import Projects
 from fleettrio.daemon.launch.ready import is_listening, until_ready
 from fleettrio.daemon.launch.sandbox import agent_command
 from fleettrio.daemon.launch.worktree import Worktree, find_worktree, make_worktree, remove_worktree
@@ -38,6 +39,7 @@ from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 from fleettrio.transports.process import find_program
+from fleettrio.wire.bodies import StartPoint
 
 __all__ = ("LaunchSpec", "Launched", "Launcher", "attach_command", "resolve_cwd", "server_name")
 
@@ -50,7 +52,7 @@ def resolve_cwd(requested: str, roots: Sequence[str]) -> Path:
 
     Raises `LaunchError` otherwise. Relative paths are rejected because their meaning depends on the current directory.
     """
-    path = Path(requested)
+    path = Path(os.path.expanduser(requested) if requested.partition("/")[0] == "~" else requested)
     if "\0" in requested or not path.is_absolute() or ".." in path.parts:
         raise LaunchError("cwd", f"the working directory {requested!r} must be an absolute path without `..`")
     allowed = [real for root in roots if (real := _real_directory(Path(root))) is not None]
@@ -78,6 +80,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     cwd: str = ""
     """If empty, the profile's working directory is used."""
     worktree: bool = False
+    start: StartPoint | None = None
     token: str = ""
     env: Mapping[str, str] | None = None
     """The variables that the agent inherits, if not the daemon's."""
@@ -122,8 +125,9 @@ class Launcher:
 
     def __init__(self, paths: Paths, env: Mapping[str, str]) -> None:
         self._paths = paths
-        self._worktrees = Path(os.path.realpath(paths.state_dir)) / "worktrees"
-        self._removal = trio.Lock()
+        self.worktree_folder = Path(os.path.realpath(paths.state_dir)) / "worktrees"
+        self.projects = Projects(Path(os.path.realpath(paths.projects_dir)), env)
+        self._worktree_lock = trio.Lock()
         self._env = without_secrets(env)
         self.server = server_name(paths)
         self._tmux = PrivateTmuxServer(self.server, env)
@@ -134,10 +138,16 @@ class Launcher:
 
         On failure, cleans up and raises `LaunchError`. After cancellation, call `end` with the spawn id to clean up.
         """
-        folder = await trio.to_thread.run_sync(resolve_cwd, spec.cwd or spec.profile.cwd, spec.profile.roots)
+        if spec.start and not spec.cwd:
+            folder = self.projects.find(spec.start.project)
+        else:
+            folder = await trio.to_thread.run_sync(resolve_cwd, spec.cwd or spec.profile.cwd, spec.profile.roots)
         await self._check(spec, folder)
         name = session_name(spec.spawn_id, spec.name)
-        created = await make_worktree(folder, self._worktrees, name, self._env) if spec.worktree else None
+        created = None
+        if spec.worktree:
+            async with self._worktree_lock:  # git's commands fail on a worktree that another is still creating
+                created = await make_worktree(folder, self.worktree_folder, name, self._env, spec.start)
         try:
             return await self._start(spec, folder, created)
         except LaunchError:
@@ -179,14 +189,16 @@ class Launcher:
         return msgspec.structs.replace(spec, profile=profile), bool(continuing)
 
     def _with_hooks(self, spec: LaunchSpec) -> LaunchSpec:
-        """Add what `fleettrio HARNESS` adds, if the harness has no setup that could provide it. Blocks briefly."""
+        """Add what `fleettrio HARNESS` adds. Blocks briefly."""
         profile, integration = spec.profile, find_integration(spec.profile.harness)
         after = _first_argument(profile)
-        if integration is None or integration.plan or not after or profile.runtime not in ("tmux", "herdr"):
+        if integration is None or not after or profile.runtime not in ("tmux", "herdr"):
             return spec
         try:
             launch = integration.launch(profile.command[after - 1], profile.command[after:], self._environment(spec))
         except ConfigError as error:
+            if integration.plan:  # the profile's own options conflict with ours, so it relies on `setup`
+                return spec
             raise LaunchError("command", str(error)) from error
         command, env = (*profile.command[:after], *launch.arguments), {**profile.env, **launch.env}
         return msgspec.structs.replace(spec, profile=msgspec.structs.replace(profile, command=command, env=env))
@@ -253,14 +265,16 @@ class Launcher:
             return True
         return launched.started > 0 and Process(launched.pid, launched.started).is_alive
 
-    async def end(self, spawn_id: Gid, *, worktree: str = "", recorded: Launched | None = None) -> str:
+    async def end(
+        self, spawn_id: Gid, *, worktree: str = "", recorded: Launched | None = None, discard_ignored: bool = False
+    ) -> str:
         """Stop the agent started under `spawn_id`, even if it was never recorded, and return a note on its worktree.
 
         This is idempotent. After cancellation the agent may still be running; call `end` again.
         """
         await self.terminate(spawn_id, recorded)
         folder = Path(worktree) if worktree else self._worktree_of(spawn_id)
-        return await self.drop_worktree(folder) if folder is not None else ""
+        return await self.drop_worktree(folder, discard_ignored=discard_ignored) if folder is not None else ""
 
     async def terminate(self, spawn_id: Gid, recorded: Launched | None) -> None:
         """Stop the agent as `end` does, but keep its worktree."""
@@ -278,12 +292,12 @@ class Launcher:
 
     def worktrees(self) -> tuple[Path, ...]:
         """List all worktrees that were created for agents. Blocks briefly."""
-        return tuple(sorted(folder for folder in self._worktrees.glob("*-*") if folder.is_dir()))
+        return tuple(sorted(folder for folder in self.worktree_folder.glob("*-*") if folder.is_dir()))
 
-    async def drop_worktree(self, path: Path) -> str:
+    async def drop_worktree(self, path: Path, *, discard_ignored: bool = False) -> str:
         """Remove a worktree unless work would be lost. Return an unsanitised note on what was kept or removed."""
-        async with self._removal:
-            return await remove_worktree(path)
+        async with self._worktree_lock:
+            return await remove_worktree(path, discard_ignored=discard_ignored)
 
     async def end_pane(self, pane: Pane) -> None:
         """Kill a pane's session in the private tmux server and terminate its processes."""
@@ -325,7 +339,7 @@ class Launcher:
 
     def _worktree_of(self, spawn_id: Gid) -> Path | None:
         """Find the worktree of a spawn whose record does not contain the path yet."""
-        return next(iter(self._worktrees.glob(f"*-{spawn_id[:8]}")), None)
+        return next(iter(self.worktree_folder.glob(f"*-{spawn_id[:8]}")), None)
 
 
 def _first_argument(profile: Profile) -> int:

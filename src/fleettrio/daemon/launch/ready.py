@@ -2,7 +2,7 @@
 
 | `ready` | The agent can accept a message when |
 |---|---|
-| `hook` | its state is known, from its own report or from its screen |
+| `hook` | its state is known, from its own report or from its screen, or a known client has stopped at a question |
 | `quiet` | its screen is not blank and has not changed for `quiet_s` |
 | `pattern` | its screen matches a regular expression |
 | `port` | it listens on a local port |
@@ -19,11 +19,14 @@ import trio
 
 from fleettrio.config.profiles import Profile
 from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.panes.terminal import Screen
 
 __all__ = ("is_listening", "until_ready")
 
 POLL_S = 0.1
+QUESTION_S = 10.0
+"""A client whose unknown screen stays the same for this long is waiting for its user, as at a login."""
 
 
 async def until_ready(
@@ -68,18 +71,19 @@ class _ReadinessCheck:
     async def passes(self, screen: Screen) -> bool:
         match self._profile.ready:
             case "quiet":
-                return self._is_quiet(screen)
+                return self._is_quiet(screen, self._profile.quiet_s)
             case "pattern":
                 return self._pattern.search("\n".join(screen.lines)) is not None
             case "port":
                 return await is_listening(self._profile.port)
-        return await self._has_state()
+        is_asking = self._is_quiet(screen, QUESTION_S) and self._profile.harness in HARNESSES
+        return await self._has_state() or is_asking
 
-    def _is_quiet(self, screen: Screen) -> bool:
+    def _is_quiet(self, screen: Screen, quiet_s: float) -> bool:
         now = trio.current_time()
         if screen.lines != self._lines or not any(line.strip() for line in screen.lines):
             self._lines, self._since = screen.lines, now
-        return now - self._since >= self._profile.quiet_s
+        return now - self._since >= quiet_s
 
 
 async def is_listening(port: int) -> bool:

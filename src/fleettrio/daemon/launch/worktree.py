@@ -5,12 +5,14 @@ fall outside the profile's roots.
 
 Invariants:
 
-1. A worktree is removed only if nothing exists only there (`git.unsaved`), and its branch only if another branch or tag
-   has all its commits. Commits that only their reflogs lead to are first saved as refs. If in doubt, both are kept.
+1. A worktree is removed only if nothing of value exists only there (`git.unsaved`, `launch.disposable`), and its branch
+   only if another branch or tag has all its commits. Commits that only their reflogs lead to are first saved as refs.
+   If in doubt, both are kept. One that began at a requester's commit, or was ever fetched, stays until all is fetched.
 2. A failed creation leaves the repository as it was.
-3. Only creation runs the repository's filters. Afterwards git runs no configured program (`git.command`), and only on
-   the git directory that was recorded at creation, outside the agent's reach. Without such a record, as after an
-   upgrade, the links between the worktree and its git directory must agree, and no ref is created.
+3. Only creation runs the repository's filters, and not for a requester's commit, whose attributes would choose them.
+   Afterwards git runs no configured program (`git.command`), and only on the git directory that was recorded at
+   creation, outside the agent's reach. Without such a record, as after an upgrade, the links between the worktree and
+   its git directory must agree, and no ref is created.
 """
 
 from __future__ import annotations
@@ -30,20 +32,33 @@ from fleettrio._util.git import OTHER_OWNER, find_worktree_root, is_owner_refuse
 from fleettrio._util.processes import environment_of, working_in
 from fleettrio.daemon.git.command import GitError
 from fleettrio.daemon.git.unsaved import Checkout, linked_git_dir, read_link, unsaved_work
+from fleettrio.daemon.launch.disposable import without_disposable
 from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.schema.spawns import BRANCH_PREFIX
+from fleettrio.wire.bodies import StartPoint
+from fleettrio.wire.causal import is_object_id, is_tree_path
 
-__all__ = ("Worktree", "find_worktree", "make_worktree", "remove_worktree")
+__all__ = (
+    "Worktree",
+    "base_of",
+    "check_source",
+    "find_worktree",
+    "make_worktree",
+    "record_fetched",
+    "remove_worktree",
+    "run_git",
+)
 
 LIMIT_S = 60.0
 """Timeout for a checkout, an inspection or a removal. Each is slow in a large repository."""
 EXIT_LIMIT_S = 3.0
 """Timeout for the agent's last processes to exit, after which its worktree is kept. A waiting hook takes up to 2 s."""
-BRANCH_PREFIX = "fleettrio/"
 SAVED_PREFIX = "refs/fleettrio/"
 _GIT = ("git", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=false")
 _AGENT_MARKS = frozenset({"FLEETTRIO_NAME", "FLEETTRIO_MSG_ID"})
 _TICK_S = 0.02
 """More than one tick of the clock that stamps files."""
+_BASE, _FETCHED = ".base", ".fetched"
 _MAX_NAMES, _MAX_NAME_LENGTH = 3, 40
 
 
@@ -66,9 +81,27 @@ def _ref_anchor(git_dir: Path, name: str) -> Path:
     return git_dir.parent.parent / "refs" / "heads" / f"{BRANCH_PREFIX}{name}.mounted.lock"
 
 
-def _record_of(path: Path) -> Path:
-    """Return the file that names the git directory of the worktree `path`."""
-    return path.parent.with_name(f"{path.parent.name}-git") / path.name
+def _record_of(path: Path, suffix: str = "") -> Path:
+    """Return the file that names the git directory of the worktree `path`, or else one of its commits."""
+    return path.parent.with_name(f"{path.parent.name}-git") / f"{path.name}{suffix}"
+
+
+def base_of(path: Path) -> str:
+    """Return the commit at which a worktree was created, or "" if that was not recorded."""
+    return _recorded_commit(path, _BASE)
+
+
+def record_fetched(path: Path, commit: str) -> None:
+    """Record that a worktree's requester has this commit. Raises `OSError`."""
+    _record_of(path).parent.mkdir(mode=0o700, exist_ok=True)
+    _record_of(path, _FETCHED).write_text(commit)
+
+
+def _recorded_commit(path: Path, suffix: str) -> str:
+    with contextlib.suppress(OSError, ValueError):
+        if is_object_id(commit := _record_of(path, suffix).read_text()):
+            return commit
+    return ""
 
 
 def _trusted_git_dir(path: Path) -> Path | None:
@@ -88,25 +121,31 @@ def find_worktree(path: Path, cwd: Path) -> Worktree:
 # --- creation
 
 
-async def make_worktree(folder: Path, parent: Path, name: str, env: Mapping[str, str]) -> Worktree:
-    """Create the worktree `parent/name` for the repository that contains `folder`, on a new branch from HEAD.
+async def make_worktree(
+    folder: Path, parent: Path, name: str, env: Mapping[str, str], start: StartPoint | None = None
+) -> Worktree:
+    """Create the worktree `parent/name` for the repository that contains `folder`, on a branch from `start` or HEAD.
 
     Raises `LaunchError`. After cancellation, call `remove_worktree` to clean up.
     """
     path, branch = parent / name, BRANCH_PREFIX + name
-    _check_source(folder, Path(await trio.Path(parent).resolve()))
-    top = Path(await _git(folder, env, "rev-parse", "--show-toplevel"))
+    check_source(folder, Path(await trio.Path(parent).resolve()))
+    top = Path(await run_git(folder, env, "rev-parse", "--show-toplevel"))
     if not folder.is_relative_to(top):
         raise LaunchError("worktree", f"{folder} is outside its repository's working tree, {top}")
-    inner = folder.relative_to(top)
-    if inner.parts and not await _git(top, env, "--literal-pathspecs", "ls-tree", "HEAD", "--", f"{inner}/"):
-        raise _not_checked_out(folder)
+    inner, commit = folder.relative_to(top), start.commit if start else "HEAD"
+    if start and not inner.parts and is_tree_path(start.folder):
+        inner = Path(start.folder)
+    if inner.parts and not await run_git(top, env, "--literal-pathspecs", "ls-tree", commit, "--", f"{inner}/"):
+        raise _not_checked_out(top / inner)
+    if start:
+        env = await _without_filters(top, env)
     if await trio.Path(path).exists():
         raise LaunchError("worktree", f"{path} already exists; spawn the agent again")
     await trio.Path(parent).mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
         # git undoes a failed checkout, but would leave a branch that it had created for it.
-        await _git(top, env, "worktree", "add", "--quiet", "--detach", str(path), "HEAD")
+        await run_git(top, env, "worktree", "add", "--quiet", "--detach", str(path), commit)
         git_dir = linked_git_dir(path)
         if git_dir is None:
             raise LaunchError("worktree", f"cannot find the git directory of {path}")
@@ -115,17 +154,32 @@ async def make_worktree(folder: Path, parent: Path, name: str, env: Mapping[str,
         record = _record_of(path)
         record.parent.mkdir(mode=0o700, exist_ok=True)
         record.write_bytes(os.fsencode(git_dir))
+        _record_of(path, _BASE).write_text(await run_git(path, env, "rev-parse", "HEAD"))
+        if start:
+            record_fetched(path, commit)
         await trio.sleep(_TICK_S)
         os.utime(git_dir / "index")  # now newer than every file, so the timestamps in it can be relied on
-        await _git(path, env, "branch", "--no-track", branch)
+        await run_git(path, env, "branch", "--no-track", branch)
     except BaseException:
         with trio.CancelScope(shield=True), contextlib.suppress(LaunchError):
             await trio.to_thread.run_sync(shutil.rmtree, path, True)  # no agent has run in it
             _forget(path)
-            await _git(top, env, "worktree", "remove", "--force", "--force", str(path))
+            await run_git(top, env, "worktree", "remove", "--force", "--force", str(path))
         raise
-    await _git(path, env, "symbolic-ref", "HEAD", f"refs/heads/{branch}")
+    await run_git(path, env, "symbolic-ref", "HEAD", f"refs/heads/{branch}")
     return Worktree(path, branch, path / inner, git_dir)
+
+
+async def _without_filters(top: Path, env: Mapping[str, str]) -> dict[str, str]:
+    """Add the variables that turn off each configured filter."""
+    keys = (await run_git(top, env, "config", "-z", "--name-only", "--list")).split("\0")
+    names = sorted({key.rpartition(".")[0] for key in keys if key.startswith("filter.")})
+    off = [(f"{name}.{key}", "") for name in names for key in ("smudge", "clean", "process", "required")]
+    first = int({**os.environ, **env}.get("GIT_CONFIG_COUNT") or 0)
+    added = {"GIT_CONFIG_COUNT": str(first + len(off))}
+    for number, (key, value) in enumerate(off, first):
+        added |= {f"GIT_CONFIG_KEY_{number}": key, f"GIT_CONFIG_VALUE_{number}": value}
+    return {**env, **added}
 
 
 def _not_checked_out(folder: Path) -> LaunchError:
@@ -133,7 +187,7 @@ def _not_checked_out(folder: Path) -> LaunchError:
     return LaunchError("cwd", text)
 
 
-def _check_source(folder: Path, parent: Path) -> None:
+def check_source(folder: Path, parent: Path) -> None:
     """Refuse a repository that an agent made in its worktree, because a checkout would run its filters."""
     if folder == parent or not folder.is_relative_to(parent):
         return
@@ -142,7 +196,7 @@ def _check_source(folder: Path, parent: Path) -> None:
         raise LaunchError("worktree", f"an agent may have configured the repository at {folder}; use your own checkout")
 
 
-async def _git(folder: Path, env: Mapping[str, str], *command: str) -> str:
+async def run_git(folder: Path, env: Mapping[str, str], *command: str) -> str:
     """Run git with the user's settings and return its output. Raises `LaunchError` with its first line of errors."""
     inherited = without_secrets({**os.environ, **env})
     git_env = {key: value for key, value in inherited.items() if key[:4] != "GIT_" or key.startswith("GIT_CONFIG_")}
@@ -182,7 +236,7 @@ async def _end_group(git: trio.Process) -> None:
 # --- removal
 
 
-async def remove_worktree(path: Path) -> str:
+async def remove_worktree(path: Path, *, discard_ignored: bool = False) -> str:
     """Remove a worktree unless work would be lost. Return what was kept or removed and why, or "" if there is none.
 
     The note contains file names, so sanitise it before display. Calls must not overlap, or two branches could each be
@@ -201,13 +255,15 @@ async def remove_worktree(path: Path) -> str:
             if pids := await _agent_processes(path):
                 return _kept(f"the agent's process {pids[0]} is still running in it", path)
             _remove_file(_ref_anchor(git_dir, path.name))
-            work = await unsaved_work(worktree)
+            fetched, found = _recorded_commit(path, _FETCHED), await unsaved_work(worktree)
+            work = await without_disposable(worktree, found, fetched, discard_ignored=discard_ignored)
             head, current = (await worktree.git("rev-parse", "HEAD", "--symbolic-full-name", "HEAD")).split()
             abandoned = await _abandoned_commits(worktree, shared, head)
-            if head in abandoned or (abandoned and not _record_of(path).exists()):
+            if (head in abandoned and not fetched) or (abandoned and not _record_of(path).exists()):
                 work["commits that are on no branch"] = [commit[:12] for commit in abandoned]
             if work:
-                return _kept(f"it has {', '.join(f'{kind} ({_some(names)})' for kind, names in work.items())}", path)
+                kinds = (f"{kind} ({_some(names)})" if names else kind for kind, names in work.items())
+                return _kept(f"it has {', '.join(kinds)}", path)
             for commit in abandoned:
                 await shared.git("update-ref", f"{SAVED_PREFIX}{path.name}/{commit[:12]}", commit)
     except (GitError, OSError, ValueError, RecursionError, trio.TooSlowError) as error:
@@ -218,9 +274,12 @@ async def remove_worktree(path: Path) -> str:
             await shared.git("worktree", "remove", "--force", str(path))
     except (GitError, trio.TooSlowError) as error:
         return f"worktree {path.name} has no unsaved work, but its removal failed ({str(error) or 'timed out'}): {path}"
+    was_fetched = fetched not in ("", base_of(path))
     _forget(path)
     own = BRANCH_PREFIX + path.name
-    notes = ["worktree removed (no unsaved or ignored files)", await _drop_branch(shared, own)]
+    dropped = await _drop_branch(shared, own)
+    why = "its work was fetched" if was_fetched else "no unsaved work" if found else "no unsaved or ignored files"
+    notes = [f"worktree removed ({why})", "" if fetched and current == f"refs/heads/{own}" else dropped]
     if current.startswith("refs/heads/") and current != f"refs/heads/{own}":
         notes.insert(1, f"the agent's work is on the branch {current.removeprefix('refs/heads/')}")
     if abandoned:
@@ -282,10 +341,10 @@ async def _drop_branch(shared: Checkout, branch: str) -> str:
 
 
 def _forget(path: Path) -> None:
-    record = _record_of(path)
-    _remove_file(record)
+    for suffix in (_BASE, _FETCHED, ""):
+        _remove_file(_record_of(path, suffix))
     with contextlib.suppress(OSError):
-        record.parent.rmdir()
+        _record_of(path).parent.rmdir()
 
 
 def _remove_file(file: Path) -> None:

@@ -14,6 +14,7 @@ from fleettrio._util.observe import get_logger
 from fleettrio.config.settings import Config
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
+from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.records import LaunchRecords
 from fleettrio.daemon.launch.variables import SETTINGS
 from fleettrio.daemon.runtime.executor import Executor
@@ -24,7 +25,7 @@ from fleettrio.ids import Gid
 from fleettrio.panes.processes import Process
 from fleettrio.schema.relaunch import Relaunched, RelaunchReport
 
-__all__ = ("ExitTracker", "is_spawned", "process_of_agent", "relaunch_at_start")
+__all__ = ("ExitTracker", "is_spawned", "process_of_agent", "relaunch_at_start", "run_relaunch")
 
 log = get_logger("relaunch")
 
@@ -76,24 +77,32 @@ class ExitTracker:
             self._records.confirm_exit(gid)
 
 
+async def run_relaunch(env: Mapping[str, str], operator_token: str, *arguments: str) -> list[Relaunched]:
+    """Run `fleettrio relaunch` as the operator, in the daemon's environment. Raises `LaunchError`."""
+    done = await trio.run_process(
+        [sys.executable, "-P", "-m", "fleettrio", "relaunch", "--json", *arguments],
+        env={**inheritable(without_secrets(env)), "FLEETTRIO_TOKEN": operator_token},
+        stdin=subprocess.DEVNULL,
+        capture_stdout=True,
+        capture_stderr=True,
+        check=False,
+        start_new_session=True,
+    )
+    try:
+        return msgspec.json.decode(done.stdout, type=RelaunchReport).agents
+    except msgspec.MsgspecError:
+        raise LaunchError("runtime", done.stderr.decode(errors="replace").strip().removeprefix("error: ")) from None
+
+
 async def relaunch_at_start(config: Config, executor: Executor, env: Mapping[str, str], operator_token: str) -> None:
     """If configured, run `fleettrio relaunch` and report the outcomes. Cancellation leaves agents running."""
     if not config.relaunch.at_start:
         return
     with isolated("relaunch"):
-        done = await trio.run_process(
-            [sys.executable, "-P", "-m", "fleettrio", "relaunch", "--json"],
-            env={**inheritable(without_secrets(env)), "FLEETTRIO_TOKEN": operator_token},
-            stdin=subprocess.DEVNULL,
-            capture_stdout=True,
-            capture_stderr=True,
-            check=False,
-            start_new_session=True,
-        )
         try:
-            agents = msgspec.json.decode(done.stdout, type=RelaunchReport).agents
-        except msgspec.MsgspecError:
-            log.error("relaunch failed", problem=done.stderr.decode(errors="replace"))
+            agents = await run_relaunch(env, operator_token)
+        except LaunchError as error:
+            log.error("relaunch failed", problem=str(error))
             await tell_operator(executor, "No agents were relaunched; run `fleettrio relaunch` to see why")
             return
         for agent in agents:

@@ -264,6 +264,8 @@ _V9: Migration = (
     "ALTER TABLE entity ADD COLUMN hung_up INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE peer_entity ADD COLUMN disconnected INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE spawn ADD COLUMN spawner TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE spawn ADD COLUMN name TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE spawn ADD COLUMN groups TEXT NOT NULL DEFAULT '[]'",
     "DROP INDEX IF EXISTS ledger_unanswered",
     f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",
 )

@@ -22,6 +22,7 @@ from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.panes.tmux import Tmux, parse_target
+from fleettrio.wire.selectors import name_advice
 
 __all__ = ("Location", "NamePolicy")
 
@@ -85,7 +86,7 @@ class NamePolicy:
         is_live = not is_same and await self._is_live(known)
         if is_live and caller.is_operator and not params.take:
             text = f"{known.name} is held by a live session ({_describe_location(known)})"
-            raise CallError(FAILED, "name-held", text, "choose another name, or take it over with --take")
+            raise CallError(FAILED, "name-held", text, f"take it over with --take, or {name_advice(known.name)}")
         if caller.is_operator:
             return
         if not is_same and (known.transport in COMMAND_TRANSPORTS or await self._is_pane_alive(known)):

@@ -6,7 +6,7 @@ import msgspec
 
 from fleettrio import schema
 from fleettrio.core.model.requests import AttachRequested
-from fleettrio.core.model.rows import Entity
+from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import operator_only
@@ -46,6 +46,12 @@ class RelaunchMethods:
         entity = self._gateway.roster.by_name(params.name)
         if entity is not None and self._inheritance.is_held(entity):
             return await self._release(entity, params)
+        if entity is not None and self._is_kept_command(entity):
+            session = "" if params.fresh else entity.session
+            returned = msgspec.structs.replace(entity, status="idle", wakes=True, session=session)
+            if not params.dry_run:
+                await self._executor.request(AttachRequested(NEW_CALL, returned))
+            return Relaunched(entity.name, "resumed" if session else "fresh")
         if entity is None or not is_spawned(entity, self._gateway):
             text = f"there is no spawned agent {params.name!r} in a terminal on this host"
             raise CallError(FAILED, "no-such-agent", text, "`fleettrio list` shows the agents")
@@ -86,12 +92,17 @@ class RelaunchMethods:
 
         return handler
 
+    def _is_kept_command(self, entity: Entity) -> bool:
+        """Return whether a spawned agent whose command the daemon runs itself has been put away."""
+        is_command = entity.transport in COMMAND_TRANSPORTS
+        return is_command and entity.is_detached and self._gateway.spawns.active_row(entity.gid) is not None
+
     def _candidate(self, entity: Entity) -> Candidate:
         return Candidate(
             gid=entity.gid,
             name=entity.name,
             state=self._state(entity),
-            is_spawned=is_spawned(entity, self._gateway),
+            is_spawned=is_spawned(entity, self._gateway) or self._is_kept_command(entity),
             harness=entity.harness,
             cwd=entity.cwd,
             session=entity.session,

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
-import difflib
 import secrets
 from pathlib import PurePath
+
+import msgspec
 
 from fleettrio import schema
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, MsgId, TraceId
+from fleettrio.wire.bodies import StartPoint
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import derive_gid, is_gid, is_name
 
@@ -28,7 +32,9 @@ __all__ = ("SpawnMethods",)
 class SpawnMethods:
     """Handlers for starting and stopping agents."""
 
-    def __init__(self, executor: Executor) -> None:
+    def __init__(self, executor: Executor, host_calls: HostCalls, launches: LaunchRunner) -> None:
+        self._host = host_calls.host
+        self._launches = launches
         self._executor = executor
         self._gateway = executor.gateway
         self._lookup = Lookup(executor)
@@ -43,8 +49,10 @@ class SpawnMethods:
             text = f"invalid agent name {params.name!r}: use at most 32 of a-z, 0-9 and -"
             hint, tool_hint = "omit --name to name it after its profile", "omit name to name it after its profile"
             raise CallError(USAGE, "bad-name", text, hint, tool_hint)
-        if params.cwd and not PurePath(params.cwd).is_absolute():
+        if params.cwd and not PurePath(params.cwd).is_absolute() and params.cwd.partition("/")[0] != "~":
             raise CallError(USAGE, "usage", f"{params.cwd!r} is a relative path", f"use an absolute path on {host}")
+        await self._launches.refresh_profiles()
+        start = StartPoint(**msgspec.structs.asdict(params.start)) if params.start else None
         salt, brief_id = secrets.token_bytes(16), self._new_id()
         request = ask.SpawnRequested(
             call=NEW_CALL,
@@ -60,6 +68,7 @@ class SpawnMethods:
             worktree=params.worktree,
             groups=tuple(params.groups),
             brief=params.brief,
+            start=start,
         )
         gid = derive_gid(self._gateway.settings.me.fleet_id, host, salt)
         result = await self._submit(request, gid, caller)
@@ -77,6 +86,9 @@ class SpawnMethods:
             msg_id=self._new_id(),
             trace_id=TraceId(secrets.token_hex(16)),
             reason=params.reason,
+            discard_ignored=params.discard_ignored is True,
+            as_member=params.as_member is True,
+            project=params.project or "",
         )
         return await self._submit(request, gid, caller)
 
@@ -111,15 +123,6 @@ class SpawnMethods:
             hint, tool_hint = "`fleettrio list` shows the agents", "fleet_list shows the agents"
             raise CallError(USAGE, "usage", f"{target} is a message, not an agent", hint, tool_hint)
         return self._executor.store.former_gids.current(Gid(spawn_id)), row.to_host
-
-    def _host(self, host: str) -> HostId:
-        me = self._gateway.settings.me
-        known = {me.host, *self._gateway.fleet.hosts, *self._gateway.roster.peers}
-        if host in ("", *known):
-            return HostId(host or me.host)
-        near = difflib.get_close_matches(host, known, 1)
-        hint = f"did you mean {near[0]}?" if near else f"known hosts: {', '.join(sorted(known))}"
-        raise CallError(FAILED, "no-such-host", f"unknown host {host!r}", hint)
 
     def _new_id(self) -> MsgId:
         return self._executor.new_msg_id()

@@ -1,4 +1,4 @@
-"""Tools for listing, spawning and stopping agents, tracing messages and claiming work."""
+"""Tools for listing agents, tracing messages and claiming work."""
 
 from __future__ import annotations
 
@@ -6,16 +6,15 @@ from typing import Any
 
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
-from fleettrio.daemon.api.mcp.formatting import all_failed, report, sent_entries
-from fleettrio.daemon.api.mcp.waiting import wait_for
+from fleettrio.daemon.api.mcp.formatting import sent_entries
 from fleettrio.daemon.api.views.outages import UNAVAILABLE, outage_cause
 from fleettrio.ids import WallMs
-from fleettrio.schema import AgentView, ControlResult, Fleet, HostView, MessageView, Traced
+from fleettrio.schema import AgentView, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed
 from fleettrio.schema.fleet import CANNOT_DECRYPT
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("claim", "list_fleet", "spawn", "stop", "trace")
+__all__ = ("claim", "list_fleet", "trace")
 
 MAX_TRACED = 50
 
@@ -80,37 +79,6 @@ def _deduplicate(views: list[MessageView]) -> list[MessageView]:
 def _trace_entry(call: Call, view: MessageView) -> dict[str, Any]:
     (sent,) = sent_entries(call, [view])
     return {"id": view.short, "kind": view.kind.lower(), "from": view.sender, **sent}
-
-
-async def spawn(call: Call, params: args.SpawnArgs) -> ToolResult:
-    ordered: ControlResult = await call.request(
-        "spawn",
-        profile=params.profile,
-        host=params.host,
-        name=params.name,
-        cwd=params.cwd,
-        worktree=params.worktree,
-        groups=params.groups,
-        brief=params.brief.encode() if params.brief else None,
-    )
-    result = await _await_outcome(call, ordered, params.wait_s)
-    if not ordered.brief or result.is_error:
-        return result
-    return ToolResult(
-        {**result.data, "brief": ordered.brief[-8:]}, f"{result.text}\nIts first message has id={ordered.brief[-8:]}"
-    )
-
-
-async def stop(call: Call, params: args.StopArgs) -> ToolResult:
-    ordered: ControlResult = await call.request("stop", target=params.target, reason=params.reason)
-    return await _await_outcome(call, ordered, params.wait_s)
-
-
-async def _await_outcome(call: Call, ordered: ControlResult, wait_s: float) -> ToolResult:
-    """Wait for the outcome of a spawn or stop. An agent that stops itself loses its identity, so it cannot wait."""
-    if not wait_s or all_failed([ordered.message]) or ordered.gid == ordered.message.sender_gid:
-        return report(call, [ordered.message])
-    return await wait_for(call, [ordered.message.msg_id], "delivered", wait_s)
 
 
 async def claim(call: Call, params: args.ClaimArgs) -> ToolResult:

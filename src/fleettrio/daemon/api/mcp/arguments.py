@@ -16,6 +16,7 @@ __all__ = (
     "BroadcastArgs",
     "CancelArgs",
     "ClaimArgs",
+    "FetchArgs",
     "FilesArgs",
     "ListArgs",
     "PollArgs",
@@ -50,7 +51,7 @@ class _Args(msgspec.Struct, forbid_unknown_fields=True):
 class SendArgs(_Args, kw_only=True):
     """Arguments of `fleet_send`."""
 
-    to: Annotated[str | list[str], Meta(description="name, name@host, role:x, or a list")] = ""
+    to: Annotated[str | list[str], Meta(description="name, name@host, role:x, group:x, or a list")] = ""
     text: Text = ""
     texts: Annotated[list[str], Meta(max_length=50, description="instead of text: a batch of up to 50 tasks")] = []
     any: Annotated[bool, Meta(description="deliver only to the first free agent of `to`")] = False
@@ -155,6 +156,7 @@ class SpawnArgs(_Args):
     name: str = ""
     cwd: Annotated[str, Meta(description="absolute path on that host")] = ""
     worktree: Annotated[bool, Meta(description="give it its own git worktree and branch")] = False
+    from_here: Annotated[bool, Meta(description="a worktree of your repository as it is now")] = False
     groups: list[str] = []
     brief: Annotated[str, Meta(description="its first task")] = ""
     wait_s: WaitS = _WAIT_S
@@ -163,9 +165,15 @@ class SpawnArgs(_Args):
 class StopArgs(_Args):
     """Arguments of `fleet_stop`."""
 
-    target: Annotated[str, Meta(description="name, name@host, or the spawn's id")]
+    target: Annotated[str, Meta(description="name, name@host, group:x, or the spawn's id")]
     reason: str = ""
     wait_s: WaitS = _WAIT_S
+
+
+class FetchArgs(_Args):
+    """Arguments of `fleet_fetch`."""
+
+    agents: Annotated[str | list[str], Meta(description="name, name@host, group:x, or a list")]
 
 
 class BroadcastArgs(_Args):

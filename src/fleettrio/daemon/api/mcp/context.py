@@ -113,7 +113,9 @@ class Call:
         except FleetTrioError as problem:
             body = jsonrpc.failure(problem)
             tool_hint = problem.tool_hint if isinstance(problem, jsonrpc.CallError | CallFailed) else ""
-            raise Refusal(body.data.reason, body.message, tool_hint or body.data.hint) from None
+            refusal = Refusal(body.data.reason, body.message, tool_hint or body.data.hint)
+            refusal.exit_code = body.data.exit
+            raise refusal from None
 
     def offered(self, cursor: int) -> None:
         """Record that the result contains messages up to `cursor`, for the next call to acknowledge."""

@@ -15,12 +15,15 @@ import trio
 from fleettrio.daemon.api.mcp.context import Call, Refusal
 from fleettrio.daemon.api.server import jsonrpc
 from fleettrio.daemon.api.server.listener import Lines
-from fleettrio.integrations.mcp_files import DONE, Job, Outcome
+from fleettrio.integrations.mcp_files import DONE, FAILURE, Failure, Job, Outcome
+from fleettrio.schema import projects
 
 __all__ = ("FileJobs",)
 
 _START_S = 30.0
 _METHODS = ("list", "upload", "download")
+_TEAM_METHODS = ("team", *projects.METHODS)
+"""A job handles their errors itself, because it repeats a call after a lost link and goes on to the next agent."""
 _NOT_DONE = "nothing was sent or saved"
 
 
@@ -83,8 +86,13 @@ async def _converse(opened: _OpenJob, lines: Lines) -> Outcome | None:
     await lines.send(jsonrpc.encode(None, opened.job))
     while line := await lines.next():
         request = jsonrpc.parse_request(line)
-        if request.method not in _METHODS:
+        if request.method not in (*_METHODS, *_TEAM_METHODS):
             return msgspec.json.decode(request.params, type=Outcome) if request.method == DONE else None
-        result = await opened.call.invoke(request.method, jsonrpc.parse_params(request), lines.connection)
+        try:
+            result = await opened.call.invoke(request.method, jsonrpc.parse_params(request), lines.connection)
+        except Refusal as refusal:
+            if request.method in _METHODS:
+                raise
+            result = {FAILURE: Failure(refusal.reason, str(refusal), refusal.hint, refusal.exit_code)}
         await lines.send(jsonrpc.encode(request.id, result))
     return None

@@ -12,7 +12,7 @@ import msgspec
 
 from fleettrio.config.decoding import describe_error
 from fleettrio.core.agents.spawn_client import WORKER
-from fleettrio.daemon.api.mcp import agent_tools, compat_tools, file_tools, message_tools
+from fleettrio.daemon.api.mcp import agent_tools, compat_tools, file_tools, message_tools, team_tools
 from fleettrio.daemon.api.mcp import arguments as args
 from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.transports.text.sanitise import one_line
@@ -183,7 +183,7 @@ TOOLS = (
         "fleet_spawn",
         "Start an agent from a profile (see fleet_list) and wait until it is ready.",
         args.SpawnArgs,
-        agent_tools.spawn,
+        team_tools.spawn,
     ),
     Tool(
         "claim", "Claim a work item so that no other agent takes it, or release it.", args.ClaimArgs, agent_tools.claim
@@ -195,7 +195,14 @@ TOOLS = (
         message_tools.broadcast,
         for_leads=True,
     ),
-    Tool("fleet_stop", "Stop an agent permanently.", args.StopArgs, agent_tools.stop, for_leads=True),
+    Tool(
+        "fleet_fetch",
+        "Bring the work of agents that you spawned into your repository, as branches.",
+        args.FetchArgs,
+        team_tools.fetch,
+        for_leads=True,
+    ),
+    Tool("fleet_stop", "Stop an agent permanently.", args.StopArgs, team_tools.stop, for_leads=True),
     Tool(
         "msg_send",
         "Send a message or reply.",

@@ -26,6 +26,7 @@ from fleettrio.daemon.api.agents.claims import check_key
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import Attachments, body_for
 from fleettrio.daemon.api.messages.causal import WorktreeSnapshots
+from fleettrio.daemon.api.messages.projects import project_of, within_project
 from fleettrio.daemon.api.server.jsonrpc import failure
 from fleettrio.daemon.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of
@@ -42,6 +43,7 @@ from fleettrio.ids import Gid, TraceId, WallMs, short_id
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
+from fleettrio.wire.selectors import parse_selector
 
 __all__ = ("SendMethods", "delay_ms", "lifetime_ms")
 
@@ -215,13 +217,17 @@ class SendMethods:
         expires_in_ms = None if expires_s is None else lifetime_ms(expires_s, Kind.SEND, params.when)
         if params.claim:
             check_key(params.claim)
-        to = self._unique_recipients(self._expand_roles(params) if params.claim else params.to)
-        supersedes = await self._lookup.replaced(params.supersedes, sender, to) if params.supersedes else None
         snapshot, shared = (
             (None, _NO_GIDS)
             if _is_plain(params)
             else await self._snapshots.for_send(params, caller, warnings.setdefault(call, []))
         )
+        addresses: Sequence[str] = params.to
+        if snapshot or params.same_project or params.directory or self._gateway.settings.same_project:
+            project = snapshot.repo if snapshot else await project_of(caller, params.directory or "", self._gateway)
+            addresses = within_project(params, project, self._gateway, warnings.setdefault(call, []))
+        to = self._unique_recipients(self._expand_roles(addresses) if params.claim else addresses)
+        supersedes = await self._lookup.replaced(params.supersedes, sender, to) if params.supersedes else None
         files = await self._attachments.field(params.files, snapshot) if params.files else None
         request = ask.SendRequested(
             call=call,
@@ -362,11 +368,11 @@ class SendMethods:
         header = encode_envelope(current)
         return msgspec.structs.replace(row, header=header, leaf=leaf_of(header, body))
 
-    def _expand_roles(self, params: schema.Send) -> list[str]:
-        """Expand `role:` addresses. A message with a claim is sent to every match and delivered to one."""
+    def _expand_roles(self, addresses: Sequence[str]) -> list[str]:
+        """Expand roles and groups. A message with a claim is sent to every match and delivered to one."""
         roster, to = self._gateway.roster, list[str]()
-        for address in params.to:
-            matching = roster.matching(address) if address.startswith("role:") else ()
+        for address in addresses:
+            matching = roster.matching(address) if parse_selector(address) else ()
             to += [target.gid for target in matching] or [address]
         return to
 

@@ -6,6 +6,7 @@ changes something must be safe to call again. `core.agents.call_rights` decides 
 
 from __future__ import annotations
 
+import difflib
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
@@ -72,7 +73,18 @@ class HostCalls:
 
     def room(self, host: HostId) -> int:
         """Return the size of the largest parameters or result that `host` accepts."""
-        return min(self._gateway.roster.body_limit_of(host) or MAX_BODY, MAX_BODY) - _OVERHEAD
+        gateway = self._gateway
+        limit = gateway.settings.body_limit if host == self._me.host else gateway.roster.body_limit_of(host)
+        return min(limit or MAX_BODY, MAX_BODY) - _OVERHEAD
+
+    def host(self, name: str) -> HostId:
+        """Return the host that a client has named, by default this one. Raises `CallError` if it is unknown."""
+        known = {self._me.host, *self._gateway.fleet.hosts, *self._gateway.roster.peers}
+        if name in ("", *known):
+            return HostId(name or self._me.host)
+        near = difflib.get_close_matches(name, known, 1)
+        hint = f"did you mean {near[0]}?" if near else f"known hosts: {', '.join(sorted(known))}"
+        raise CallError(FAILED, "no-such-host", f"unknown host {name!r}", hint)
 
     async def call(
         self,

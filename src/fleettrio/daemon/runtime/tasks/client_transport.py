@@ -35,8 +35,10 @@ from fleettrio.transports.input_file import InputFile
 from fleettrio.transports.steering import Interruptible, Observable, SteeringError
 from fleettrio.transports.terminal import TerminalTransport
 
-__all__ = ("ClientTransport", "awaits_tools", "is_client")
+__all__ = ("AT_QUESTION", "ClientTransport", "awaits_tools", "is_client")
 
+AT_QUESTION = "its client has stopped at a screen that is not recognised, such as a login"
+"""The screen problem of a spawned client that has yet to show its composer."""
 UNRECOGNISED_S = 2.0
 STUCK_S = 10.0
 """Longer than a waiting hook takes to connect. It delivers only to an idle agent."""
@@ -171,6 +173,8 @@ class ClientTransport:
     def _is_stuck(self) -> bool:
         gid = self._entity.gid
         has_messages = any(self._executor.gateway.ledger.queue(gid).queues())
+        if self._states.screen_problems.get(gid) == AT_QUESTION and not self._has_reported():
+            return True
         if gid not in self._states.screen_problems or not has_messages or self._states.not_ready(gid, "idle"):
             self._stuck_since = None
         return self._stuck_since is not None and trio.current_time() - self._stuck_since >= STUCK_S

@@ -18,29 +18,35 @@ from fleettrio.config.profiles import Profile
 from fleettrio.core.agents.spawn import CRASHED
 from fleettrio.core.agents.stop import NOT_STOPPED, STOPPED
 from fleettrio.core.model.actions import EndAgent, Launch
-from fleettrio.core.model.events import Adopted, AgentEnded, SpawnFailed, SpawnReady
+from fleettrio.core.model.events import Adopted, AgentEnded, ProfilesChanged, SpawnFailed, SpawnReady
 from fleettrio.core.model.events import Launched as LaunchedEvent
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity, SpawnRow, SpawnState
 from fleettrio.daemon.launch.errors import LaunchError
 from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import LAST_LINES, Launched, Launcher, LaunchSpec
+from fleettrio.daemon.launch.profiles import Profiles
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.client_transport import AT_QUESTION
+from fleettrio.daemon.runtime.tasks.first_run import settled_state
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.peek import last_lines
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.ids import Gid
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema.relaunch import Relaunched
 from fleettrio.transports.acp import STARTING_POLL_S, AcpTransport
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.factory import open_transport, terminate_stream
+from fleettrio.transports.harness import load_harness
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.transports.worker_token import worker_token
 
 __all__ = ("LaunchRunner", "describe_failure", "describe_removal")
 
 CLEAN_UP_S = 15.0
+PROFILES_S = 3.0
 MAX_DETAIL = 900
 """The maximum length of a failure's detail, in characters. A receipt can carry 1,024."""
 
@@ -53,18 +59,18 @@ class LaunchRunner:
     def __init__(
         self,
         launcher: Launcher,
-        profiles: Mapping[str, Profile],
+        profiles: Profiles,
         executor: Executor,
         inheritance: Inheritance,
         env: Mapping[str, str],
         operator_token: str,
     ) -> None:
         self.launcher = launcher
-        self._profiles = profiles
+        self.profiles = profiles
         self._executor = executor
         self._inheritance = inheritance
-        self._env = env
-        self._operator_token = operator_token
+        self.env = env
+        self.operator_token = operator_token
         self._starting: dict[Gid, tuple[trio.CancelScope, trio.Event]] = {}
 
     async def run(self, action: Launch | EndAgent) -> None:
@@ -74,7 +80,7 @@ class LaunchRunner:
         """
         if isinstance(action, EndAgent):
             with isolated("stop", action.row.spawn_id):
-                await self._end(action.row)
+                await self._end(action.row, discard_ignored=action.discard_ignored)
             return
         is_adoption = action.row.state is SpawnState.READY  # starts nothing, and must not hide a lost agent
         start = contextlib.nullcontext() if is_adoption else self._stoppable(action.row.spawn_id)
@@ -83,6 +89,19 @@ class LaunchRunner:
                 await self._launch(action)
             if outcome.error and not is_adoption:
                 await self._give_up(action.row, LaunchError("runtime", outcome.error))
+
+    async def refresh_profiles(self) -> None:
+        """Tell the core if the profiles have changed."""
+        self.profiles.refresh()
+        if (current := self.profiles.spawnable()) != tuple(self._executor.gateway.spawns.profiles.values()):
+            await self._executor.handle(ProfilesChanged(current))
+
+    async def follow_profiles(self) -> None:
+        """Keep the announced profiles current, until cancelled."""
+        while True:
+            await trio.sleep(PROFILES_S)
+            with isolated("profiles"):
+                await self.refresh_profiles()
 
     def is_starting(self, gid: Gid) -> bool:
         return gid in self._starting
@@ -99,19 +118,30 @@ class LaunchRunner:
             del self._starting[gid]
             finished.set()
 
-    # --- relaunching
+    # --- putting away and relaunching
+
+    async def put_away(self, entity: Entity) -> None:
+        """End a spawned agent's program, and keep the agent as if it had exited. Raises `FleetTrioError`."""
+        executor, row = self._executor, self._executor.gateway.spawns.rows[entity.gid]
+        if self.is_starting(entity.gid):
+            raise LaunchError("busy", "it is being started")
+        await executor.request(DetachRequested(NEW_CALL, entity.gid, forget=False))
+        executor.permissions.forget(entity.gid)
+        self._inheritance.records.unmark(entity.gid)
+        await self.launcher.terminate(self._started_as(row), _recorded_launch(row, entity))
 
     async def respawn(self, entity: Entity, *, fresh: bool, dry_run: bool, accept: Collection[str]) -> Relaunched:
         """Start an agent whose program has ended, unless its profile or variables differ in more than `accept`.
 
         On `LaunchError`, `ConfigError` or cancellation, the agent stays away and keeps its inbox and worktree.
         """
+        await self.refresh_profiles()
         spawns = self._executor.gateway.spawns
         row = spawns.rows[entity.gid]
         profile = self._profile(row)
         if entity.status == "away" and (problem := spawns.admission.check_capacity(spawns.profiles[row.profile])):
             raise LaunchError(*problem)
-        token = worker_token(self._operator_token, entity, started=True)
+        token = worker_token(self.operator_token, entity, started=True)
         restored = self._inheritance.restore_spawned(entity, profile, accept)
         spec = LaunchSpec(
             spawn_id=self._started_as(row), name=entity.name, profile=profile, token=token, env=restored.env
@@ -165,9 +195,7 @@ class LaunchRunner:
                 await self._executor.handle(Adopted(gid, alive))
                 return
             profile = self._profile(row)
-            entity = await (
-                self._resume(row, action.entity) if action.again else self._start(row, action.entity, profile)
-            )
+            entity = await (self._resume(row, action.entity) if action.again else self._start(action, profile))
             await self._until_ready(row, entity, profile)
         except LaunchError as error:
             await self._give_up(row, error)
@@ -178,7 +206,8 @@ class LaunchRunner:
         await self._executor.handle(SpawnReady(gid))
         failpoint("P4-ready")
 
-    async def _start(self, row: SpawnRow, entity: Entity, profile: Profile) -> Entity:
+    async def _start(self, action: Launch, profile: Profile) -> Entity:
+        row, entity = action.row, action.entity
         launched = await self.launcher.launch(
             LaunchSpec(
                 spawn_id=row.spawn_id,
@@ -186,7 +215,8 @@ class LaunchRunner:
                 profile=profile,
                 cwd=row.cwd,
                 worktree=row.worktree,
-                token=worker_token(self._operator_token, entity, started=True),
+                start=action.start,
+                token=worker_token(self.operator_token, entity, started=True),
             )
         )
         failpoint("P3-launched")
@@ -201,7 +231,7 @@ class LaunchRunner:
 
     async def _until_ready(self, row: SpawnRow, entity: Entity, profile: Profile) -> None:
         try:
-            transport = open_transport(entity, self._env, worker_token(self._operator_token, entity))
+            transport = open_transport(entity, self.env, worker_token(self.operator_token, entity))
         except ConfigError as error:
             raise LaunchError("runtime", str(error)) from error
         if isinstance(transport, AcpTransport):
@@ -214,13 +244,20 @@ class LaunchRunner:
 
         try:
             await self.launcher.until_ready(profile, _recorded_launch(row, entity), has_state)
+            if profile.ready == "hook" and entity.harness in HARNESSES and entity.pid:
+                if not await has_state():
+                    self._executor.agent_states.set_screen_problem(entity.gid, AT_QUESTION)
+                elif load_harness(entity.harness).first_run and await settled_state(transport) is AgentState.GONE:
+                    await self.launcher.until_ready(
+                        profile, _recorded_launch(row, entity), has_state
+                    )  # reports its exit
         finally:
             seen.discard(entity.gid)
             await transport.close()
 
     def _profile(self, row: SpawnRow) -> Profile:
-        profile = self._profiles.get(row.profile)
-        if profile is None:
+        profile, admitted = self.profiles.get(row.profile), self._executor.gateway.spawns.profiles.get(row.profile)
+        if admitted is None or self.profiles.is_builtin(row.profile) > admitted.is_builtin:
             raise LaunchError("no-such-profile", f"profile {row.profile} is no longer in the configuration")
         return profile
 
@@ -231,17 +268,17 @@ class LaunchRunner:
 
     # --- stopping
 
-    async def _end(self, row: SpawnRow) -> None:
+    async def _end(self, row: SpawnRow, *, discard_ignored: bool) -> None:
         if starting := self._starting.get(row.spawn_id):
             scope, finished = starting
             scope.cancel()
             await finished.wait()
-        result = await self._end_quietly(row)
+        result = await self._end_quietly(row, discard_ignored=discard_ignored)
         if not result.may_be_running:
             log.info("agent ended", profile=row.profile, spawn_id=row.spawn_id, note=result.note)
         await self._executor.handle(result)
 
-    async def _end_quietly(self, row: SpawnRow) -> AgentEnded:
+    async def _end_quietly(self, row: SpawnRow, *, discard_ignored: bool = False) -> AgentEnded:
         """Stop the agent's program and return the result. A failure goes in its note and is not raised."""
         roster = self._executor.gateway.roster
         entity = roster.entities.get(row.spawn_id) or roster.starting.get(row.spawn_id)
@@ -251,8 +288,10 @@ class LaunchRunner:
         with isolated("stop", row.spawn_id) as outcome:
             try:
                 if entity is not None and entity.transport == "stream":  # before its worktree is inspected
-                    await terminate_stream(entity, self._env)
-                note = await self.launcher.end(self._started_as(row), worktree=row.tree, recorded=recorded)
+                    await terminate_stream(entity, self.env)
+                note = await self.launcher.end(
+                    self._started_as(row), worktree=row.tree, recorded=recorded, discard_ignored=discard_ignored
+                )
             except (FleetTrioError, OSError) as error:
                 log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
                 note = f"the agent's program could not be stopped: {error}"

@@ -13,21 +13,28 @@ import trio
 from fleettrio.config.paths import Paths
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.state.receipt_queue import progress_of
+from fleettrio.daemon.git.place import project_and_branch
 from fleettrio.daemon.launch.launcher import attach_command
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.client_transport import AT_QUESTION
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport
+from fleettrio.daemon.runtime.tasks.first_run import first_run_question
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.schema import Unavailable
 from fleettrio.schema.steering import DialogView, Peeked, TaskView
+from fleettrio.schema.teams import Place
 from fleettrio.transports.steering import Observable, SteeringError
-from fleettrio.transports.text.sanitise import clean
+from fleettrio.transports.text.sanitise import clean, one_line
 
-__all__ = ("last_lines", "peek")
+__all__ = ("last_lines", "peek", "places_of")
 
 MAX_LINES, MAX_OUTPUT_BYTES, MAX_QUEUE = 200, 16 * 1024, 20
 TASK_CHARS, QUEUED_CHARS, LINE_CHARS = 2_000, 200, 1_000
 OUTPUT_S = 2.0
 """How long a transport may take to return its output."""
+PLACES_S = 0.8
+_READERS = trio.CapacityLimiter(4)
+"""Bounds the threads that read repositories, because a read that hangs never releases its thread."""
 _ESCAPE_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
 
 
@@ -38,17 +45,16 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     await executor.permissions.refresh(gid)
     acp = acp_transport(gid, executor)
     request = await acp.current_request() if acp else None
+    question, places = await first_run_question(gid, executor), await _read_places([gid], executor, paths)
     if (entity := gateway.roster.entities.get(gid)) is None:
         raise SteeringError("recipient-gone", "there is no such agent")
     turn, queue = gateway.turns.current(gid, executor.clock.now()), gateway.ledger.queue(gid)
-    task = next(iter(turn.messages.values() if turn and turn.messages else gateway.tasks_without_turn(gid)), None)
-    waiting = [row for row in map(gateway.tasks.row, gateway.tasks.of(gid)) if row.waits_for]
-    if task is None and turn is None and waiting:
-        task = waiting.pop(0)
-    dialog = request or executor.permissions.current(gid)
+    task, waiting = _tasks(gid, executor)
+    dialog = request or executor.permissions.current(gid) or question
     if dialog is not None and not dialog.request and entity.status == "working":  # it was answered in the terminal
         dialog = None
-    if dialog is None and entity.status == "blocked" and acp is None:
+    is_asking = question is not None or executor.agent_states.screen_problems.get(gid) == AT_QUESTION
+    if dialog is None and (entity.status == "blocked" or is_asking) and acp is None:
         dialog = DialogView(request="", text="")
     may = [grant for grant in ("interrupt", "approve") if gateway.trust.may_steer(host, grant)]
     # A command runs before its delivery is reported.
@@ -57,7 +63,7 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
     status, since = ("working", turn.since) if turn and is_starting else (entity.listed_status, entity.since)
     peeked = Peeked(
         agent=f"{entity.name}@{me}",
-        status=status,
+        status="blocked" if is_asking else status,
         since=since,
         paused=pause.by if (pause := gateway.pauses.for_agent(gid)) else "",
         turn=turn.id if turn else "",
@@ -67,14 +73,54 @@ async def peek(gid: Gid, lines: int, host: HostId, executor: Executor, paths: Pa
         attach=attach_command(paths, entity),
         may=[*may, "stop"] if gateway.may_stop(host, gid) else may,
         unavailable=Unavailable(outage.reason, outage.text, outage.until or None) if outage else None,
+        project=places[0].project if places else "",
+        branch=places[0].branch if places else "",
     )
     queued = [(row, row.arrived_at) for row in itertools.islice(queue.in_order(), MAX_QUEUE)]
     peeked.queue = await _views(queued, QUEUED_CHARS, executor)
     peeked.waiting = await _views([(row, row.at) for row in waiting[:MAX_QUEUE]], QUEUED_CHARS, executor)
     if task is not None:
-        task = gateway.ledger.get(task.key) or task
         [peeked.task] = await _views([(task, task.at)], TASK_CHARS, executor)
     return _without_nulls(msgspec.to_builtins(peeked))
+
+
+async def places_of(gids: Sequence[Gid], executor: Executor, paths: Paths) -> list[Place]:
+    """Return the project, branch and task of those of these local agents that have any."""
+    places = {place.gid: place for place in await _read_places(gids, executor, paths)}
+    known = [gid for gid in gids if gid in executor.gateway.roster.entities]
+    rows = [task for gid in known if (task := _tasks(gid, executor)[0])]
+    views = await _views([(row, row.at) for row in rows], QUEUED_CHARS, executor)
+    for row, view in zip(rows, views, strict=True):
+        places.setdefault(row.gid, Place(gid=row.gid)).task = view
+    return [*places.values()]
+
+
+async def _read_places(gids: Sequence[Gid], executor: Executor, paths: Paths) -> list[Place]:
+    entities = executor.gateway.roster.entities
+    folders = {gid: entities[gid].cwd for gid in gids if gid in entities and entities[gid].cwd}
+
+    def read() -> list[Place]:
+        found = {cwd: project_and_branch(cwd, paths.projects_dir) for cwd in set(folders.values())}
+        named = (
+            (gid, *(one_line(text.encode(errors="replace"), 100) for text in found[cwd]))
+            for gid, cwd in folders.items()
+        )
+        return [Place(gid=gid, project=project, branch=branch) for gid, project, branch in named if project]
+
+    with trio.move_on_after(PLACES_S):
+        return await trio.to_thread.run_sync(read, abandon_on_cancel=True, limiter=_READERS) if folders else []
+    return []
+
+
+def _tasks(gid: Gid, executor: Executor) -> tuple[InboxRow | None, list[InboxRow]]:
+    """Return the agent's current task, and the others that wait for pending work."""
+    gateway = executor.gateway
+    turn = gateway.turns.current(gid, executor.clock.now())
+    task = next(iter(turn.messages.values() if turn and turn.messages else gateway.tasks_without_turn(gid)), None)
+    waiting = [row for row in map(gateway.tasks.row, gateway.tasks.of(gid)) if row.waits_for]
+    if task is None and turn is None and waiting:
+        task = waiting.pop(0)
+    return task and (gateway.ledger.get(task.key) or task), waiting
 
 
 def _without_nulls(fields: dict[str, Any]) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from fleettrio.core.model.actions import Steer
 from fleettrio.core.model.events import Steered
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.deliver import acp_transport
+from fleettrio.daemon.runtime.tasks.first_run import decide_first_run
 from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.peek import peek
 from fleettrio.ids import Gid
@@ -55,7 +56,7 @@ async def _perform(action: Steer, executor: Executor, paths: Paths) -> Mapping[s
         await _interrupt(request.agent, request.turn, executor)
     elif acp := acp_transport(request.agent, executor):
         await acp.decide(request.request, allow=allow, incomplete=request.incomplete)
-    else:
+    elif not await decide_first_run(request.agent, request.request, executor, allow=allow):
         await executor.permissions.decide(request.agent, request.request, allow=allow, incomplete=request.incomplete)
     return {}
 

@@ -1,0 +1,85 @@
+"""Read and write the git packs in which commits travel. Both hosts use this. Every function blocks.
+
+A pack holds only objects, so its sender chooses no ref, setting or path. git checks each object before it keeps any.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+from fleettrio._util.git import find_worktree_root
+from fleettrio._util.sizes import format_size
+from fleettrio.attachments.base import FileError
+from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.errors import FAILED
+
+__all__ = ("SAMPLES", "first_commit", "import_pack", "opened", "present", "sample_history", "write_pack")
+
+SAMPLES = 128
+"""The number of commits by which two hosts find the history that they share."""
+_HARMLESS = (
+    *("badDate", "badDateOverflow", "badEmail", "badName", "badTimezone", "missingEmail", "missingNameBeforeEmail"),
+    *("missingSpaceBeforeDate", "missingSpaceBeforeEmail", "zeroPaddedDate", "zeroPaddedFilemode"),
+)
+"""Defects that old tools have left in many repositories."""
+
+
+@contextlib.contextmanager
+def opened(directory: str | Path, *, confined: bool = False) -> Iterator[ScratchRepository]:
+    """Open the worktree that contains `directory`. Errors inside the block become `FileError`."""
+    tree = find_worktree_root(os.path.abspath(directory))
+    if tree is None:
+        text = f"{os.path.abspath(directory)} is not in a git worktree"
+        raise FileError(text, reason="no-work-tree", hint="this command works only in a git repository")
+    try:
+        with tempfile.TemporaryDirectory(prefix="fleettrio-git-") as scratch:
+            yield ScratchRepository(Path(tree), Path(scratch), confined=confined)
+    except FileError as error:
+        if error.reason in ("git-failed", "foreign-objects"):  # their hints are about attachments
+            error.hint = "ask the operator to do it" if confined else "correct that, and try again"
+        raise
+    except OSError as error:
+        hint = "check the permissions, and that TMPDIR has free space"
+        raise FileError(f"cannot use {tree}: {error}", reason="git-failed", hint=hint, exit_code=FAILED) from None
+
+
+def first_commit(repo: ScratchRepository) -> str:
+    """Return the root commit that identifies the project, as agents announce it."""
+    return repo.git("rev-list", "--first-parent", "--max-parents=0", repo.head).split()[-1]
+
+
+def sample_history(repo: ScratchRepository, tips: Sequence[str]) -> list[str]:
+    """Return `tips`, their newest ancestors, and ancestors from all over their history, including the oldest."""
+    commits = repo.git("rev-list", "--first-parent", *tips).split() if tips else []
+    recent, older = commits[: SAMPLES // 2], commits[SAMPLES // 2 :]
+    spread = older[::-1][:: len(older) // (SAMPLES // 2 - len(tips)) + 1]
+    return [*dict.fromkeys((*tips, *recent, *reversed(spread)))]
+
+
+def present(repo: ScratchRepository, commits: Iterable[str]) -> list[str]:
+    """Return those of `commits` that the repository has."""
+    listed = repo.git("cat-file", "--batch-check", data="".join(f"{commit}\n" for commit in commits))
+    return [fields[0] for fields in map(str.split, listed.splitlines()) if fields[1] == "commit"]
+
+
+def write_pack(repo: ScratchRepository, commit: str, shared: Iterable[str], path: Path, limit: int, hint: str) -> int:
+    """Write what the owner of the `shared` commits lacks of `commit`, and return its size, at most `limit`."""
+    with path.open("wb") as file:
+        options = ("-q", "--revs", "--thin", "--stdout", "--delta-base-offset")
+        repo.git("pack-objects", *options, data="\n^".join([commit, *shared]) + "\n", output=file)
+    if (size := path.stat().st_size) > limit:
+        text = f"the commits have {format_size(size)}, but the limit is {format_size(limit)}"
+        raise FileError(text, reason="files-oversize", hint=f"{hint}, or raise `[files] message_bytes` on both hosts")
+    return size
+
+
+def import_pack(repo: ScratchRepository, path: Path, commit: str) -> None:
+    """Add a pack to the real repository, and check that it then has the whole history of `commit`."""
+    with path.open("rb") as file:
+        strict = ",".join(f"{name}=ignore" for name in _HARMLESS)
+        repo.write("index-pack", "--stdin", "--fix-thin", f"--strict={strict}", given=file)
+    repo.query("rev-list", "--objects", "--quiet", f"{commit}^{{commit}}", "--not", "--all")

@@ -1,0 +1,149 @@
+"""Make one commit, on top of HEAD, of a worktree's uncommitted changes and its untracked, unignored files.
+
+The commit exists only in the `ScratchRepository`. The same worktree always gives the same commit.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+from fleettrio._util.git import find_worktree_root
+from fleettrio.attachments.base import FileError
+from fleettrio.attachments.git_secrets import filters_of, moved_plaintext, secret_changes, worktree_filters
+from fleettrio.attachments.likely_secrets import by_place
+from fleettrio.attachments.omissions import Omitted, name_list
+from fleettrio.attachments.scratch_repository import SUBMODULE, Change, ScratchRepository
+
+__all__ = ("Snapshot", "omissions_of", "take_snapshot")
+
+
+class Snapshot(NamedTuple):
+    """A worktree as a commit, which is HEAD if nothing differs."""
+
+    commit: str
+    included: list[str]
+    """Notes on the files that one might not expect in it."""
+    omitted: Omitted
+    """The uncommitted changes that it lacks."""
+
+
+def take_snapshot(
+    repo: ScratchRepository,
+    scratch: Path,
+    private: Iterable[Path] = (),
+    within: Path | None = None,
+    tokens: Collection[bytes] = (),
+) -> Snapshot:
+    """Commit the worktree, without the folders `private` and `scratch`. Temporary files are written to the latter.
+
+    `within` is the working directory of a confined caller, who gets neither untracked files outside it nor likely
+    secrets.
+    """
+    included, omitted = _stage(repo, [folder.resolve() for folder in private], scratch.resolve(), within, tokens)
+    return Snapshot(_commit(repo), included, {**omitted, "submodule": _changed_submodules(repo, repo.folder)})
+
+
+def omissions_of(repo: ScratchRepository, snapshot: Snapshot, changes: Collection[Change]) -> Omitted:
+    """Return all that is missing for the recipient of these committed `changes`, by reason code."""
+    filters = filters_of(repo, {change.path for change in changes if change.new})
+    omitted = {
+        **snapshot.omitted,
+        "submodule": {*snapshot.omitted["submodule"], *(each.path for each in changes if each.mode == SUBMODULE)},
+        "lfs": {path for path, name in filters.items() if name == "lfs"},
+        "stored-form": {path for path, name in filters.items() if name != "lfs"},
+    }
+    return {reason: paths for reason, paths in omitted.items() if paths}
+
+
+def _stage(
+    repo: ScratchRepository, private: list[Path], into: Path, within: Path | None, tokens: Collection[bytes]
+) -> tuple[list[str], dict[str, set[str]]]:
+    """Update the temporary index from the worktree. Return notes on what it includes, and the omissions.
+
+    `within` is the working directory of a confined caller.
+    """
+    (changed, others), top = repo.changes(), repo.tree.resolve()
+    in_output, in_private = _prefixes(repo.tree, [into]), _prefixes(repo.tree, private)
+    untracked = {path for path in others if not path.casefold().startswith(in_output)}
+    conflicts = {change.path for change in changed if change.status == "U"}
+    deleted = {change.path for change in changed if not int(change.mode)}
+    written = {*(change.path for change in changed), *untracked} - deleted
+    nested = {path for path in written if path.endswith("/")}
+    submodules = {change.path for change in changed if change.mode == SUBMODULE}
+    own = {path for path in written if path.casefold().startswith(in_private)}
+    outside = {path for path in untracked - own if within and not (top / path).is_relative_to(within)}
+    rest = written - nested - submodules - own - outside
+    # Without its filter, such a file would be committed as plain text (git-crypt) or in full (Git LFS).
+    filtered = set(worktree_filters(repo, rest))
+    hidden = {path for path in (rest & untracked) - filtered if within and by_place((top / path).relative_to(within))}
+    added = rest - filtered - hidden
+
+    kept = conflicts - deleted - added
+    repo.git_paths("update-index", "--force-remove", paths=sorted(deleted | kept))
+    if repo.head and kept:  # a tree cannot hold a conflict, so these keep their committed version
+        repo.git("update-index", "-z", "--index-info", data=repo.git("ls-tree", "-z", repo.head, "--", *kept))
+    repo.add(sorted(added))
+
+    uncommitted = repo.diff("diff-index", "--cached", repo.head or repo.git("mktree"))
+    plaintext = moved_plaintext(repo, uncommitted)
+    secret = set(secret_changes(repo, uncommitted, tokens)) - plaintext if within else set()
+    if withheld := plaintext | secret:
+        undo = "".join(change.undo for change in uncommitted if change.path in withheld)
+        repo.git("update-index", "-z", "--index-info", data=undo)
+    included = {
+        "untracked files": (untracked & added) - withheld,
+        "files with unresolved conflicts, as they are in the worktree": conflicts - kept - withheld,
+    }
+    return [f"includes {text}: {name_list(paths)}" for text, paths in included.items() if paths], {
+        "unstaged-filter": filtered,
+        "plaintext": plaintext,
+        "secret": secret | hidden,
+        "outside": outside,
+        "nested-repository": nested - outside - own,
+        "own-files": own,
+    }
+
+
+def _prefixes(tree: Path, folders: Iterable[Path]) -> tuple[str, ...]:
+    """Return the case-folded path prefixes of those `folders` that are in `tree`. The disk may ignore case."""
+    top, *others = (os.path.join(folder, "").casefold() for folder in (tree, *folders))
+    return tuple(folder.removeprefix(top) for folder in others if folder.startswith(top))
+
+
+def _changed_submodules(repo: ScratchRepository, scratch: Path) -> set[str]:
+    """Return the checked-out submodules that differ from the commit in the index, or cannot be inspected."""
+    found = set()
+    for commit, path in re.findall(rf"(?<![^\0]){SUBMODULE} (\w+) \d\t([^\0]+)", repo.git("ls-files", "-z", "--stage")):
+        tree = repo.tree / path
+        if find_worktree_root(str(tree)) != str(tree):
+            continue
+        try:
+            inner = ScratchRepository(tree, scratch, confined=repo.is_confined)
+            if (
+                inner.head != commit
+                or any(inner.changes())
+                or inner.git("diff-index", "--cached", "--name-only", commit)
+                or _changed_submodules(inner, scratch)
+            ):
+                found.add(path)
+        except FileError:
+            found.add(path)
+    return found
+
+
+def _commit(repo: ScratchRepository) -> str:
+    """Commit the temporary index on top of HEAD, with HEAD's date. Return HEAD if nothing differs."""
+    tree = repo.git("write-tree", "--missing-ok")  # a partial clone lacks the files outside its sparse checkout
+    if tree == (repo.git("rev-parse", f"{repo.head}^{{tree}}") if repo.head else repo.git("mktree")):
+        return repo.head
+    identity = {
+        "NAME": repo.settings.get("user.name", "").strip() or "fleettrio",
+        "EMAIL": repo.settings.get("user.email") or "fleettrio@localhost",
+        "DATE": f"@{repo.git('log', '-1', '--format=%ct', repo.head, '--') or 0 if repo.head else 0} +0000",
+    }
+    env = {f"GIT_{role}_{field}": value for role in ("AUTHOR", "COMMITTER") for field, value in identity.items()}
+    return repo.git("commit-tree", *(("-p", repo.head) if repo.head else ()), "-m", "Uncommitted work", tree, env=env)

@@ -1,0 +1,130 @@
+"""`stop` and `prune`: stop agents on any host, and clean up after them."""
+
+from __future__ import annotations
+
+import shlex
+import time
+
+import click
+import msgspec
+
+from fleettrio.cli.agents.control import (
+    DEFAULT_TIMEOUT,
+    await_outcome,
+    exit_code,
+    print_result,
+    report_outcome,
+    result_of,
+)
+from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.options import json_option, timeout_option
+from fleettrio.cli.common.output import echo, note, print_json
+from fleettrio.cli.common.paths import reportable_directory
+from fleettrio.client.connection import CallFailed, Client
+from fleettrio.schema import ControlResult, Prune, Pruned, Stop
+from fleettrio.schema.teams import SKIPPED, Keep, Member, Members, Team, TeamReport, TeamResult
+from fleettrio.transports.text.sanitise import one_line
+from fleettrio.wire.selectors import parse_selector
+
+__all__ = ("prune", "stop")
+
+
+@click.command(
+    epilog="\b\nExamples:\n"
+    "  fleettrio stop coder\n"
+    "  fleettrio stop w9@beta --reason 'its branch is merged'\n"
+    "  fleettrio stop group:crew --keep",
+)
+@click.argument("targets", nargs=-1, required=True, metavar="NAME[@HOST]...")
+@click.option("--keep", is_flag=True, help="End only the program, so that `fleettrio relaunch` can bring it back.")
+@click.option("--discard-ignored", is_flag=True, help="Remove the worktree even if it has ignored files.")
+@click.option("--reason", default="", help="Reason to record with the request.")
+@click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until the agent has stopped.")
+@timeout_option(DEFAULT_TIMEOUT)
+@json_option
+def stop(
+    targets: tuple[str, ...], keep: bool, discard_ignored: bool, reason: str, wait: bool, timeout: float, as_json: bool
+) -> int:
+    """Stop agents and delete their inboxes.
+
+    Without --keep this is permanent, and queued messages fail. Instead of a name, you can give group:NAME, role:NAME or
+    the id printed by `fleettrio spawn`. Members that have open tasks, or another spawner or project, are skipped and
+    named, and the exit code is then 3.
+
+    A git worktree created for the agent is removed, unless it has work that `fleettrio fetch` has not taken, or ignored
+    files other than well-known caches. Such work can still be fetched.
+
+    To end only the agent's current turn, use `fleettrio interrupt`.
+    """
+    if keep and discard_ignored:
+        raise click.UsageError("--keep cannot be combined with --discard-ignored")
+    request = Stop(targets[0], reason, discard_ignored=discard_ignored or msgspec.UNSET)
+    with connect() as client:
+        if len(targets) == 1 and not (keep or discard_ignored or parse_selector(targets[0])):
+            return report_outcome(client, client.call("stop", request), timeout, wait=wait, as_json=as_json)
+        query = Team(list(targets), stopped=discard_ignored, local=True, cwd=reportable_directory(required=False))
+        team: Members = client.call("team", query)
+        deadline, results = time.monotonic() + timeout * wait, list[TeamResult]()
+        for member in team.members:
+            results.append(_stop(client, member, team.project, None if keep else request, deadline))
+            if not as_json:
+                print_result(results[-1])
+    results += (TeamResult(agent=f"@{host}", outcome="failed", detail=why) for host, why in team.unanswered.items())
+    if as_json:
+        print_json(TeamReport(results))
+    else:
+        _print_advice(results, targets, len(team.members))
+    return exit_code(results, wait=wait)
+
+
+def _stop(client: Client, member: Member, project: str, request: Stop | None, deadline: float) -> TeamResult:
+    """Stop one agent or, without a `request`, put it away."""
+    try:
+        if request is None:
+            client.call("keep", Keep(host=member.host, agent=member.gid, as_member=member.in_group, project=project))
+            return TeamResult(agent=member.address, outcome="kept")
+        request = msgspec.structs.replace(request, target=f"{member.gid}@{member.host}")
+        if member.in_group:
+            request.as_member, request.project = True, project or msgspec.UNSET
+        sent: ControlResult = client.call("stop", request)
+        view = await_outcome(client, sent, deadline)
+        result = result_of(member.address, view)
+        result.detail = view.detail if view.reason in SKIPPED else result.detail
+    except CallFailed as error:
+        detail = "; ".join(filter(None, (str(error), error.hint)))
+        result = TeamResult(agent=member.address, outcome="failed", reason=error.reason, detail=detail)
+    return msgspec.structs.replace(result, outcome="skipped") if result.reason in SKIPPED else result
+
+
+def _print_advice(results: list[TeamResult], targets: tuple[str, ...], printed: int) -> None:
+    for result in results[printed:]:
+        print_result(result)
+    if skipped := [result.agent for result in results if result.outcome == "skipped"]:
+        note(f"hint: an agent that you name is not skipped: {one_line(' '.join(skipped), 600)}")
+    if any(result.outcome == "kept" for result in results):
+        note(f"to bring them back: fleettrio relaunch {shlex.join(targets)}")
+
+
+@click.command(epilog="\b\nExamples:\n  fleettrio prune\n  fleettrio prune --yes")
+@click.option("--yes", is_flag=True, help="Remove the leftovers instead of only listing them.")
+@json_option
+def prune(yes: bool, as_json: bool) -> int:
+    """Clean up panes, worktrees and inboxes of former agents.
+
+    Lists the leftovers, and removes them with --yes. Worktrees with unsaved work are always kept. Messages in a
+    removed inbox are rejected, and their senders are notified.
+    """
+    with connect() as client:
+        pruned: Pruned = client.call("prune", Prune(yes), 300.0)
+    if as_json:
+        print_json(pruned)
+    for orphan in pruned.orphans if not as_json else ():
+        state = "removed" if orphan.gone else "kept"
+        echo(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 1500), indent="  ")
+    if not pruned.orphans:
+        note("nothing to prune")
+    elif not yes:
+        note("nothing was removed; `fleettrio prune --yes` removes these, except worktrees with unsaved work")
+    elif any(orphan.kind == "worktree" and not orphan.gone for orphan in pruned.orphans):
+        note("hint: save the work that you need, then run `git worktree remove --force PATH`")
+    return 3 if yes and not all(orphan.gone for orphan in pruned.orphans) else 0

@@ -1,0 +1,77 @@
+"""Tools for spawning agents, fetching their work and stopping them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from fleettrio.attachments.projects.fetching import describe_fetched
+from fleettrio.daemon.api.mcp import arguments as args
+from fleettrio.daemon.api.mcp.context import Call, Refusal, ToolResult
+from fleettrio.daemon.api.mcp.formatting import all_failed, report
+from fleettrio.daemon.api.mcp.waiting import wait_for
+from fleettrio.integrations.mcp_files import Job
+from fleettrio.schema import ControlResult, Spawn
+from fleettrio.schema.teams import Members
+from fleettrio.wire.selectors import parse_selector
+
+__all__ = ("fetch", "spawn", "stop")
+
+
+async def spawn(call: Call, params: args.SpawnArgs) -> ToolResult:
+    fields: dict[str, Any] = {"profile": params.profile, "host": params.host, "cwd": params.cwd}
+    notes: list[str] = []
+    if params.from_here:
+        sent = await call.run_job(call, Job(cwd=call.cwd, project=Spawn(**fields)))
+        fields["start"], notes = msgspec.to_builtins(sent.start), sent.notes
+    ordered: ControlResult = await call.request(
+        "spawn",
+        name=params.name,
+        worktree=params.worktree,
+        groups=params.groups,
+        brief=params.brief.encode() if params.brief else None,
+        **fields,
+    )
+    result = await _await_outcome(call, ordered, params.wait_s)
+    data = {**result.data, **({"notes": notes} if notes else {})}
+    if ordered.brief and not result.is_error:
+        data["brief"], notes = ordered.brief[-8:], [*notes, f"Its first message has id={ordered.brief[-8:]}"]
+    return ToolResult(data, "\n".join((result.text, *notes)), is_error=result.is_error)
+
+
+async def fetch(call: Call, params: args.FetchArgs) -> ToolResult:
+    agents = [params.agents] if isinstance(params.agents, str) else params.agents
+    if not agents:
+        raise Refusal("usage", "no agent was named", "pass a name or group:NAME as agents")
+    results = (await call.run_job(call, Job(cwd=call.cwd, fetch=agents))).fetched
+    text = "\n".join(line for result in results for line in describe_fetched(result))
+    is_error = any(result.outcome == "failed" for result in results)
+    return ToolResult({"agents": msgspec.to_builtins(results)}, text, is_error=is_error)
+
+
+async def stop(call: Call, params: args.StopArgs) -> ToolResult:
+    if not parse_selector(params.target):
+        ordered: ControlResult = await call.request("stop", target=params.target, reason=params.reason)
+        return await _await_outcome(call, ordered, params.wait_s)
+    team: Members = await call.request("team", addresses=[params.target])
+    fields = {"reason": params.reason, "as_member": True, **({"project": team.project} if team.project else {})}
+    results: dict[str, ToolResult] = {}
+    for member in team.members:
+        try:
+            ordered = await call.request("stop", target=f"{member.gid}@{member.host}", **fields)
+            results[member.address] = await _await_outcome(call, ordered, params.wait_s)
+        except Refusal as refusal:
+            results[member.address] = refusal.to_result(call.interface)
+    return ToolResult(
+        {"agents": {address: result.data for address, result in results.items()}},
+        "\n".join(f"{address}: {result.text}" for address, result in results.items()),
+        is_error=any(result.is_error for result in results.values()),
+    )
+
+
+async def _await_outcome(call: Call, ordered: ControlResult, wait_s: float) -> ToolResult:
+    """Wait for the outcome of a spawn or stop. An agent that stops itself loses its identity, so it cannot wait."""
+    if not wait_s or all_failed([ordered.message]) or ordered.gid == ordered.message.sender_gid:
+        return report(call, [ordered.message])
+    return await wait_for(call, [ordered.message.msg_id], "delivered", wait_s)

@@ -1,0 +1,27 @@
+"""Assemble the package's handlers."""
+
+from __future__ import annotations
+
+from fleettrio.config.paths import Paths
+from fleettrio.daemon.api.server.host_calls import HostCalls
+from fleettrio.daemon.api.server.listener import Handler
+from fleettrio.daemon.api.teams.keeping import KeepMethods
+from fleettrio.daemon.api.teams.members import MemberMethods
+from fleettrio.daemon.api.teams.places import PlaceMethods
+from fleettrio.daemon.api.teams.projects import ProjectMethods
+from fleettrio.daemon.api.teams.work import WorkMethods
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
+
+__all__ = ("team_methods",)
+
+
+def team_methods(paths: Paths, executor: Executor, calls: HostCalls, launches: LaunchRunner) -> dict[str, Handler]:
+    """Serve the host calls, and return the socket methods."""
+    return {
+        **MemberMethods(executor, calls).methods(),
+        **ProjectMethods(executor, calls, launches, paths.packs_dir / "in").methods(),
+        **WorkMethods(executor, calls, launches, paths).methods(),
+        **KeepMethods(executor, calls, launches).methods(),
+        **PlaceMethods(executor, calls, paths).methods(),
+    }

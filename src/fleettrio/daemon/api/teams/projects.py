@@ -1,0 +1,121 @@
+"""The `project.*` methods, which put a caller's commits into a repository on the host of its future agents."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from pathlib import Path
+
+import trio
+
+from fleettrio.attachments.projects.packs import import_pack, opened, present
+from fleettrio.core.agents.spawn_client import requester
+from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.handlers import Refused
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.host_calls import HostCalls, Origin
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.teams.transfers import CALL_S, Transfers, disk_errors
+from fleettrio.daemon.launch.launcher import resolve_cwd
+from fleettrio.daemon.launch.worktree import check_source
+from fleettrio.daemon.runtime.calls import NEW_CALL, CallFailed
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
+from fleettrio.errors import FAILED, USAGE
+from fleettrio.schema import Done
+from fleettrio.schema.projects import ImportProject, Offered, OfferProject, UploadProject
+from fleettrio.wire.kinds import Kind
+
+__all__ = ("ProjectMethods",)
+
+_FIELDS = 256
+"""The bytes of an upload that are not its data."""
+
+
+class ProjectMethods:
+    """Both sides: the socket methods, and the host calls that they make."""
+
+    def __init__(self, executor: Executor, calls: HostCalls, launches: LaunchRunner, folder: Path) -> None:
+        self._gateway = executor.gateway
+        self._me = executor.gateway.settings.me.host
+        self._limit = executor.files.blobs.limits.message_bytes
+        self._calls = calls
+        self._launches = launches
+        self._transfers = Transfers[Path](folder)
+        """With the repository that each is for."""
+        calls.serve("project.offer", OfferProject, self._offer)
+        calls.serve("project.upload", UploadProject, self._upload)
+        calls.serve("project.import", ImportProject, self._import)
+
+    def methods(self) -> dict[str, Handler]:
+        return {"project.offer": self.offer, "project.upload": self.upload, "project.import": self.import_}
+
+    async def offer(self, params: OfferProject, caller: Caller, _: Connection) -> Offered:
+        host, by = self._calls.host(params.host), identity_of(caller)
+        if isinstance(refused := requester(NEW_CALL, self._gateway.roster, by, Kind.SPAWN), Fail):
+            raise CallFailed(refused)
+        offered = await self._calls.call(host, "project.offer", params, Offered, by=by)
+        offered.limit = min(offered.limit, self._limit)
+        return offered
+
+    async def upload(self, params: UploadProject, caller: Caller, _: Connection) -> Done:
+        return await self._calls.call(
+            self._calls.host(params.host), "project.upload", params, Done, by=identity_of(caller)
+        )
+
+    async def import_(self, params: ImportProject, caller: Caller, _: Connection) -> Done:
+        host, by = self._calls.host(params.host), identity_of(caller)
+        return await self._calls.call(host, "project.import", params, Done, by=by, limit_s=CALL_S)
+
+    async def _offer(self, params: OfferProject, origin: Origin) -> Offered:
+        await self._launches.refresh_profiles()
+        try:
+            self._gateway.spawns.admission.check_project(params.profile, origin.host, origin.by)
+        except Refused as refused:
+            raise CallError(FAILED, refused.reason, refused.detail, "`fleettrio list` shows the profiles") from None
+        launcher, profile = self._launches.launcher, self._launches.profiles.get(params.profile)
+        with disk_errors(self._me):
+            if params.cwd:
+                repository = await trio.to_thread.run_sync(resolve_cwd, params.cwd, profile.roots)
+                check_source(repository, launcher.worktree_folder)
+            else:
+                repository = await launcher.projects.prepare(params.project, params.name, params.user, params.email)
+            self._transfers.begin(origin, name := secrets.token_hex(16), repository)
+        shared = await trio.to_thread.run_sync(_present, repository, params.commits, abandon_on_cancel=True)
+        return Offered(name, shared, self._limit, self._calls.room(self._me) - _FIELDS)
+
+    async def _upload(self, params: UploadProject, origin: Origin) -> Done:
+        transfer = self._transfers.get(origin, params.transfer)
+        if params.offset + len(params.data) > self._limit:
+            raise CallError(USAGE, "files-oversize", f"the pack is over the limit of {self._me}", "")
+        with disk_errors(self._me):
+            await trio.to_thread.run_sync(_write, transfer.file, params.offset, params.data)
+        return Done()
+
+    async def _import(self, params: ImportProject, origin: Origin) -> Done:
+        transfer = self._transfers.get(origin, params.transfer)
+        async with transfer.lock:
+            await trio.to_thread.run_sync(_import, transfer.state, transfer.file, params.commit, abandon_on_cancel=True)
+        return Done()
+
+
+def _present(repository: Path, commits: list[str]) -> list[str]:
+    with opened(repository) as repo:
+        return present(repo, commits)
+
+
+def _write(path: Path, offset: int, data: bytes) -> None:
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+        file.seek(offset)
+        file.write(data)
+
+
+def _import(repository: Path, pack: Path, commit: str) -> None:
+    """Import the pack, unless an earlier call did."""
+    try:
+        with opened(repository) as repo:
+            if not present(repo, [commit]):
+                import_pack(repo, pack, commit)
+    finally:
+        pack.unlink(missing_ok=True)

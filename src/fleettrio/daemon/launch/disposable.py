@@ -1,0 +1,75 @@
+"""Decide which of the things that exist only in a stopped agent's worktree may be deleted with it.
+
+These are the changes that the last `fetch` took, well-known caches and, on request, all ignored files.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import os
+from pathlib import Path
+
+import trio
+
+from fleettrio.attachments.base import FileError
+from fleettrio.attachments.projects.packs import opened
+from fleettrio.attachments.snapshot import take_snapshot
+from fleettrio.daemon.git.command import GitError
+from fleettrio.daemon.git.unsaved import CHANGED, IGNORED, Checkout
+
+__all__ = ("UNFETCHED", "without_disposable")
+
+UNFETCHED = "work that has not been fetched"
+_CACHES = (
+    *("__pycache__", "*.pyc", ".pytest_cache", ".mypy_cache", ".ruff_cache", ".tox", ".nox", "*.egg-info"),
+    *("node_modules", ".eslintcache", ".parcel-cache", ".turbo", ".gradle", ".DS_Store"),
+)
+_MARKERS = ("CACHEDIR.TAG", "pyvenv.cfg")
+"""Files that mark a folder as a cache, as Cargo does, or as a Python environment."""
+
+
+async def without_disposable(
+    worktree: Checkout, work: dict[str, list[str]], fetched: str, *, discard_ignored: bool
+) -> dict[str, list[str]]:
+    """Return what remains of `unsaved_work`. `fetched` is the commit that the requester has, if any."""
+    if fetched:
+        changed = await trio.to_thread.run_sync(_unfetched, worktree.tree, fetched, work.get(CHANGED, []))
+        if changed is None:
+            return {UNFETCHED: []}
+        # An untracked folder that was fetched may also hold ignored files.
+        listed = await worktree.git("ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory")
+        work = work | {CHANGED: changed, IGNORED: sorted({*work.get(IGNORED, ()), *listed.split("\0")[:-1]})}
+    names = [] if discard_ignored else work.get(IGNORED, [])
+    ignored = await trio.to_thread.run_sync(lambda: [name for name in names if not _is_cache(worktree.tree, name)])
+    return {kind: names for kind, names in (work | {IGNORED: ignored}).items() if names}
+
+
+def _unfetched(tree: Path, fetched: str, changed: list[str]) -> list[str] | None:
+    """Return those of the `changed` paths that `fetched` lacks, or None if a fetch would now give another commit."""
+    try:
+        with opened(tree) as repo:
+            snapshot = take_snapshot(repo, repo.folder)
+            if snapshot.commit != fetched:
+                return None
+            taken = {change.path for change in repo.diff("diff-tree", "-r", repo.head, fetched)}
+            # git does not look at a file with one of these flags.
+            hidden = {entry[2:] for entry in repo.git("ls-files", "-z", "-v").split("\0")[:-1] if entry[0] != "H"}
+    except FileError as error:
+        raise GitError(str(error)) from None
+    left = hidden.union(*snapshot.omitted.values())
+
+    def is_in(name: str, paths: set[str]) -> bool:
+        return any(path.startswith(name) for path in paths) if name.endswith("/") else name in paths
+
+    return [name for name in changed if not is_in(name, taken) or is_in(name, left)]
+
+
+def _is_cache(tree: Path, name: str) -> bool:
+    """Return whether an ignored path is part of a cache, or a folder of nothing else, and holds no repository."""
+    path, parts = tree / name, Path(name).parts
+    is_named = any(fnmatch.fnmatchcase(part, pattern) for part in parts for pattern in _CACHES)
+    folders = (tree.joinpath(*parts[: depth + 1]) for depth in range(len(parts)))
+    if is_named or any((folder / marker).is_file() for folder in folders for marker in _MARKERS):
+        return path.is_symlink() or not any(".git" in (*dirs, *files) for _, dirs, files in os.walk(path))
+    is_folder = path.is_dir() and not path.is_symlink()
+    return is_folder and all(_is_cache(tree, os.path.join(name, child)) for child in os.listdir(path))

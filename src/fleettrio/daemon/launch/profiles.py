@@ -1,0 +1,87 @@
+"""This host's current profiles: those in its configuration file, and a built-in one for each installed client."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+
+from fleettrio.config.profiles import Profile
+from fleettrio.config.settings import Config, load_config
+from fleettrio.core.model.rows import Spawnable
+from fleettrio.daemon.launch.errors import LaunchError
+from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses import HARNESSES
+from fleettrio.transports.conversations import at_spawn
+from fleettrio.transports.process import find_program
+
+__all__ = ("Profiles", "installed_clients")
+
+
+def installed_clients(config: Config, env: Mapping[str, str]) -> list[str]:
+    """Return the names of the built-in profiles. Blocks briefly."""
+    taken = {profile.name for profile in config.profiles}
+    names = [name for name in HARNESSES if name not in taken] if config.clients.builtin_profiles else []
+    return [name for name in names if find_program(name, "/", env.get("PATH"))]
+
+
+class Profiles:
+    """Follows the configuration file and the programs on the `PATH` of `env`. Methods block briefly."""
+
+    def __init__(self, config: Config, env: Mapping[str, str]) -> None:
+        self._config = config
+        self._env = env
+        self._text: bytes | None = None
+        self._problem = ""
+        self._builtin = installed_clients(config, env)
+        self.has_sandboxes = any(profile.sandbox for profile in config.profiles)
+        """Whether a profile has had a sandbox since the daemon started. Its agents outlive a change."""
+
+    def refresh(self) -> None:
+        """Look for changes. While the file is invalid, its earlier profiles stay listed but cannot be used."""
+        try:
+            text = self._config.paths.config_file.read_bytes()
+        except OSError:
+            text = b""
+        if text != self._text or self._problem:
+            self._text = text
+            try:
+                self._config, self._problem = load_config(self._env, self._config.paths), ""
+            except ConfigError:
+                self._problem = "its configuration has become invalid; run `fleettrio config check` on that host"
+        self._builtin = installed_clients(self._config, self._env)
+        self.has_sandboxes |= any(profile.sandbox for profile in self._config.profiles)
+
+    def get(self, name: str) -> Profile:
+        """Return the profile as it is now. Raises `LaunchError`."""
+        self.refresh()
+        if self._problem:
+            raise LaunchError("config", self._problem)
+        if profile := next((each for each in self._all() if each.name == name), None):
+            return profile
+        raise LaunchError("no-such-profile", f"there is no longer a profile or an installed client {name}")
+
+    def is_builtin(self, name: str) -> bool:
+        return name in self._builtin
+
+    def spawnable(self) -> tuple[Spawnable, ...]:
+        """Return the profiles as the core needs them."""
+        return tuple(
+            Spawnable(
+                name=profile.name,
+                max_agents=profile.max,
+                transport=profile.transport,
+                role=profile.role,
+                harness=profile.harness,
+                groups=profile.groups,
+                reply=profile.reply,
+                fresh=profile.fresh,
+                conversation=at_spawn(profile.transport, profile.harness),
+                is_builtin=self.is_builtin(profile.name),
+            )
+            for profile in self._all()
+        )
+
+    def _all(self) -> list[Profile]:
+        home = self._env.get("HOME") or os.path.expanduser("~")
+        builtin = (Profile(name=name, command=(name,), harness=name, cwd=home, roots=("/",)) for name in self._builtin)
+        return [*self._config.profiles, *builtin]

@@ -1,0 +1,79 @@
+"""A client's question before its first prompt, such as whether to trust the folder. No hook runs that early."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+from pathlib import Path
+
+import trio
+
+from fleettrio.core.model.events import AgentSeen
+from fleettrio.daemon.git.unsaved import linked_git_dir
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.client_transport import AT_QUESTION, ClientTransport
+from fleettrio.ids import Gid
+from fleettrio.schema.steering import DialogView
+from fleettrio.transports.base import AgentState, Transport
+from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.terminal import TerminalTransport
+
+__all__ = ("decide_first_run", "first_run_question", "settled_state")
+
+NEXT_SCREEN_S, SETTLE_S = 8.0, 2.0
+
+
+async def first_run_question(gid: Gid, executor: Executor) -> DialogView | None:
+    """Return the question on the agent's screen, if there is one."""
+    terminal = None if executor.permissions.current(gid) else _terminal(gid, executor)
+    text = await terminal.first_run_question() if terminal else ""
+    return DialogView(request=hashlib.sha256(f"{gid}{text}".encode()).hexdigest()[:12], text=text) if text else None
+
+
+async def decide_first_run(gid: Gid, request: str, executor: Executor, *, allow: bool) -> bool:
+    """Answer the question if `request` names it, and return whether it does. Raises `SteeringError`.
+
+    A client remembers an approval for the whole repository. The agents that were spawned there before it, and so still
+    ask, are approved with it.
+    """
+    question, terminal = await first_run_question(gid, executor), _terminal(gid, executor)
+    if question is None or terminal is None or question.request != request:
+        return False
+    await terminal.answer_first_run(allow=allow)
+    for other in filter(None, (_terminal(each, executor) for each in _siblings(gid, executor) * allow)):
+        if (await other.first_run_question()).partition("\n")[0] == question.text.partition("\n")[0]:
+            with contextlib.suppress(SteeringError):  # it stays blocked
+                await other.answer_first_run(allow=True)
+    with trio.move_on_after(NEXT_SCREEN_S):  # so that `peek` then shows whether it has another question
+        while (state := await settled_state(terminal)) is AgentState.UNKNOWN:  # noqa: ASYNC110 - no event to wait for
+            await trio.sleep(0.1)
+        await executor.handle(AgentSeen(gid, "away" if state is AgentState.GONE else str(state), observed=True))
+        return True
+    executor.agent_states.set_screen_problem(gid, AT_QUESTION)
+    return True
+
+
+async def settled_state(transport: Transport) -> AgentState:
+    """Return a starting client's state. Claude Code shows its composer briefly before some of its questions."""
+    deadline = trio.current_time() + SETTLE_S
+    while (state := await transport.state()) is AgentState.IDLE and trio.current_time() < deadline:  # noqa: ASYNC110
+        await trio.sleep(0.2)
+    return state
+
+
+def _terminal(gid: Gid, executor: Executor) -> TerminalTransport | None:
+    transport = worker.transport if (worker := executor.workers.get(gid)) else None
+    transport = transport.terminal if isinstance(transport, ClientTransport) else transport
+    return transport if isinstance(transport, TerminalTransport) else None
+
+
+def _siblings(gid: Gid, executor: Executor) -> list[Gid]:
+    """Return the other agents of the same profile and spawner whose worktrees belong to the same repository."""
+
+    def kind_of(one: Gid) -> tuple[object, ...] | None:
+        row = executor.gateway.spawns.active_row(one)
+        git_dir = linked_git_dir(Path(row.tree)) if row and row.tree else None
+        return (row.profile, row.spawner, git_dir.parent) if row and git_dir else None
+
+    kind = kind_of(gid)
+    return [other for other in executor.workers if kind and other != gid and kind_of(other) == kind]
