@@ -32,6 +32,7 @@ BENCHMARKS = {
     "local": "fleettrio.bench.benchmarks.local",
     "pool": "fleettrio.bench.benchmarks.pool",
     "files": "fleettrio.bench.benchmarks.files",
+    "spawn": "fleettrio.bench.benchmarks.projects",
     "scale": "fleettrio.bench.benchmarks.scale",
     "memory": "fleettrio.bench.benchmarks.scale.memory",
     "monitoring": "fleettrio.bench.benchmarks.monitoring",

@@ -77,6 +77,7 @@ def bench(
     local      messages between agents on one host, without a broker
     pool       CPU per task at the sender, for a pool of 20 and a pool of 2
     files      throughput and memory of a 200 MiB attachment between two hosts
+    spawn      traffic of a second spawn --from-here of a 50 MiB repository
     scale      a thousand agents, many hosts and broker recovery
     memory     growth of the daemons' memory under steady traffic with link cuts
     monitoring scrapes, the dashboard's first view, the cost of metrics, and peek

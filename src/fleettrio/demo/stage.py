@@ -21,7 +21,7 @@ from fleettrio.demo.workers import WorkerLog
 from fleettrio.ids import FleetId
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
-from fleettrio.testing.hosts import clean_environment
+from fleettrio.testing.hosts import COMMAND, clean_environment
 
 __all__ = ("CODER", "FLEET", "LEAD", "PROJECT_FILE", "VHOST", "WORKER", "Stage", "create_fleet")
 
@@ -29,7 +29,7 @@ FLEET = FleetId("demo")
 VHOST = "fleet"
 LEAD, WORKER, CODER = "lead@alpha", "worker@beta", "coder@beta"
 PROJECT_FILE = "retry.py"
-_GRANTS = "send,ask,reply,broadcast,report,stop,peek,interrupt,spawn:coder"
+_GRANTS = "send,ask,reply,broadcast,report,stop,peek,interrupt,spawn:coder,manage:beta"
 _PROFILE = """
 [[profile]]
 name = "coder"
@@ -37,7 +37,16 @@ command = {command}
 cwd = {cwd}
 harness = "script"
 groups = ["crew"]
+[[profile]]
+name = "builder"
+command = {builder}
+cwd = {cwd}
+runtime = "process"
 """
+_BUILD = f"""part=$(sed -n 's/.*Build the //p'); cp {PROJECT_FILE} "$part.py"; git add "$part.py"
+GIT_CONFIG_GLOBAL=/dev/null git -c user.name=builder -c user.email=builder@example.org commit -qm "Build the $part"
+echo notes > "$part.draft"; exec "$@" reply "$FLEETTRIO_MSG_ID" built"""
+"""A builder commits one file for each task, and leaves another uncommitted."""
 
 
 class Stage:
@@ -80,7 +89,9 @@ class Stage:
             self.project = Repository.create(self.folder / "work-alpha", PROJECT_FILE, "TRIES = 3\n")
             self.clone = self.project.clone(self.folder / "work-beta")
             profile = _PROFILE.format(
-                command=json.dumps(self.logs[CODER].command), cwd=json.dumps(str(self.clone.folder))
+                command=json.dumps(self.logs[CODER].command),
+                builder=json.dumps(["/bin/sh", "-c", _BUILD, "sh", *COMMAND]),
+                cwd=json.dumps(str(self.clone.folder)),
             )
             for host, extra in ((self.alpha, ""), (self.beta, profile)):
                 host.write_config(f"amqp://127.0.0.1:{self.broker.port}/{VHOST}", self.passwords[host.name], extra)

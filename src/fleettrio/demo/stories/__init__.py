@@ -16,6 +16,7 @@ from fleettrio.demo.stories.flows import broadcast, claimed, traced
 from fleettrio.demo.stories.night import overnight
 from fleettrio.demo.stories.pool import pooled
 from fleettrio.demo.stories.steering import steered
+from fleettrio.demo.stories.team import teamed
 from fleettrio.demo.stories.trust import fleet_file, forged_message, misaddressed_message, roster
 
 __all__ = ("STORIES", "Story")
@@ -34,6 +35,7 @@ STORIES: tuple[Story, ...] = (
     drift,
     traced,
     stopped,
+    teamed,
     handed_over,
     forged_message,
     misaddressed_message,
