@@ -1,6 +1,5 @@
 """Run the commands of the README, the tutorial and the guides as printed, and check their output."""
 
-import contextlib
 import json
 import re
 import time
@@ -10,10 +9,9 @@ import pytest
 
 from fleettrio.testing.agents.failures import LOGIN, USAGE_LIMIT, Failure
 from fleettrio.testing.agents.room import SOURCE
-from tests.e2e.network import Node, login_variables, network, two_machines
+from tests.e2e.network import two_machines
 from tests.e2e.tutorial import install_fake_harness, output_matches, parse_blocks, run_page
-from tests.support.mirror import mirror_variables
-from tests.support.ssh.network import allow_login, start_sshd
+from tests.support.ssh import guides
 
 ROOT = Path(__file__).resolve().parents[2]
 README, TUTORIAL = ((ROOT / name).read_text("utf-8") for name in ("README.md", "docs/tutorial.md"))
@@ -22,23 +20,9 @@ RECIPES, DELEGATE, POOLS, CONNECT = (
 )
 
 
-@contextlib.contextmanager
-def laptop_and_box(host_name):
-    """Yield a machine that calls itself `host_name`, and one without fleettrio to which it can log in."""
-    with network("laptop", "box") as net:
-        found = {name: Node(name, net.folder, login_variables(net.folder / name)) for name in ("laptop", "box")}
-        laptop, box = found.values()
-        laptop.env |= mirror_variables(conda=False)
-        (box.bin / "fleettrio").unlink()
-        for name in ("PYTHONPATH", "TMUX_TMPDIR"):
-            del box.env[name]
-        net.boot(laptop, host_name)
-        net.boot(box)
-        for machine in found.values():
-            install_reviewers(machine)
-        start_sshd(box, "SetEnv FLEETTRIO_CLIENTS_TOOLS_WAIT_S=0")  # the fake agents load no MCP tools
-        allow_login(laptop, box)
-        yield found
+def laptop_and_box(host_name, install=None):
+    sshd = "SetEnv FLEETTRIO_CLIENTS_TOOLS_WAIT_S=0"  # the fake agents load no MCP tools
+    return guides.laptop_and_box(host_name, install or install_reviewers, sshd)
 
 
 def install_reviewers(machine):
@@ -70,6 +54,17 @@ def test_a_machine_connects_as_the_guide_shows():
         run_page(CONNECT, machines)
         results = map(json.loads, (machines["box"].home / "results.ndjson").read_text().splitlines())
         assert [reply["text"] for result in results for reply in result["replies"]] == ["box", "box"]
+
+
+def test_a_team_runs_as_the_guide_shows():
+    def install(machine):
+        for harness in ("claude", "codex"):
+            install_fake_harness(machine, harness, SOURCE, Path(__file__).with_name("team_member.py"))
+
+    with laptop_and_box("laptop", install) as machines:
+        guides.run_team_guide(machines)
+        with machines["laptop"].new_terminal(TERM="xterm") as terminal:
+            terminal.run("fleettrio peek blog-review@box --terminal", leave="stand-in agent")
 
 
 def enter_project(desk):
@@ -149,8 +144,9 @@ def test_agents_delegate_as_the_guide_shows(desk):
         (DELEGATE, []),
         (POOLS, []),
         (CONNECT, []),
+        (guides.TEAM, []),
     ],
-    ids=range(6),
+    ids=range(7),
 )
 def test_every_block_is_run_except_for_the_installation_and_make(page, expected):
     assert re.findall(r"(?<!-->\n)```(?:sh|console)\n(\S+)", page) == expected

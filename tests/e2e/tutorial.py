@@ -45,6 +45,9 @@ INVITATION = r"(?m)^ft-invite-1:\S+$"
 VOLATILE_PATTERNS = (
     (INVITATION, "INVITATION"),
     (r"\b(?:[0-9a-f]{8}|[0-9a-f]{32})\b", "ID"),
+    (r"\b[0-9a-f]{12}\b", "COMMIT"),
+    (r"\bsent [\d.]+ \w+", "sent SIZE"),
+    (r"created, with (?:no work yet|[^)]*\)\))", "created, with WORK"),
     (r"\bfleet-[0-9a-f]{6}\b", "FLEET"),
     (r"\b\d+:\d\d[ap]m \(\w+\)|\b\d\d:\d\d\b", "TIME"),
     (r"\bprocess \d+", "PROCESS"),
@@ -108,6 +111,7 @@ def run_page(
                 with machine.new_terminal() as terminal:
                     printed = terminal.run_until(script, block.until) if block.until else terminal.run(script)
             outputs.append(printed)
+            print(f"{block.machine}$ {script}{printed}")
             if block.prints and compares:
                 assert output_matches(block.prints, printed), (
                     f"{script}\nprinted:\n{printed}\nexpected:\n{block.prints}"
@@ -152,6 +156,8 @@ class Machine:
         self._terminal = -1
         self.prefix: Sequence[str] = ()
         self._numbers = itertools.count()
+        self.answers: Mapping[str, str] = {}
+        """What the user types at each prompt. The first that matches applies."""
 
     def install(self, name: str, script: str) -> None:
         """Install a shell script as the command `name`, first on this machine's PATH."""
@@ -234,6 +240,9 @@ class Machine:
                 )
             if select.select([self._terminal], [], [], 0.2)[0]:
                 data += os.read(self._terminal, 65_536)
+                if prompt := next((each for each in self.answers if data.endswith(each.encode())), ""):
+                    self._type(self.answers[prompt])
+                    data += b"\r\n"
         text = data.decode("utf-8", "replace").partition(end)[0].replace("\r\n", "\n")
         return re.sub(r"[^\n\r]*\r(?:\x1b\[[0-9;]*[A-Za-z])*", "", text)
 

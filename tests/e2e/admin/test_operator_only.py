@@ -12,6 +12,7 @@ OPERATOR_ONLY = {
     *("accept_clock", "copy_ended", "leave_safe", "forget_host", "rotate", "reload", "regions_reload", "down"),
     *("detach", "token", "prune", "relaunch.candidates", "relaunch.respawn", "overview", "activity"),
     *("dlq_list", "dlq_show", "dlq_retry", "dlq_drop", "peek", "approve", "deny", "resume"),
+    *("reload_link", "keep", "relaunch.on", "places"),
 }
 OPERATOR_ONLY_PARAMETERS = (
     ("attach", {"take": True}),
@@ -40,6 +41,8 @@ def example(kind):
             return b"hi"
         case msgspec.inspect.IntType():
             return kind.ge or 0
+        case msgspec.inspect.StrType(pattern=str(pattern)) if "{40}" in pattern:
+            return "a" * 40
     return NAME
 
 

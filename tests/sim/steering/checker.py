@@ -27,6 +27,8 @@ from tests.sim.steering.agent import COMMAND, SECRET
 from tests.sim.steering.host import Job
 
 STEER_GRANTS = {"peek": "peek", "turn": "interrupt", "interrupt": "interrupt", "approve": "approve", "deny": "approve"}
+METHOD_GRANTS = {"places": "peek", "work.pack": "manage", "keep": "manage"}
+"""The grant of each host call that the workload makes. It asks about no spawned agent."""
 
 
 @dataclasses.dataclass(eq=False)
@@ -58,7 +60,8 @@ def _grants(process, name):
 
 def _has_grant(process, there, grant):
     here, grants = process.host.name, _grants(process, there)
-    return there == here or grant in grants or ("own" in grants and "own" in process.executor.fleet.grants(here))
+    is_own = grant != "manage" and "own" in grants and "own" in process.executor.fleet.grants(here)
+    return there == here or grant in grants or f"manage:{here}" in grants or is_own
 
 
 class Checker:
@@ -120,7 +123,8 @@ class Checker:
     def _on_request(self, process, call, steers):
         there, here = call.by.host, process.host.name
         grants = _grants(process, there)
-        is_granted = call.by.name == "human" and _has_grant(process, there, STEER_GRANTS[call.body.op])
+        grant = METHOD_GRANTS[call.body.method] if call.body.op == "call" else STEER_GRANTS[call.body.op]
+        is_granted = call.by.name == "human" and _has_grant(process, there, grant)
         if call.body.op == "turn":
             self._note_turn_id(process, call.agent)
         for action in steers:
@@ -216,7 +220,7 @@ class Checker:
                     self._report(f"S4 {call} was carried out but failed with `store`")
 
     def _check_success(self, call, response):
-        if SECRET in repr(response) and not (call.body.op == "peek" and call.served_by):
+        if SECRET in repr(response) and not (call.body.op in ("peek", "call") and call.served_by):
             self._report(f"S2 {call} returned output")
         if call.body.op == "interrupt" and not call.interrupted:
             self._report(f"S5 {call} succeeded without ending a turn")

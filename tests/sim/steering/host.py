@@ -34,6 +34,7 @@ class SteeringProcess(Process):
     def __init__(self, host, number, **ports):
         super().__init__(host, number, steering=Port(self, self._on_steer), **ports)
         self.executor.permissions = self
+        self.executor.set_host_calls(self._on_host_call)
         self.jobs = []
         self.job = None
         """The job that started last. Read it before letting time pass."""
@@ -72,6 +73,9 @@ class SteeringProcess(Process):
 
         job = next((job for job in self.jobs if job.action is action), None) or self.host.checker.adopt(self, action)
         self.schedule(self.world.short_delay(), run)
+
+    async def _on_host_call(self, _action):
+        return {"value": SECRET.encode()}
 
     # --- permission requests
 

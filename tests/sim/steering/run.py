@@ -1,4 +1,4 @@
-"""Operators and agents peek, interrupt and decide, while grants change and a host may be revoked.
+"""Operators and agents peek, interrupt, decide and make host calls, while grants change and a host may be revoked.
 
 `tests.sim.steering.checker` lists the invariants. The guarantees for messages are checked as in every run.
 """
@@ -11,7 +11,7 @@ from tests.sim.faults import STEERING_CHANCES
 from tests.sim.feature import Feature
 from tests.sim.files.workload import fail_store
 from tests.sim.run import run_features
-from tests.sim.steering.checker import Call, Checker
+from tests.sim.steering.checker import METHOD_GRANTS, Call, Checker
 from tests.sim.steering.host import SteeredHost
 from tests.sim.world import World
 from tests.support.core.builders import TRACE
@@ -20,7 +20,15 @@ STEER_GRANTS = ("peek", "interrupt", "approve", "own")
 CASES = (
     *STEERING_CHANCES,
     *("store-failure", "revocation", "typed-turn", "duplicate", "crash", "restart"),
-    *("interrupted-by-task", "interrupted-by-turn", "interrupted-without-grant", "sender-told", "decided", "peek"),
+    *(
+        "interrupted-by-task",
+        "interrupted-by-turn",
+        "interrupted-without-grant",
+        "sender-told",
+        "decided",
+        "peek",
+        "call",
+    ),
     *("reply-withheld", "reply-shared"),
     *("not-a-person", "not-granted", "not-yours", "turn-over", "not-started", "busy", "host-silent"),
 )
@@ -49,7 +57,8 @@ class Steering(Feature):
 
     def schedule(self):
         load = _Workload(self.stage, self._checker)
-        for step, count in ((load.send, 30), (load.peek, 25), (load.interrupt, 15), (load.change_fleet, 2)):
+        steps = {load.send: 30, load.peek: 25, load.interrupt: 15, load.host_call: 8, load.change_fleet: 2}
+        for step, count in steps.items():
             for _ in range(count):
                 self.stage.at_random(step)
 
@@ -69,7 +78,8 @@ class Steering(Feature):
 
 
 def _random_grants(stage):
-    return {name: {grant for grant in STEER_GRANTS if stage.world.rng.random() < 0.4} for name in stage.names}
+    chances = dict.fromkeys(STEER_GRANTS, 0.4) | {f"manage:{name}": 0.15 for name in stage.names}
+    return {name: {one for one, chance in chances.items() if stage.world.rng.random() < chance} for name in stage.names}
 
 
 class _Workload:
@@ -126,6 +136,9 @@ class _Workload:
     async def peek(self):
         await self._request(self._party(), self._agent(), "peek", lines=5)
 
+    async def host_call(self):
+        await self._request(self._party(), self._agent(), "call", method=self._rng.choice(list(METHOD_GRANTS)))
+
     async def interrupt(self):
         await self._request(self._party(), self._agent(), "turn")
 
@@ -165,4 +178,6 @@ class _Workload:
         if self._rng.random() < 0.3 and self._world.faults.fires_scheduled("revocation"):
             revoked = {stage.names[-1]}
         self._world.history.record_revocations(revoked)
-        await stage.owner.revise(set(STEER_GRANTS), _random_grants(stage), revoked)
+        await stage.owner.revise(
+            {*STEER_GRANTS, *(f"manage:{name}" for name in stage.names)}, _random_grants(stage), revoked
+        )
