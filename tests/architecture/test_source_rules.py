@@ -17,6 +17,7 @@ NURSERY_OWNERS = {
     "daemon/main.py",
     "daemon/runtime/session.py",
     "daemon/api/agents/steering.py",
+    "daemon/api/attention/managed.py",
     "daemon/api/hooks/questions.py",
     "daemon/api/server/listener.py",
     "daemon/broker/amqp.py",

@@ -82,6 +82,8 @@ class NotifySection(msgspec.Struct, frozen=True):
     """An `https://` URL to which each notification is posted as JSON. `http://` is allowed only for this machine."""
     bodies: bool = False
     """Include the message body. Beyond 2,000 characters, its middle is left out."""
+    interval_s: Annotated[float, msgspec.Meta(ge=1, le=86_400)] = 600.0
+    """The least time between two notifications of one event for one agent, conversation or host."""
 
     @property
     def is_on(self) -> bool:

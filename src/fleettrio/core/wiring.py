@@ -71,6 +71,7 @@ from fleettrio.core.model.notices import PROBE, WAKE_UP
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
+from fleettrio.core.notify.attention import NotificationLimit
 from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.nudges import NUDGE, Nudges
 from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
@@ -591,8 +592,9 @@ class Components:
 
     def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
         outages = OutageAlerts(self.roster, self.outbox, self.tasks)
+        limit = NotificationLimit(settings.me.host, settings.notify_on, settings.notify_interval_s)
         self.alerts = OperatorAlerts(
-            settings.me, self.roster, self.link, self.ssh, self.file_receiver, self.timers, outages, settings.notify_on
+            settings.me, self.roster, self.link, self.ssh, self.file_receiver, self.timers, outages, limit
         )
         self.stalls = Stalls(self.roster, self.pools, self.outbox, self.timers, notify=self.alerts.on_stall)
         self.failures = Failures(settings.me.gid, self.outbox, restored.unreported)

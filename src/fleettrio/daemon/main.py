@@ -384,6 +384,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             paused=contents.settings.get(pause.SETTING, ""),
             operator_seen_at=WallMs(int(contents.settings.get(operator.SETTING, "0"))),
             notify_on=config.notify.on,
+            notify_interval_s=config.notify.interval_s,
             receipt_delay_s=RECEIPT_DELAY_S,
             limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes, config.limits.deliveries),
             refused_copies=stored_copies(contents.settings),

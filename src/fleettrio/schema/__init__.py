@@ -13,6 +13,7 @@ from fleettrio.schema import (
     activity,
     agents,
     asks,
+    attention,
     base,
     claims,
     dead_letters,
@@ -191,6 +192,7 @@ METHODS: base.Methods = {
     **operator.METHODS,
     **overview.METHODS,
     **activity.METHODS,
+    **attention.METHODS,
     **metrics.METHODS,
 }
 

@@ -140,6 +140,8 @@ class Status(msgspec.Struct, kw_only=True):
     """Number of messages queued for recipients on this host."""
     outstanding: int
     """Number of sent messages that have no final outcome yet."""
+    unanswered: int | None = None
+    """Number of sent requests that were delivered and await their reply. Null before release 0.4.0."""
     refused: dict[str, int]
     """Number of rejected incoming messages since start-up, by reason."""
     problems: list[str]

@@ -36,6 +36,8 @@ class History(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
     """Return at most this many messages. Fewer are returned if they are very long."""
     before: _Number = 0
     """The `before` of the previous result, to continue with older messages."""
+    after: _Number = 0
+    """The `newest` of an earlier result, to get only the messages stored since. One may be returned again."""
     framed: bool = False
     """If the caller is an agent, fill in `framed` on the messages that others sent."""
     outcome: OutcomeFilter = ""
@@ -84,6 +86,8 @@ class HistoryResult(msgspec.Struct):
     """If `more` is true, pass this in the next request to get them."""
     folded: bool = False
     """Whether `fold` left out a match."""
+    newest: int = 0
+    """The position of the newest message, for `after`; 0 if there is none."""
 
 
 METHODS: Methods = {"history": (History, HistoryResult)}

@@ -42,6 +42,7 @@ class FakeDaemon:
         self.answers: dict[str, Answer] = {
             "hello": self._hello,
             "beside": schema.operator.ActivitySummary(),
+            "attention": schema.attention.Attention([]),
             "status": status(),
         }
         self._started = threading.Event()

@@ -21,8 +21,9 @@ def notify(test: bool, as_json: bool) -> int:
     """Show and test your notification channels.
 
     The [notify] section of fleettrio.toml selects the events (blocked, loop, failed, reply, host) and the channels: a
-    command, the terminal bell or a webhook URL. You are notified at most once every 10 minutes for each agent, trace or
-    host.
+    command, the terminal bell or a webhook URL. You are notified at most once every 10 minutes (`interval_s`) for each
+    agent, trace or host. A notification that this holds back is sent later, if it still applies. The hosts that this
+    one manages are covered too.
 
     Exits with 3 if the last attempt on any channel failed.
     """

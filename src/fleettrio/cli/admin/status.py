@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import click
+import msgspec
 
+from fleettrio.cli.common.attention_view import fetch_attention, print_attention
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.fleet_view import (
     format_broker,
@@ -12,27 +14,50 @@ from fleettrio.cli.common.fleet_view import (
     print_link_hints,
     print_problems,
 )
-from fleettrio.cli.common.options import json_option
+from fleettrio.cli.common.options import json_option, since_ms
 from fleettrio.cli.common.outdated import fetch_status
-from fleettrio.cli.common.output import echo, format_time, print_json
-from fleettrio.errors import FAILED, NO_BROKER
+from fleettrio.cli.common.output import echo, format_time, print_error, print_json
+from fleettrio.client.connection import Client
+from fleettrio.errors import FAILED, NO_BROKER, UNKNOWN
 from fleettrio.schema import Status
+from fleettrio.schema.attention import AttentionItem, Dismiss, Dismissed
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("status",)
 
 
-@click.command(epilog="\b\nExamples:\n  fleettrio status\n  fleettrio status --check || fleettrio doctor")
+@click.command(
+    epilog="\b\nExamples:\n"
+    "  fleettrio status\n"
+    "  fleettrio status --since 12h\n"
+    "  fleettrio status --dismiss 9f31c2d4@box\n"
+    "  fleettrio status --check || fleettrio doctor"
+)
 @click.option("--check", is_flag=True, help="Exit with 3 if there are problems, or 8 if the broker is unreachable.")
+@click.option("--since", metavar="WHEN", callback=since_ms, help="Report every task since then (12h, 9:00, yesterday).")
+@click.option("--dismiss", metavar="ID", multiple=True, help="Remove an item, a kind of item, or all. Can be repeated.")
 @json_option
-def status(check: bool, as_json: bool) -> int:
-    """Show the status of the daemon and its broker connection."""
+def status(check: bool, since: int | None, dismiss: tuple[str, ...], as_json: bool) -> int:
+    """Show the daemon's status, and what needs you.
+
+    The list covers this host and the hosts that it manages. An item stays until you resolve or dismiss it. Its kind is
+    question, blocked, unavailable, held, stalled, task or message.
+
+    With --since, prints each task of those hosts instead, with its agent, outcome, duration and the start of its
+    answer. With --since or --dismiss, exits with 5 if a host did not answer.
+    """
+    if check + (since is not None) + bool(dismiss) > 1:
+        raise click.UsageError("give only one of --check, --since and --dismiss")
     with connect(warns=False) as client:
-        found = fetch_status(client)
+        if dismiss:
+            return _dismiss(client, dismiss, as_json=as_json)
+        if since is not None:
+            return _report(client, since, as_json=as_json)
+        found, items = fetch_status(client), fetch_attention(client)
     if as_json:
-        print_json(found)
+        print_json({**msgspec.to_builtins(found), "attention": msgspec.to_builtins(items)})
     else:
-        _print_status(found)
+        _print_status(found, items)
     if not check:
         return 0
     if found.broker not in ("standalone", "connected"):
@@ -40,7 +65,31 @@ def status(check: bool, as_json: bool) -> int:
     return FAILED if found.problems else 0
 
 
-def _print_status(found: Status) -> None:
+def _report(client: Client, since: int, *, as_json: bool) -> int:
+    from fleettrio.cli.admin.report import fetch_report, print_report
+
+    report = fetch_report(client, since)
+    if as_json:
+        print_json(msgspec.to_builtins({"tasks": report.tasks, "unreached": report.unreached}))
+    else:
+        print_report(report, since, client.welcome.host)
+    return UNKNOWN if report.unreached else 0
+
+
+def _dismiss(client: Client, ids: tuple[str, ...], *, as_json: bool) -> int:
+    result: Dismissed = client.call("dismiss", Dismiss([*ids]))
+    if as_json:
+        print_json(result)
+    else:
+        echo(f"dismissed {result.count} item{'s' * (result.count != 1)}")
+    for name in result.unknown:
+        print_error(f"no item has the id {one_line(name, 200)}", "`fleettrio status` lists the items, as ID@HOST")
+    for item in result.unreached:
+        print_error(f"the items of {item.host} may remain: {item.preview}", item.command)
+    return FAILED if result.unknown else UNKNOWN if result.unreached else 0
+
+
+def _print_status(found: Status, items: list[AttentionItem] | None) -> None:
     print_header(found)
     refused = ", ".join(f"{one_line(reason, 40)} {count}" for reason, count in sorted(found.refused.items()))
     path = "standard" if found.lane == "stock" else found.lane
@@ -49,13 +98,16 @@ def _print_status(found: Status) -> None:
         ("daemon", f"version {found.version} ({build}), process {found.pid}"),
         ("started", format_time(found.started_at)),
         ("home", found.home),
-        ("broker", format_broker(found)),
+        ("broker", format_broker(found, with_cause=False)),
         *(("link", one_line(f"{link.host}: {link.state} (ssh {link.ssh})", 400)) for link in found.links),
         ("hosts", f"{len(found.fleet.hosts)}, agents {len(found.fleet.agents)}"),
         ("refused", refused or "none"),
     ]
     for name, value in fields:
         echo(f"  {name:<8} {value}", indent=" " * 11)
+    if items:
+        print()
+        print_attention(items)
     print_link_hints(found.fleet.hosts, found)
-    print_agent_hints(found.fleet.agents, found)
+    print_agent_hints(found.fleet.agents, found, items)
     print_problems(found)

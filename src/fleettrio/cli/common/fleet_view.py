@@ -5,10 +5,12 @@ from __future__ import annotations
 import time
 
 from fleettrio._util.sizes import format_size
+from fleettrio.cli.common.attention_view import fetch_attention, print_attention
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.outdated import fetch_status
 from fleettrio.cli.common.output import echo, format_time, print_table
 from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, Fleet, HostView, LeadView, Status, Unavailable
+from fleettrio.schema.attention import AttentionItem
 from fleettrio.schema.operator import ActivitySummary
 from fleettrio.states import is_worth_a_peek, outage_advice, outage_text, rest_advice, rest_text
 from fleettrio.transports.text.sanitise import one_line
@@ -35,26 +37,35 @@ def show_fleet() -> int:
     """Print the fleet overview. Return 0 even if there are problems; `status --check` tests for those."""
     with connect(warns=False) as client:
         activity: ActivitySummary = client.call("beside", Empty())
-        status = fetch_status(client)
-    _print_activity(activity)
+        status, items = fetch_status(client), fetch_attention(client)
+    _print_absence(activity)
+    if items:
+        print_attention(items, is_brief=True)
+        print()
+    elif items is None:
+        _print_mail(activity)
     print_header(status)
     fleet = status.fleet
     for host in sorted(fleet.hosts, key=lambda host: (not host.is_self, host.host)):
         print()
         _print_host(host, [agent for agent in fleet.agents if agent.host == host.host])
     print_link_hints(fleet.hosts, status)
-    print_agent_hints(fleet.agents, status)
+    print_agent_hints(fleet.agents, status, items)
     print_problems(status)
     return 0
 
 
-def _print_activity(activity: ActivitySummary) -> None:
-    """Print the events since the operator was last active, then the caller's queued messages."""
+def _print_absence(activity: ActivitySummary) -> None:
+    """Print the events since the operator was last active."""
     if activity.away_since:
         echo(f"while you were away (since {format_time(activity.away_since)}):")
         for line in activity.meanwhile:
             echo(f"  {one_line(line, 300)}", indent="    ")
         print()
+
+
+def _print_mail(activity: ActivitySummary) -> None:
+    """Print the queued messages of a caller that does not get the operator's list."""
     if not activity.mail:
         return
     echo("you have 1 unread message:" if activity.waiting == 1 else f"you have {activity.waiting} unread messages:")
@@ -75,7 +86,10 @@ def print_header(status: Status) -> None:
     if status.fleet.coordination:
         echo(format_lead(status.fleet.coordination), indent="  ")
     files = f" · {format_size(status.files_bytes)} of attachments" if status.files_bytes else ""
-    echo(f"{status.waiting} queued on this host · {status.outstanding} sent and pending{files}", indent="  ")
+    unanswered = f" · {status.unanswered} delivered and unanswered" if status.unanswered else ""
+    echo(
+        f"{status.waiting} queued on this host · {status.outstanding} sent and pending{unanswered}{files}", indent="  "
+    )
     if peers := _unencrypted_peers(status.fleet):
         echo(one_line(f"unencrypted until fleettrio is updated there: {', '.join(peers)}", 500), indent="  ")
 
@@ -98,11 +112,12 @@ def format_lead(lead: LeadView) -> str:
     return f"lead: {lead.lead} (id {lead.coord_id}) · coordinator broker: {broker}"
 
 
-def format_broker(status: Status) -> str:
-    """Describe the state of the broker connection."""
+def format_broker(status: Status, *, with_cause: bool = True) -> str:
+    """Describe the state of the broker connection. Its cause is left to a problem that has it."""
     if status.broker == "standalone":
         return "none (bridge only)" if any(host.bridge for host in status.fleet.hosts) else "none (standalone)"
-    detail = f": {one_line(status.broker_detail, 120)}" if status.broker_detail else ""
+    with_cause &= not any(status.broker_detail in problem for problem in status.problems)
+    detail = f": {one_line(status.broker_detail, 120)}" if status.broker_detail and with_cause else ""
     return f"{status.broker} since {format_time(status.broker_since)}{detail}"
 
 
@@ -179,8 +194,12 @@ def format_trust(host: HostView) -> str:
     return "; ".join(problems) or (_MUTUAL if host.heard_at else _NOT_SEEN)
 
 
-def print_agent_hints(agents: list[AgentView], status: Status | None = None) -> None:
-    """Explain the agents that get no work, except those among the problems of `status`."""
+def print_agent_hints(
+    agents: list[AgentView], status: Status | None = None, items: list[AttentionItem] | None = None
+) -> None:
+    """Explain the agents that get no work, except those among the problems of `status` or among `items`."""
+    listed = {item.agent for item in items or () if item.kind in ("blocked", "unavailable")}
+    agents = [agent for agent in agents if agent.address not in listed]
     reported = {check.name for check in status.checks} if status else set()
     for agent in agents:
         if agent.unavailable and f"agent {agent.address}" not in reported:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import click
 
 from fleettrio.cli.common.output import warn
-from fleettrio.cli.common.times import Reading, parse_due, parse_duration
+from fleettrio.cli.common.times import Reading, parse_due, parse_duration, parse_since
 
 __all__ = (
     "DUE",
@@ -22,6 +22,7 @@ __all__ = (
     "json_option",
     "key_option",
     "not_blank",
+    "since_ms",
     "timeout_option",
 )
 
@@ -123,3 +124,16 @@ def delivery_options(command: _F) -> _F:
     for option in reversed(options):
         command = option(command)
     return command
+
+
+def since_ms(_ctx: click.Context, _param: click.Parameter, value: str | None) -> int | None:
+    """Convert the value of `--since` to a timestamp."""
+    if value is None:
+        return None
+    try:
+        reading = parse_since(value, time.time())
+    except ValueError as problem:
+        raise click.BadParameter(str(problem)) from None
+    if reading.warning:
+        warn(f"--since: {reading.warning}")
+    return max(0, int(reading.seconds * 1000))

@@ -202,7 +202,8 @@ def grant(host_id: str, grants: tuple[str, ...], own: bool, remove: bool) -> Non
       approve        approve or deny an agent's permission request
       own            do those three, only on hosts that also have `own`
       manage:OTHER   do those three on the host OTHER, start and stop any
-                     agent there, and read its agents' work and history
+                     agent there, read its agents' work and history, and read
+                     and answer its operator's messages
       pause          pause and resume delivery
       stop           stop any agent
       spawn:PROFILE  spawn agents from that profile, and stop them

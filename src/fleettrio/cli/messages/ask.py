@@ -12,6 +12,7 @@ import click
 
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.on_host import connect_for
 from fleettrio.cli.common.options import DURATION, BodyArgument, file_option, json_option
 from fleettrio.cli.common.output import note, print_error, print_json
 from fleettrio.cli.common.wait import Waiter, warn_unencrypted, worst_exit
@@ -103,7 +104,8 @@ def answer(message_id: str, body: str | None, file: str | None, as_json: bool) -
     ID is the question's id. If the asker is no longer waiting, the answer is discarded and the command exits with 3.
     """
     text = read_body(body, file)
-    with connect() as client:
+    client, message_id = connect_for(message_id)
+    with client:
         result: SendResult = client.call("answer", Answer(message_id, text))
         view = result.messages[0]
         if not is_failure(view.exit_code):

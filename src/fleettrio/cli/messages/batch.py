@@ -23,11 +23,12 @@ import click
 import msgspec
 
 from fleettrio._util.durations import format_duration
+from fleettrio.cli.agents.wait import wait_for_agent
 from fleettrio.cli.common.body import file_lines, flush, quote_body, warn_if_incomplete, warn_unless_utf8
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.interrupts import deferred_interrupt
-from fleettrio.cli.common.options import DURATION, json_option
+from fleettrio.cli.common.options import DURATION, json_option, not_blank
 from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, width, write_json
 from fleettrio.cli.common.wait import print_changes, print_question
 from fleettrio.cli.messages.batch_summary import Repeat, Summary, print_bad_lines, print_command
@@ -69,12 +70,17 @@ _MAYBE_SENT = NotSent(
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio wait 9f31c2d4\n"
+    "  fleettrio wait --agent worker@box --until idle --until blocked\n"
     "  fleettrio wait $(jq -r '.messages[]?.msg_id' sent.ndjson) > replies.ndjson"
 )
-@click.argument("ids", nargs=-1, required=True, metavar="ID...")
+@click.argument("ids", nargs=-1, metavar="ID...")
+@click.option("--agent", metavar="NAME", callback=not_blank, help="Wait for a state of this agent instead.")
+@click.option(
+    "--until", type=click.Choice(["idle", "blocked"]), multiple=True, help="The state (default: idle). Can be repeated."
+)
 @click.option("--timeout", type=DURATION, default="30m", show_default=True, help="Time limit (50, 30s, 2h).")
 @json_option
-def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
+def wait(ids: tuple[str, ...], agent: str, until: tuple[str, ...], timeout: float, as_json: bool) -> int:
     """Wait for the replies to messages that you sent earlier.
 
     Prints each reply as it arrives, and acknowledges it. A reply that has already arrived is printed at once, even if
@@ -87,7 +93,14 @@ def wait(ids: tuple[str, ...], timeout: float, as_json: bool) -> int:
 
     If sanitising has changed the text, "body" has the exact bytes in base64. A reply with attachments also has "files",
     and the "msg_id" to pass to `fleettrio files`.
+
+    With --agent, prints the state that was reached. An agent is not idle while it has messages to handle. Exits with 3
+    if it goes away. At the time limit, exits with 8 if its host is offline, and otherwise with 6.
     """
+    if bool(ids) == bool(agent) or (until and not agent):
+        raise click.UsageError("give either message ids, or --agent with an optional --until")
+    if agent:
+        return wait_for_agent(agent, until or ("idle",), timeout, as_json=as_json)
     with connect() as client:
         runner = Runner(timeout, client.welcome, as_json=as_json or not sys.stdout.isatty())
         contests: dict[object, list[MessageView]] = {}

@@ -13,7 +13,7 @@ from fleettrio._util.sizes import format_size
 from fleettrio.attachments.base import FileError
 from fleettrio.attachments.handover import handover_instructions
 from fleettrio.attachments.saving import list_files, save
-from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.on_host import connect_for
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.output import ProgressLine, note, print_json
 from fleettrio.cli.common.transfer import POLL_S, progress_bar
@@ -53,7 +53,8 @@ def files(message_id: str, to: str | None, timeout: float, as_json: bool) -> int
     """
     if to == "":
         raise click.UsageError("--to must not be empty")
-    with connect() as client:
+    client, message_id = connect_for(message_id)
+    with client:
         listed = list_files(client.call, message_id)
         paths = _save_when_complete(client, listed, to, time.monotonic() + timeout)
     git = handover_instructions(paths, listed.short)

@@ -11,6 +11,7 @@ import click
 from fleettrio.cli.common.body import file_lines, flush, format_progress, quote_body, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import print_details, print_messages
+from fleettrio.cli.common.on_host import connect_for, connect_to
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.output import echo, note, print_error, print_json
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
@@ -55,8 +56,11 @@ _OPEN_QUESTION = frozenset({"waiting", "offered"})
 @click.option(
     "--all", "with_final", is_flag=True, help="Include messages that have reached a final state (implied by --sent)."
 )
+@click.option("--host", default="", metavar="HOST", help="Use your inbox on a host that this one manages.")
 @click.option("--json", "as_json", is_flag=True, help="Output as JSON, with bodies in base64.")
-def inbox(take: bool, wait: float, sender: str, limit: int | None, sent: bool, with_final: bool, as_json: bool) -> int:
+def inbox(
+    take: bool, wait: float, sender: str, limit: int | None, sent: bool, with_final: bool, host: str, as_json: bool
+) -> int:
     """List or read your queued messages.
 
     Use --take to read and acknowledge them, or --sent to list sent messages. If the command is interrupted before it
@@ -68,7 +72,9 @@ def inbox(take: bool, wait: float, sender: str, limit: int | None, sent: bool, w
         raise click.UsageError(f"--limit cannot exceed {MAX_TAKE} with --take")
     if not take and (sender or wait):
         raise click.UsageError("--from and --wait require --take")
-    with connect() as client:
+    if host and wait:
+        raise click.UsageError("--wait cannot be combined with --host")
+    with connect_to(host) as client:
         if take:
             return take_messages(client, sender=sender, limit=limit, wait=wait, as_json=as_json)
         rows: InboxRows = client.call("inbox", Inbox(sent, with_final, limit or 50))
@@ -122,11 +128,13 @@ def _requests(client: Client, messages: Sequence[MessageView]) -> list[str]:
 def show(message_id: str, framed: bool, body: bool, as_json: bool) -> int:
     """Show the delivery status or content of a message.
 
-    ID is a full message id, a unique prefix or suffix of at least 4 characters, or @last.
+    ID is a full message id, a unique prefix or suffix of at least 4 characters, or @last. ID@HOST names a message
+    on a host that this one manages, here and for `answer`, `reply` and `files`.
     """
     if framed and body:
         raise click.UsageError("--framed cannot be combined with --body")
-    with connect() as client:
+    client, message_id = connect_for(message_id)
+    with client:
         if framed:
             return _print_framed(client.call("framed", BodyOf(message_id)), as_json=as_json)
         if body:

@@ -108,6 +108,12 @@ def send_reply(connect: Callable[[], Link], re: str, body: bytes, key: str, **fi
     full disk, it keeps trying, unless the host's folders have been deleted.
     """
     request = {"re": re, "body": body, "key": key or (os.urandom(16).hex() if is_unattended() else ""), **fields}
+    if "@" in re[1:]:
+        from fleettrio.cli.common.on_host import connect_for
+
+        remote, request["re"] = connect_for(re)
+        with remote:
+            return submit(remote, "reply", request)
     token, deadline = os.environ.get(TOKEN_VARIABLE, ""), time.monotonic() + REPLY_WAIT_S
     unknown: Exception | None = None
     while True:

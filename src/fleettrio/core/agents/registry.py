@@ -208,5 +208,5 @@ def _returning(entity: Entity, known: Entity) -> Entity:
     """Keep the state of an agent's tasks and model, and the broadcast keys that the broker has yet to unbind."""
     previous_keys = {*known.left, *queue_owner(known).broadcast_keys}
     left = tuple(sorted(previous_keys - {*queue_owner(entity).broadcast_keys}))
-    kept = ("waits", "unavailable", "outage_tries", "withdrawn") if entity.is_model else ("waits",)
+    kept = ("waits", "unavailable", "outage_tries", "outage_since", "withdrawn") if entity.is_model else ("waits",)
     return msgspec.structs.replace(entity, left=left, **{name: getattr(known, name) for name in kept})

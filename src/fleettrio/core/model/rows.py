@@ -533,6 +533,8 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """Why its model cannot be used (`core.tasks.availability`)."""
     outage_tries: int = 0
     """How often its model has been tried since it last responded."""
+    outage_since: WallMs = WallMs(0)
+    """When its outage began. Trying its model again does not change that."""
     withdrawn: tuple[MsgId, ...] = ()
     """The failed tasks that its model has yet to be told not to do (`core.tasks.withdrawals`)."""
     fresh: bool = False

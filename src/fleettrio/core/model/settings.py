@@ -98,6 +98,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """When the operator was last active (`core.notify.operator`)."""
     notify_on: tuple[str, ...] = ()
     """The events that the operator wants to be notified of (`core.notify.operator`)."""
+    notify_interval_s: float = 600.0
     receipt_delay_s: float = 0.0
     """The delay of receipts that a reply may overtake (`core.state.receipt_queue`)."""
     bridged: frozenset[HostId] = frozenset()

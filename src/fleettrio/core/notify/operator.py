@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
 from fleettrio.core.asks.task_questions import task_of
@@ -33,8 +32,9 @@ from fleettrio.core.model.notices import request_of
 from fleettrio.core.model.outcome import UNDELIVERED_STATES, has_failed
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key, Peer, PeerEntity, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
+from fleettrio.core.notify.attention import AttentionListed, NotificationLimit
 from fleettrio.core.notify.outages import OutageAlerts
-from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
+from fleettrio.ids import HostId, Now, Seconds, WallMs, short_id
 from fleettrio.states import link_advice, link_text
 from fleettrio.wire.envelope import Kind
 
@@ -42,8 +42,6 @@ __all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAler
 
 HOST = "host"
 """Notification kind and journal step (`AppendJournal.what`) for a peer that leaves, stops responding or returns."""
-MIN_INTERVAL_S = 600.0
-MAX_SUBJECTS = 1_024
 _WATCHED_ACTIONS = frozenset({RecordEntity, RecordPeerEntities, AppendJournal})
 _VERBS = {
     Kind.REPLY: "replied",
@@ -88,7 +86,7 @@ class OperatorAlerts:
 
     Rules:
     1. Notifications are derived from the core's actions and never alter them.
-    2. Only the configured kinds are sent, each at most once per subject (agent, trace or host) in 10 minutes.
+    2. `core.notify.attention` limits their rate. Each names its cause, to be sent later if that still holds.
     3. There is no notification for a message or failure that a waiting call returns directly, nor for a message whose
        claim another agent has won.
     4. A host is offline after 3 missed heartbeats while the broker is connected. If the broker is unreachable, that is
@@ -107,7 +105,7 @@ class OperatorAlerts:
         files: FileReceiver,
         timers: Timers,
         outages: OutageAlerts,
-        wanted: Iterable[str],
+        limit: NotificationLimit,
     ) -> None:
         self._outages = outages
         self._me = me
@@ -120,8 +118,10 @@ class OperatorAlerts:
         self._incomplete: set[Key] = set()
         """The messages for the operator whose files are still arriving."""
         self._timers = timers
-        self._wanted = frozenset(wanted)
-        self._notified_at: OrderedDict[tuple[str, str], Seconds] = OrderedDict()
+        self.limit = limit
+        self._listed_hosts = frozenset[HostId]()
+        """The managed hosts whose items are notified from their own list."""
+        self.handlers: Handlers = {AttentionListed: self._on_listed}
         self._blocked = {e.gid for e in roster.entities.values() if e.status == "blocked"}
         self._offline = {p.host for p in roster.peers.values() if p.has_left}
         self.timer_handlers: TimerHandlers = {"silent": lambda name, now: self._on_timeout(HostId(name[0]), now)}
@@ -163,11 +163,11 @@ class OperatorAlerts:
                 for agent in filter(self._outages.concerns, agents):
                     yield from self._outage_changed(agent, now)
             case AppendJournal(what="loop", reason="held") as note:
-                yield from self._notify(
-                    LOOP, note.trace_id or "", f"{note.detail}; held until you resume delivery", now
-                )
+                trace = note.trace_id or ""
+                yield from self._notify(LOOP, trace, trace, f"{note.detail}; held until you resume delivery", now)
             case RecordSent(row=row) if row.key not in reported and row.reason != CLAIMED_BY:
-                yield from self._notify("failed", row.gid, self._failure_text(row), now)
+                cause = row.msg_id if row.wants_reply and row.kind == Kind.SEND else ""
+                yield from self._notify("failed", row.gid, cause, self._failure_text(row), now)
             case StoreMessage(row=message) if message.key not in delivered:
                 yield from self._announce(message, now)
             case RecordInbox(row=message) if message.key in self._incomplete:
@@ -184,25 +184,28 @@ class OperatorAlerts:
             self._blocked.discard(entity.gid)
         elif entity.gid not in self._blocked:
             self._blocked.add(entity.gid)
-            command = f"fleettrio peek {entity.name}@{self._me.host}"
-            yield from self._notify("blocked", entity.gid, f"{entity.name} is blocked at a dialog: {command}", now)
+            address = f"{entity.name}@{self._me.host}"
+            text = f"{entity.name} is blocked at a dialog: fleettrio peek {address}"
+            yield from self._notify("blocked", entity.gid, f"blocked {address}", text, now)
 
     def _outage_changed(self, agent: Entity | PeerEntity, now: Now) -> Iterator[Action]:
         yield from self._outages.journal(agent)
-        if news := self._outages.news(agent, now):
+        is_listed = isinstance(agent, PeerEntity) and agent.host in self._listed_hosts
+        if (news := self._outages.news(agent, now)) and not is_listed:
             (text, needs_person), subject = news, f"outage {agent.gid}"
             if needs_person:
-                self._notified_at.pop(("blocked", subject), None)
-            yield from self._notify("blocked", subject, text, now)
+                self.limit.lift("blocked", subject)
+            cause = f"unavailable {self._roster.address(agent.gid, HostId(''))}"
+            yield from self._notify("blocked", subject, cause, text, now)
 
     def on_stall(self, subject: str, text: str, now: Now) -> Iterator[Action]:
         """Report pool tasks that wait for a person (`core.notify.stalls`)."""
-        return self._notify("blocked", subject, text, now)
+        return self._notify("blocked", subject, f"stalled {subject.partition(' ')[2]}", text, now)
 
     def _announce(self, row: InboxRow, now: Now) -> Iterator[Action]:
         if not self._files.hold_reason(row):
             subject = row.turn_id if row.kind == Kind.ASK and task_of(row) else row.sender  # its task waits for it
-            yield from self._notify("reply", subject, self._message_text(row), now, about=row.key)
+            yield from self._notify("reply", subject, row.msg_id, self._message_text(row), now, about=row.key)
         elif row.state is InboxState.WAITING:
             self._incomplete.add(row.key)
 
@@ -211,7 +214,7 @@ class OperatorAlerts:
         sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)
         short, cause = short_id(row.msg_id), row.reason or row.detail.partition(":")[0]  # the rest may quote the agent
         text = f"{short} from {sender} to {to} got no answer{f' ({cause})' if cause else ''}: fleettrio show {short}"
-        return self._notify("failed", row.gid, text, now, about=notice)
+        return self._notify("failed", row.gid, row.msg_id, text, now, about=notice)
 
     def _failure_text(self, row: SentRow) -> str:
         sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)
@@ -257,7 +260,7 @@ class OperatorAlerts:
             if self._link.is_open or self._is_cut_off or self._ssh.is_quiet(host):
                 return []
             self._is_cut_off = self._me.host in self._ssh.members
-            return list(self._notify(HOST, "", text, now))
+            return list(self._notify(HOST, "", None, text, now))
         text = f"{host} stopped responding; it may be asleep, powered off or disconnected"
         return list(self._host_offline(host, "silent", "" if self._ssh.is_quiet(host) else text, now))
 
@@ -266,27 +269,26 @@ class OperatorAlerts:
         actions: list[Action] = []
         for link in links:
             text = f"{link_text(link.host, link.state)}; {link_advice(link.ssh, link.state)}"
-            self._notified_at.pop((HOST, f"link {link.host}"), None)
-            actions += self._notify(HOST, f"link {link.host}", text, now)
+            self.limit.lift(HOST, f"link {link.host}")
+            actions += self._notify(HOST, f"link {link.host}", None, text, now)
         return actions
 
     def _host_offline(self, host: HostId, reason: str, text: str, now: Now) -> Iterator[Action]:
         self._offline.add(host)
         yield AppendJournal(HOST, None, None, None, host, reason)
         if text:
-            yield from self._notify(HOST, host, text, now)
+            yield from self._notify(HOST, host, host, text, now)
 
     # --- rate limiting
 
-    def _notify(self, what: str, subject: Gid | str, text: str, now: Now, about: Key | None = None) -> Iterator[Action]:
-        last = self._notified_at.get((what, subject))
-        if what not in self._wanted or (last is not None and now.mono < last + MIN_INTERVAL_S):
-            return
-        self._notified_at[what, subject] = now.mono
-        self._notified_at.move_to_end((what, subject))
-        if len(self._notified_at) > MAX_SUBJECTS:
-            self._notified_at.popitem(last=False)
-        yield Notify(what=what, text=text, about=about)
+    def _notify(
+        self, what: str, subject: str, cause: str | None, text: str, now: Now, about: Key | None = None
+    ) -> Iterator[Action]:
+        return self.limit.notify(Notify(what=what, text=text, about=about), subject, cause, now)
+
+    def _on_listed(self, event: AttentionListed, now: Now) -> list[Action]:
+        self._listed_hosts = event.hosts
+        return [*self.limit.on_listed(event, self._offline, now)]
 
 
 class OperatorActed(Event, frozen=True):

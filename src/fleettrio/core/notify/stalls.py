@@ -16,7 +16,7 @@ from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.outbound.pool import NO_MEMBER, STALL_CHECK_S, STALL_TIMER, Pools
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.ids import HostId, Now, Seconds
+from fleettrio.ids import HostId, Now, Seconds, WallMs
 
 __all__ = ("STALL_S", "Stall", "Stalls")
 
@@ -51,7 +51,7 @@ class Stalls:
         self._outbox = outbox
         self._timers = timers
         self._notify = notify
-        self._since: dict[str, Seconds] = {}
+        self._since: dict[str, Now] = {}
         self._told: set[str] = set()
         self.timer_handlers: TimerHandlers = {STALL_TIMER[0]: lambda _, now: self._check(now)}
 
@@ -59,12 +59,16 @@ class Stalls:
         """Return the stalls that have been reported and still hold."""
         return [stall for stall in dict.fromkeys(self._find(now)) if stall.subject in self._told]
 
+    def began(self, stall: Stall) -> WallMs:
+        """Return when a lasting stall was first seen."""
+        return self._since[stall.subject].wall
+
     def _check(self, now: Now) -> list[Action]:
         if self._pools.queues or any(map(self._roster.find, self._members.rests.holders())):
             self._timers.set(STALL_TIMER, Seconds(now.mono + STALL_CHECK_S))
         stalls = {stall.subject: stall for stall in self._find(now)}
-        self._since = {subject: self._since.get(subject, now.mono) for subject in stalls}
-        told, self._told = self._told, {subject for subject, at in self._since.items() if now.mono >= at + STALL_S}
+        self._since = {subject: self._since.get(subject, now) for subject in stalls}
+        told, self._told = self._told, {subject for subject, at in self._since.items() if now.mono >= at.mono + STALL_S}
         new = [stall for subject, stall in stalls.items() if subject in self._told - told]
         return [action for one in new for action in self._notify(one.subject, f"{one.text}; {one.advice}", now)]
 

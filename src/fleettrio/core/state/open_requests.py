@@ -73,6 +73,9 @@ class OpenRequests:
         """Return the entities on `host` that owe a reply."""
         return [gid for gid, senders in self._hosts[host].items() if senders] if host in self._hosts else []
 
+    def is_owed_by(self, host: HostId, gid: Gid) -> bool:
+        return bool(self._hosts.get(host, {}).get(gid))
+
     def keys(self, host: HostId) -> list[Key]:
         return [(msg_id, gid) for gid, senders in self._hosts.get(host, {}).items() for msg_id in senders]
 

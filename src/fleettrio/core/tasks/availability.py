@@ -166,7 +166,8 @@ class Availability:
         return [*self._set(entity, outage, entity.outage_tries + 1, now), *self._probe(gid, _PROBE_TEXT, now)]
 
     def _set(self, before: Entity, outage: Outage | None, tries: int, now: Now) -> list[Action]:
-        entity = msgspec.structs.replace(before, unavailable=outage, outage_tries=tries)
+        since = (before.outage_since or now.wall) if outage or tries else 0
+        entity = msgspec.structs.replace(before, unavailable=outage, outage_tries=tries, outage_since=since)
         if outage == before.unavailable:
             self._roster.put_unannounced(entity)
         else:

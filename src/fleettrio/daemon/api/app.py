@@ -30,6 +30,8 @@ from fleettrio.daemon.api.agents.claims import ClaimMethods
 from fleettrio.daemon.api.agents.prune import PruneMethods
 from fleettrio.daemon.api.agents.relaunch import RelaunchMethods
 from fleettrio.daemon.api.agents.spawn import SpawnMethods
+from fleettrio.daemon.api.attention.managed import ManagedHosts
+from fleettrio.daemon.api.attention.methods import AttentionMethods
 from fleettrio.daemon.api.auth.callers import CallerRules, TokenUse, hash_token
 from fleettrio.daemon.api.auth.processes import read_process
 from fleettrio.daemon.api.auth.terminals import terminal_doubt
@@ -43,7 +45,7 @@ from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
 from fleettrio.daemon.api.server import token_socket
 from fleettrio.daemon.api.server.host_calls import HostCalls
-from fleettrio.daemon.api.server.listener import Connection, serve, serve_all
+from fleettrio.daemon.api.server.listener import Connection, Handler, serve, serve_all
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.launch.inheritance import Inheritance
 from fleettrio.daemon.launch.launcher import server_name
@@ -83,7 +85,9 @@ async def run_local_socket(
     See `api.server.listener.serve` for start-up and errors.
     """
     uses = TokenUse()
-    HostCalls(executor)
+    host_calls = HostCalls(executor)
+    methods: dict[str, Handler] = {}
+    attention = AttentionMethods(executor, ManagedHosts(executor, host_calls, methods))
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
     attach, files = AttachMethods(executor, uses, environments), FileMethods(executor)
     activity = ActivityMethods(executor, traffic)
@@ -111,11 +115,12 @@ async def run_local_socket(
         PauseMethods(executor),
         OverviewMethods(executor),
         activity,
+        attention,
         MetricsMethods(scrape),
         operator,
         hooks,
     )
-    methods = {name: method for handler in handlers for name, method in handler.methods().items()}
+    methods |= {name: method for handler in handlers for name, method in handler.methods().items()}
     methods["pull"] = attach.reviving(methods["pull"])
     methods["detach"] = relaunch.unmarking(methods["detach"])
     methods["send_many"] = activity.noting_batches(methods["send_many"])
@@ -146,6 +151,7 @@ async def run_local_socket(
             is_token_only=True,
         ),
         functools.partial(socket, config.paths.socket, methods, streams={"mcp": mcp.serve}, on_call=operator.on_call),
+        *[attention.watch] * config.notify.is_on,
         task_status=task_status,
     )
 

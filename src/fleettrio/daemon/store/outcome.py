@@ -1,6 +1,11 @@
 """`core.model.outcome.outcome_of` in SQL, for the queries that count or filter too many outbox rows to load."""
 
-__all__ = ("AWAITS_REPLY", "OUTCOME")
+__all__ = ("AWAITS_REPLY", "IS_TASK", "OUTCOME", "UNASSIGNED_TO")
+
+IS_TASK = "wants_reply AND kind IN ('SEND', 'BROADCAST') AND to_host <> ''"
+"""The rows of tasks, without the parent rows of broadcasts."""
+UNASSIGNED_TO = """iif(is_unassigned, iif(pool = '', "to", pool), '')"""
+"""The address of a message that has no recipient yet."""
 
 AWAITS_REPLY = (
     "wants_reply = 1 AND answered_by IS NULL AND answer = '' AND state IN ('injected','drained','unconfirmed')"

@@ -23,7 +23,7 @@ from fleettrio.ids import WallMs
 
 __all__ = ("Repaired", "repair")
 
-_NO_DELIVERY_STATE = frozenset({"bus", "former_agent", "journal", "peer", "peer_entity"})
+_NO_DELIVERY_STATE = frozenset({"bus", "dismissed", "former_agent", "journal", "peer", "peer_entity"})
 """Tables whose loss cannot cause a second delivery."""
 _MISSING_BODIES = (
     f"SELECT msg_id, gid FROM ledger UNION SELECT msg_id, '{SENT_TEXT}' FROM outbox EXCEPT SELECT msg_id, gid FROM bus"

@@ -111,6 +111,7 @@ _DROP_NAMES = (
     f"DELETE FROM former_agent WHERE at < ?1 - {UNKNOWN_MS}"
     f" OR gid IN (SELECT gid FROM former_agent ORDER BY at DESC LIMIT -1 OFFSET {NAMES_LIMIT})"
 )
+_DROP_DISMISSALS = f"DELETE FROM dismissed WHERE at < ?1 - {UNKNOWN_MS}"
 # Ids follow insertion order, so every row before the first recent one is old.
 _DROP_JOURNAL = (
     "DELETE FROM journal WHERE id IN (SELECT id FROM journal WHERE id < max("
@@ -130,6 +131,7 @@ def prune_batch(connection: sqlite3.Connection, now: WallMs, bridged: Collection
     connection.executemany(_DROP_BODY, old)
     connection.execute(_DROP_CLAIMS, (now,))
     connection.execute(_DROP_NAMES, (cutoff,))
+    connection.execute(_DROP_DISMISSALS, (cutoff,))
     texts = connection.execute(_DROP_SENT_TEXTS, (now, cutoff, cutoff_id)).rowcount
     return Pruned(
         inbox=len(old),

@@ -264,6 +264,14 @@ _V9: Migration = (
     "ALTER TABLE entity ADD COLUMN hung_up INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE peer_entity ADD COLUMN disconnected INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE spawn ADD COLUMN spawner TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE entity ADD COLUMN outage_since INTEGER NOT NULL DEFAULT 0",
+    "CREATE TABLE dismissed(id TEXT PRIMARY KEY, since INTEGER NOT NULL, at INTEGER NOT NULL) WITHOUT ROWID",
+    # Only a rerun moves a key. The tasks that it replaces no longer need the operator.
+    """CREATE TRIGGER key_moved BEFORE INSERT ON idempotency BEGIN
+        INSERT OR REPLACE INTO dismissed SELECT task.value, 0, new.at
+        FROM idempotency AS was, json_each(was.msg_ids) AS task
+        WHERE was.key = new.key AND was.sender = new.sender AND was.msg_ids <> new.msg_ids;
+        END""",
     "DROP INDEX IF EXISTS ledger_unanswered",
     f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",
 )

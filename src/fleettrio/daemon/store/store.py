@@ -22,7 +22,7 @@ from fleettrio.config.settings import RETENTION_DAYS
 from fleettrio.core.model.actions import StoreAction
 from fleettrio.core.model.rows import Entity, InboxRow, JournalRow, Key, SentRow
 from fleettrio.daemon.clock import SystemClock
-from fleettrio.daemon.store import former_gids, journal, queries
+from fleettrio.daemon.store import attention, former_gids, journal, queries
 from fleettrio.daemon.store.cache import WriteCache
 from fleettrio.daemon.store.crash_guard import CrashGuard, open_crash_guard
 from fleettrio.daemon.store.downgrade import secure_copies
@@ -135,6 +135,10 @@ class Store:
         while await self._writer.submit(reclaim_batch, frees_space=True).done():
             pass
         return total
+
+    async def dismiss(self, items: Mapping[str, int], at: WallMs) -> None:
+        """Record that the operator has dismissed these items, given as their ids and when they began."""
+        await self._writer.submit(partial(attention.dismiss, items=items, at=at)).done()
 
     async def rekey(self, plan: Rekeying) -> None:
         """Apply the result of `plan_rekeying` in one transaction. Call this before `load`."""
@@ -261,6 +265,9 @@ class Store:
     async def activity_since(self, start: WallMs, operator: Gid) -> ActivitySummary:
         """Summarise the events on this host after `start`, for the operator."""
         return await self._read(partial(queries.activity_since, start=start, operator=operator))
+
+    async def dismissed(self) -> dict[str, int]:
+        return await self._read(attention.dismissed)
 
     async def last_sent(self, sender: Gid) -> SentRow | None:
         return await self._read(partial(queries.last_sent, sender=sender))

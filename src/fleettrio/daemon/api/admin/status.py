@@ -283,6 +283,7 @@ class StatusMethods:
             files_bytes=self._executor.files_bytes(),
             links=self._links.views() if self._links else [],
             outstanding=sum(1 for _ in gateway.outbox.open_rows()),
+            unanswered=len(gateway.outbox.requests),
             refused=dict(
                 gateway.refusal_counts + self._trust.distributor.refused + gateway.coordination.refusals.by_reason
             ),

@@ -49,6 +49,7 @@ class HistoryMethods:
             trace_id=await self._lookup.trace_id(params.trace, gid) if params.trace else "",
             since=params.since,
             before=params.before,
+            after=params.after,
             outcome=params.outcome,
             host=self._gateway.settings.me.host,
             bulk=await self._conversations.bulk_routes() if params.fold and viewer is None else frozenset(),
@@ -57,7 +58,7 @@ class HistoryMethods:
         parties = {party for entry in page.entries for party in (entry.row.sender, entry.row.gid)}
         former = await self._archive.former_names([gid for gid in parties if not self._gateway.roster.knows(gid)])
         messages = [self._message(entry, former, viewer if params.framed else None) for entry in page.entries]
-        return schema.HistoryResult(messages, bool(page.before), page.before, page.folded)
+        return schema.HistoryResult(messages, bool(page.before), page.before, page.folded, page.newest)
 
     def _message(self, entry: Entry, former: Mapping[Gid, str], reader: Gid | None) -> schema.HistoryMessage:
         """Build the result for one message. It is quoted for the agent `reader`, unless that is its sender."""

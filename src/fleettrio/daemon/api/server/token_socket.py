@@ -20,7 +20,7 @@ __all__ = ("ALLOWED", "LIMITS", "restricted")
 
 ALLOWED = frozenset(
     {
-        *("hello", "status", "list", "ping", "beside"),
+        *("hello", "status", "list", "ping", "beside", "agent_state"),
         *("send", "send_many", "broadcast", "coord", "reply", "retry", "ask", "answer", "check_keys", "open_keys"),
         *("wait", "watch", "pull", "confirm", "ack", "cancel", "interrupt"),
         *("inbox", "show", "body", "framed", "history", "trace"),

@@ -51,8 +51,10 @@ class Archive:
             self._writer.health.on_error(damaged(f"message {short_id(page.damaged[0])} is damaged in the store"))
         return page
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query that may scan many rows. Deferred writes may be missing."""
+    async def read(self, query: Callable[[sqlite3.Connection], T], *, flush: bool = False) -> T:
+        """Run a query that may scan many rows. Without `flush`, deferred writes may be missing."""
+        if flush:
+            await self._flush()
         return await self._reader.read(query)
 
     async def former_agents(self, name: str, host: str, *, is_local: bool) -> list[Gid]:

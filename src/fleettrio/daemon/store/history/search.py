@@ -56,6 +56,8 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True):
     since: int = 0
     before: int = 0
     """Only messages below this position."""
+    after: int = 0
+    """Only messages above this position."""
     outcome: str = ""
     host: str = ""
     """This host's name, which `outcome` needs."""
@@ -82,13 +84,15 @@ class Page(NamedTuple):
     """Matches that were left out because they no longer have their hash."""
     folded: bool = False
     """Whether matches on bulk routes were left out."""
+    newest: int = 0
+    """The position of the last entry."""
 
 
 def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
     """Return up to `limit` messages from one snapshot. Of a message's copies, the newest that matches stands for it."""
     words = sorted(set(fold(wanted.words.encode()).split()), key=len, reverse=True)  # long words are rare
     found: dict[tuple[MsgId, Gid], Entry] = {}
-    size, before, damaged = 0, 0, []
+    size, before, newest, damaged = 0, 0, 0, []
     with_outcome = ids_with_outcome(connection, wanted.outcome, wanted.host) if wanted.outcome else None
     bulk_matches = 0
     with contextlib.closing(_candidates(connection, wanted, words)) as candidates:
@@ -109,12 +113,12 @@ def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
                 break
             if row := _intact_row(connection, text, wanted.viewer):
                 found[key] = Entry(row, text.body)
-                size += len(text.body)
+                size, newest = size + len(text.body), newest or text.position
             else:
                 damaged.append(text.msg_id)
     replied = _replied_to(connection, [entry.row for entry in found.values() if isinstance(entry.row, InboxRow)])
     entries = [entry._replace(is_answered=entry.row.key in replied) for entry in reversed(found.values())]
-    return Page(entries, before, damaged, bulk_matches > MAX_BULK_MATCHES)
+    return Page(entries, before, damaged, bulk_matches > MAX_BULK_MATCHES, newest)
 
 
 def _is_on_route(text: Text, routes: Collection[str]) -> bool:
@@ -140,12 +144,14 @@ def _candidates(connection: sqlite3.Connection, wanted: Filter, words: Sequence[
     try:
         with contextlib.closing(connection.execute(_BLOCKS, (before, wanted.since, bool(words)))) as blocks:
             for number, tags, lines in blocks:
+                if index.positions_of(number).stop <= wanted.after:
+                    break
                 if tags is None:
                     positions = _scan(connection, index.positions_of(number), words)
                 else:
                     positions = index.positions_with(number, tags, lines, terms)
                 if positions:
-                    yield from read_texts(connection, (position for position in positions if position < before))
+                    yield from read_texts(connection, (each for each in positions if wanted.after < each < before))
     finally:
         connection.rollback()
 

@@ -1,0 +1,47 @@
+"""Run a command against a host that this one manages, as that host's operator."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+import msgspec
+
+from fleettrio.cli.common.connect import connect, connect_as
+from fleettrio.client.connection import Client
+from fleettrio.client.link import CALL_TIMEOUT_S
+from fleettrio.config.paths import resolve_socket
+from fleettrio.schema import METHODS
+from fleettrio.schema.attention import OnHost
+
+__all__ = ("call_on", "connect_for", "connect_to")
+
+
+def call_on(client: Client, host: str, method: str, params: Any, limit_s: float = CALL_TIMEOUT_S) -> Any:
+    """Call a method on `host`, or on this host if that is empty."""
+    if not host:
+        return Client.call(client, method, params, limit_s)
+    response = Client.call(client, "on_host", OnHost(host, method, msgspec.to_builtins(params)), limit_s)
+    return msgspec.convert(response.result, METHODS[method][1])
+
+
+class _HostClient(Client):
+    host = ""
+
+    def call(self, method: str, params: Any, limit_s: float = CALL_TIMEOUT_S) -> Any:
+        return call_on(self, self.host, method, params, limit_s)
+
+
+def connect_to(host: str) -> Client:
+    """Return a client whose calls go to `host`, or to this host if that is empty."""
+    if not host:
+        return connect()
+    client = connect_as(_HostClient, resolve_socket(os.environ))
+    client.host = "" if host == client.welcome.host else host
+    return client
+
+
+def connect_for(reference: str) -> tuple[Client, str]:
+    """Return a client for the host of a message that is named as `ID` or `ID@HOST`, and its id there."""
+    message_id, _, host = reference.rpartition("@")
+    return (connect_to(host), message_id) if message_id else (connect(), reference)

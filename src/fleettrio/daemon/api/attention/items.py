@@ -1,0 +1,185 @@
+"""Decide what needs the operator on this host.
+
+Items are derived from the current state, so one disappears as soon as its cause does. Only dismissals are stored. A
+dismissal names an item and its `since`, so the same agent or task is listed again if it needs the operator again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+from collections import Counter
+from collections.abc import Collection, Iterator
+from functools import partial
+from operator import attrgetter
+
+import trio
+
+from fleettrio.core.control.pause import ALL
+from fleettrio.core.model.notices import request_of
+from fleettrio.core.model.rows import CALL, SIZE_SEPARATOR, InboxRow, InboxState
+from fleettrio.core.tasks.availability import needs_person
+from fleettrio.core.tasks.states import end_reason
+from fleettrio.daemon.api.attention.wording import PREVIEW
+from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
+from fleettrio.daemon.api.views.outages import unavailable_view
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.store import attention as stored
+from fleettrio.ids import Gid, HostId, MsgId, short_id
+from fleettrio.schema.attention import AttentionItem
+from fleettrio.transports.text.sanitise import one_line
+from fleettrio.wire.kinds import Kind
+
+__all__ = ("KINDS", "LocalItems", "rank")
+
+KINDS = ("unreached", "question", "blocked", "unavailable", "held", "stalled", "task", "message", "more")
+MAX_PER_KIND = 100
+_QUICK_SCAN_S, _REST_FACTOR = 0.05, 20
+"""A slower scan of the outbox is reused for this many times as long as it took, which bounds the cost of polling."""
+
+
+def rank(item: AttentionItem) -> tuple[int, int]:
+    """Return the sort key of an item: those that stop work come first, and then the oldest."""
+    return KINDS.index(item.kind) if item.kind in KINDS else len(KINDS), item.since
+
+
+class LocalItems:
+    """This host's items, without their wording."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._store = executor.store
+        self._me = executor.gateway.settings.me
+        self._unanswered: list[stored.Unanswered] = []
+        self._scanned_commits, self._next_scan = -1, 0.0
+
+    async def listed(self) -> list[AttentionItem]:
+        """Return the newest items of each kind, and one that counts the others."""
+        items = list[AttentionItem]()
+        for kind, group in itertools.groupby(sorted(await self._all(), key=rank), attrgetter("kind")):
+            found = [*group]
+            items += found[-MAX_PER_KIND:]
+            if (count := len(found) - MAX_PER_KIND) > 0:
+                items.append(AttentionItem(id=kind, kind="more", host=self._me.host, reason=kind, count=count))
+        unread = [item for item in items if item.kind in ("question", "message")]
+        bodies = await self._store.messages([(MsgId(item.msg_id), self._me.human) for item in unread])
+        for item, message in zip(unread, bodies, strict=True):
+            item.preview = one_line(message.body, PREVIEW) if message else ""
+        return items
+
+    async def dismiss(self, names: Collection[str]) -> tuple[int, list[str]]:
+        """Dismiss the items with these ids or kinds. Return their number, and the ids that name nothing."""
+        items = [item for item in await self._all() if item.id in names or item.kind in names or "all" in names]
+        await self._store.dismiss({item.id: item.since for item in items}, self._executor.clock.now().wall)
+        return len(items), sorted(set(names) - {"all", *KINDS, *(item.id for item in items)})
+
+    async def _all(self) -> list[AttentionItem]:
+        dismissed = await self._store.dismissed()
+        tasks = [self._task(task) for task in await self._unanswered_tasks() if task.msg_id not in dismissed]
+        items = [*self._agents(), *self._held(), *self._stalls(), *self._unread(), *tasks]
+        return [item for item in items if dismissed.get(item.id) != item.since]
+
+    def _agents(self) -> Iterator[AttentionItem]:
+        now = self._executor.clock.now().wall
+        for entity in self._gateway.roster.entities.values():
+            item = partial(AttentionItem, host=self._me.host, agent=f"{entity.name}@{self._me.host}")
+            if entity.unavailable and (outage := unavailable_view(entity, self._gateway, now)):
+                yield item(
+                    id=_id("unavailable", entity.gid, needs_person(entity.unavailable, entity.outage_tries)),
+                    kind="unavailable",
+                    since=entity.outage_since,
+                    target=f"{entity.name}@{self._me.host}",
+                    reason=outage.reason,
+                    until=outage.until or 0,
+                    preview=outage.text,
+                )
+            elif entity.status == "blocked":
+                yield item(id=_id("blocked", entity.gid), kind="blocked", since=entity.since)
+
+    def _held(self) -> Iterator[AttentionItem]:
+        """Yield one item for each conversation in a loop, and for each pause that holds messages."""
+        pauses, first, counts = self._gateway.pauses, dict[tuple[str, str], InboxRow](), Counter[tuple[str, str]]()
+        for row in self._gateway.ledger.waiting():
+            if (reason := pauses.hold_reason(row)) in NEEDS_OPERATOR:
+                hold = reason, pause.target if (pause := pauses.for_message(row)) else row.trace_id
+                first[hold] = min(first.get(hold, row), row, key=attrgetter("seq"))
+                counts[hold] += 1
+        for (reason, target), row in first.items():
+            yield AttentionItem(
+                id=_id(reason, target),
+                kind="held",
+                host=self._me.host,
+                since=row.arrived_at,
+                agent=self._gateway.roster.address(row.gid, self._me.host),
+                msg_id=row.msg_id,
+                trace_id=row.trace_id,
+                target=self._resume_target(target),
+                reason=reason,
+                count=counts[reason, target],
+                preview=row.detail,
+            )
+
+    def _resume_target(self, target: str) -> str:
+        roster = self._gateway.roster
+        if roster.knows(Gid(target)):
+            return roster.address(Gid(target), HostId(""))
+        return "" if target == ALL else f"@{target}" if roster.is_fleet_host(HostId(target)) else target
+
+    def _stalls(self) -> Iterator[AttentionItem]:
+        stalls = self._gateway.components.stalls
+        for stall in stalls.lasting(self._executor.clock.now()):
+            yield AttentionItem(
+                id=_id("stalled", stall.subject),
+                kind="stalled",
+                host=self._me.host,
+                since=stalls.began(stall),
+                agent=stall.subject.partition(" ")[2],
+                reason=stall.reason,
+                preview=f"{stall.text}; {stall.advice}",
+            )
+
+    def _unread(self) -> Iterator[AttentionItem]:
+        """Yield the open questions and queued messages. A notice about a task is left to that task's item."""
+        for row in self._gateway.ledger.rows.values():
+            if row.gid != self._me.human or request_of(row, self._me.gid):
+                continue
+            is_question = row.kind == Kind.ASK
+            is_queued = row.state is InboxState.WAITING and row.when != CALL
+            if is_question or (is_queued and not self._gateway.files.receiver.hold_reason(row)):
+                yield AttentionItem(
+                    id=short_id(row.msg_id),
+                    kind="question" if is_question else "message",
+                    host=self._me.host,
+                    since=row.arrived_at,
+                    agent=self._gateway.leads.correspondent(row),
+                    msg_id=row.msg_id,
+                    trace_id=row.trace_id,
+                    until=row.expires_at if is_question else 0,
+                )
+
+    async def _unanswered_tasks(self) -> list[stored.Unanswered]:
+        commits, started = self._store.commits, trio.current_time()
+        if commits != self._scanned_commits and started >= self._next_scan:
+            self._unanswered, self._scanned_commits = await self._store.history.read(stored.unanswered), commits
+            took_s = trio.current_time() - started
+            self._next_scan = started + _REST_FACTOR * max(0.0, took_s - _QUICK_SCAN_S)
+        return self._unanswered
+
+    def _task(self, task: stored.Unanswered) -> AttentionItem:
+        return AttentionItem(
+            id=_id(task.msg_id, task.gid) if task.kind == Kind.BROADCAST else short_id(task.msg_id),
+            kind="task",
+            host=self._me.host,
+            since=task.at,
+            agent=task.unassigned_to or self._gateway.roster.address(task.gid, task.to_host),
+            msg_id=task.msg_id,
+            trace_id=task.trace_id,
+            state=task.outcome,
+            reason=end_reason(task.reason, task.detail),
+            preview=task.about.partition(SIZE_SEPARATOR)[0],
+        )
+
+
+def _id(*parts: object) -> str:
+    return hashlib.blake2s(repr(parts).encode(), digest_size=4).hexdigest()

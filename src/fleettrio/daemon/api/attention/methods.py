@@ -1,0 +1,109 @@
+"""The `attention` and `dismiss` methods, and the task that passes the list to the core for notifications."""
+
+from __future__ import annotations
+
+import contextlib
+
+import trio
+
+from fleettrio.core.notify.attention import AttentionListed, Listed
+from fleettrio.daemon.api.attention.agent_state import agent_state
+from fleettrio.daemon.api.attention.items import KINDS, LocalItems, rank
+from fleettrio.daemon.api.attention.managed import LIMIT_S, ManagedHosts
+from fleettrio.daemon.api.attention.report import Reports
+from fleettrio.daemon.api.attention.wording import worded
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import Connection, Handler
+from fleettrio.daemon.api.server.permissions import operator_only
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.runtime.tasks.isolation import isolated
+from fleettrio.errors import StoreError
+from fleettrio.ids import HostId
+from fleettrio.schema.attention import (
+    AgentState,
+    Attention,
+    AttentionItem,
+    Dismiss,
+    Dismissed,
+    ShowAgentState,
+    ShowAttention,
+)
+
+__all__ = ("AttentionMethods",)
+
+OVERVIEW_S = 0.8
+"""How long the list waits for other hosts."""
+POLL_S = 5.0
+
+
+class AttentionMethods:
+    """The handlers of this package."""
+
+    def __init__(self, executor: Executor, managed: ManagedHosts) -> None:
+        self._executor = executor
+        self._here = executor.gateway.settings.me.host
+        self._managed = managed
+        self._local = LocalItems(executor)
+
+    def methods(self) -> dict[str, Handler]:
+        return {
+            "attention": operator_only(self.attention, "see what needs the operator"),
+            "dismiss": operator_only(self.dismiss, "dismiss an item"),
+            "report": operator_only(Reports(self._executor, self._managed).report, "see the tasks of all agents"),
+            "on_host": operator_only(self._managed.on_host, "act on another host"),
+            "agent_state": self.agent_state,
+        }
+
+    async def attention(self, params: ShowAttention, _caller: Caller, _connection: Connection) -> Attention:
+        return Attention(await self._items([] if params.local else self._managed.hosts(), OVERVIEW_S))
+
+    async def agent_state(self, params: ShowAgentState, _caller: Caller, _connection: Connection) -> AgentState:
+        return agent_state(params.agent, self._executor.gateway, self._executor.clock.now().wall)
+
+    async def dismiss(self, params: Dismiss, _caller: Caller, _connection: Connection) -> Dismissed:
+        if params.local:
+            return Dismissed(*await self._local.dismiss([each.removesuffix(f"@{self._here}") for each in params.ids]))
+        names: dict[HostId, list[str]] = {}
+        for given in params.ids:
+            name, _, host = given.partition("@")
+            is_everywhere = not host and name in ("all", *KINDS)
+            for each in (HostId(host) or self._here, *(self._managed.hosts() if is_everywhere else ())):
+                names.setdefault(each, []).append(name)
+        count, unknown = await self._local.dismiss(names.pop(self._here, []))
+        requests = {host: Dismiss(ids, local=True) for host, ids in names.items()}
+        results, unreached = await self._managed.ask(requests, "dismiss", Dismissed, LIMIT_S)
+        unknown += [f"{name}@{host}" for host, result in results.items() for name in result.unknown]
+        return Dismissed(count + sum(result.count for result in results.values()), unknown, unreached)
+
+    async def watch(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Pass the list to the core at intervals, for as long as it can lead to a notification."""
+        task_status.started()
+        gateway = self._executor.gateway
+        while True:
+            await trio.sleep(min(POLL_S, gateway.settings.notify_interval_s))
+            if (hosts := self._managed.hosts()) or gateway.components.alerts.limit.deferred:
+                with contextlib.suppress(StoreError), isolated("attention"):
+                    began = self._executor.clock.now().mono
+                    items = await self._items(hosts, LIMIT_S)
+                    answered = frozenset(hosts).difference(item.host for item in items if item.kind == "unreached")
+                    await self._executor.handle(AttentionListed(tuple(map(_listed, items)), answered, began))
+
+    async def _items(self, hosts: list[HostId], limit_s: float) -> list[AttentionItem]:
+        requests = dict.fromkeys(hosts, ShowAttention(local=True))
+        results, items = await self._managed.ask(requests, "attention", Attention, limit_s)
+        results[self._here] = Attention(await self._local.listed())
+        items += [worded(item, host, self._here) for host, result in results.items() for item in result.items]
+        return sorted(items, key=rank)
+
+
+def _listed(item: AttentionItem) -> Listed:
+    return Listed(
+        id=item.id,
+        since=item.since,
+        kind=item.kind,
+        host=HostId(item.host),
+        agent=item.agent,
+        reason=item.reason,
+        cause=item.trace_id if item.kind == "held" else item.msg_id or f"{item.kind} {item.agent}",
+        text=f"{item.text}: {item.command}",
+    )

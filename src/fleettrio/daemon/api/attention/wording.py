@@ -1,0 +1,72 @@
+"""The sentence and the command of each item.
+
+The host that shows an item words it, from its fields. Another host therefore cannot choose a command for the operator
+to paste. A sentence quotes no message and no client, because a notification takes it off the host.
+"""
+
+from __future__ import annotations
+
+from shlex import quote
+
+from msgspec.structs import replace
+
+from fleettrio.ids import short_id
+from fleettrio.schema.attention import AttentionItem
+from fleettrio.states import OUTAGE_FIXES, outage_text
+from fleettrio.transports.text.sanitise import one_line
+
+__all__ = ("PREVIEW", "unreached", "worded")
+
+PREVIEW = 200
+_FIELD = 140
+
+
+def unreached(host: str, reason: str, error: str, here: str) -> AttentionItem:
+    """Return the item for a host that did not answer."""
+    item = AttentionItem(id=f"unreached@{host}", kind="unreached", host=host, reason=reason, preview=error)
+    return worded(item, host, here)
+
+
+def worded(item: AttentionItem, host: str, here: str) -> AttentionItem:
+    """Return an item of `host` as the host `here` shows it."""
+    names = ("kind", "agent", "msg_id", "trace_id", "target", "state", "reason")
+    item = replace(
+        item,
+        **{name: one_line(getattr(item, name), _FIELD) for name in names},
+        id=f"{one_line(item.id.partition('@')[0], _FIELD)}@{host}",
+        host=host,
+        preview=one_line(item.preview, PREVIEW),
+    )
+    item.text, command = _words(item, here)
+    item.command = f"fleettrio {command}"
+    return item
+
+
+def _words(item: AttentionItem, here: str) -> tuple[str, str]:
+    agent, host, reason = item.agent, item.host, item.reason
+    message = quote(short_id(item.msg_id) + f"@{host}" * (host != here))
+    resume = f"resume {quote(item.target) if item.target else '--all'}"
+    match item.kind:
+        case "unreached":
+            why = "its release is too old" if reason == "unknown-kind" else reason
+            fix = f"host grant {here} manage:{host}" if reason == "not-granted" else f"ping {host}"
+            return f"{host} gave no answer ({why}), so it may have more", fix
+        case "question":
+            return f"{agent} asks a question", f"answer {message} 'TEXT'"
+        case "blocked":
+            return f"{agent} is blocked at a dialog", f"peek {quote(agent)}"
+        case "unavailable":
+            advice = f"first {OUTAGE_FIXES[reason]}" if reason in OUTAGE_FIXES else "it is tried again automatically"
+            return f"{outage_text(agent, reason)}; {advice}", resume
+        case "held":
+            return f"{host} holds {item.count} message{'s' * (item.count != 1)} for {agent} ({reason})", resume
+        case "stalled":
+            return f"pool tasks from {host} are stalled at {agent} ({reason})", "list"
+        case "task":
+            cause = ": ".join(filter(None, (item.state, reason)))
+            return f"a task for {agent} got no answer ({cause})", f"show {message}"
+        case "message":
+            return f"{agent} sent you a message", "inbox --take" + f" --host {host}" * (host != here)
+        case "more":
+            return f"{host} has {item.count} older items of the kind {reason}", f"status --dismiss {quote(item.id)}"
+    return f"{host} has an item that only a later release can show ({item.kind})", f"ping {host}"
