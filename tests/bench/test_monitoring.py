@@ -3,7 +3,7 @@ import sys
 
 import pytest
 
-from fleettrio.bench.benchmarks import metrics_cost, peek_time
+from fleettrio.bench.benchmarks import metrics_cost, overview_time, peek_time
 from fleettrio.bench.benchmarks.first_view import time_first_views
 from fleettrio.bench.benchmarks.monitoring import measure_large_host
 from fleettrio.bench.context import Context
@@ -45,6 +45,12 @@ def test_peek_is_compared_with_ping(context):
 def test_peek_may_take_three_times_as_long_as_ping(context, monkeypatch, peek_ms, met):
     monkeypatch.setattr(peek_time, "beside", lambda *_, **__: (Cost(100, 0), Cost(peek_ms, 0)))
     assert peek_time.measure_peek(context).met is met
+
+
+@pytest.mark.slow
+def test_overview_with_a_silent_host_is_compared_with_one_that_answers(context):
+    row = overview_time.measure_overview(context)
+    assert (row.ratio > 0, row.met is None) == (True, False), row
 
 
 @pytest.mark.slow

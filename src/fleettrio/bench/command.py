@@ -79,7 +79,7 @@ def bench(
     files      throughput and memory of a 200 MiB attachment between two hosts
     scale      a thousand agents, many hosts and broker recovery
     memory     growth of the daemons' memory under steady traffic with link cuts
-    monitoring scrapes, the dashboard's first view, the cost of metrics, and peek
+    monitoring scrapes, the dashboard, the cost of metrics, peek and overview
     history    search of 100,000 messages, and the cost of keeping sent text
     failover   recovery after a node of a three-node cluster is killed
     curve      hop with varying concurrency, body size and inbox count

@@ -18,6 +18,7 @@ from fleettrio.testing.agents.model import Model, answer_to, task_text
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.attention import items, manage
 
 ROLE = "worker"
 TASKS = range(1, 41)
@@ -161,6 +162,7 @@ def cut_off(hosts, link):
 def run_night(hosts, cast, *, attempts, reset_s):
     desk, (limited, logged_out, killed, delegator) = hosts["desk"], cast
     options = ("--attempts", str(attempts)) if attempts > 1 else ()
+    manage(hosts, "desk", "lab")
     for member in cast:
         member.model.allow(2)
     with Batch(hosts, *options) as batch, Proxy(hosts.broker.port) as link:
@@ -194,6 +196,8 @@ def run_night(hosts, cast, *, attempts, reset_s):
             assert failures == {without_login: LOGIN, cut_short: "session-ended"}
             assert Counter(task.number for one in cast for task in one.model.begun) == Counter(TASKS)
         assert finished(cast) == Counter(set(TASKS) - set(failures))
+        check_morning_report(hosts, failures)
+        assert [item.agent for item in items(desk, "unavailable")] == [logged_out.address]
 
         # In the morning, no model takes up a failed task with its next one, and only those tasks are sent again.
         logged_out.model.recover()
@@ -204,6 +208,22 @@ def run_night(hosts, cast, *, attempts, reset_s):
         with Batch(hosts, *options, "--rerun-failed") as again:
             assert again.failures() == {}
         assert finished(cast) == Counter([*TASKS, *extra])
+        assert items(desk, "task") == []
+
+
+def check_morning_report(hosts, failures):
+    """Check that `desk` reports each task of the batch once, and every task that either host has sent."""
+    desk = hosts["desk"]
+    tasks = desk.ok("status", "--since", "12h", "--json").json()["tasks"]
+    sent = [row for host in hosts for row in host.rows("SELECT msg_id FROM outbox WHERE kind = 'SEND' AND wants_reply")]
+    assert Counter(task["msg_id"] for task in tasks) == Counter(row["msg_id"] for row in sent)
+    for number in TASKS:
+        (task,) = (one for one in tasks if (one["from"], one["request"]) == ("human@desk", task_text(number)))
+        if number in failures:
+            assert (task["outcome"], task["reason"]) == ("ended", failures[number]), task
+        else:
+            assert (task["outcome"], task["answer"].startswith(answer_to(number))) == ("answered", True), task
+    assert Counter(item.reason for item in items(desk, "task")) == Counter(failures.values())
 
 
 def run_with_every_member_at_its_limit(hosts, cast, *, reset_s):

@@ -1,4 +1,4 @@
-"""Scrape time and the dashboard's first view on a large host, the CPU that metrics add to a hop, and `peek`."""
+"""Scrape time and the dashboard's first view on a large host, the cost of metrics, `peek` and the overview."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from fleettrio.bench.benchmarks.first_view import time_first_views
 from fleettrio.bench.benchmarks.history import wait_for_index
 from fleettrio.bench.benchmarks.many_agents import are_open
 from fleettrio.bench.benchmarks.metrics_cost import measure_metrics_cost
+from fleettrio.bench.benchmarks.overview_time import measure_overview
 from fleettrio.bench.benchmarks.peek_time import measure_peek
 from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
@@ -36,6 +37,7 @@ def measure(context: Context) -> Iterator[Row]:
     yield from measure_large_host(context)
     yield from measure_metrics_cost(context)
     yield measure_peek(context)
+    yield measure_overview(context)
 
 
 def measure_large_host(context: Context, agents: int = 1_000, messages: int = 100_000) -> Iterator[Row]:

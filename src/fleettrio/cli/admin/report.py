@@ -31,7 +31,9 @@ def print_report(report: Report, since: int, here: str) -> None:
         _print_task(task, here)
     counts = ", ".join(f"{count} {word}" for word, count in Counter(map(_word, report.tasks)).most_common())
     total = f"{'at least ' * bool(report.unreached)}{len(report.tasks)} task{'s' * (len(report.tasks) != 1)}"
-    echo("\n" * bool(report.tasks) + f"{total} since {format_time(since)}" + (counts and f": {counts}"), indent="  ")
+    if report.tasks:
+        print()
+    echo(f"{total} since {format_time(since)}" + (counts and f": {counts}"), indent="  ")
     for item in report.unreached:
         echo(f"{item.text}: {item.command}", indent="  ")
 

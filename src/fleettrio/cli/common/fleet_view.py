@@ -143,7 +143,7 @@ def _print_host(host: HostView, agents: list[AgentView]) -> None:
                 format_time(agent.since),
                 agent.harness or "-",
                 agent.takes + (" (full)" if agent.full else "") + ("" if agent.wakes else ", no wake-up"),
-                str(agent.waiting) if agent.waiting else "-",
+                str(agent.waiting) if agent.waiting else "-" if host.is_self else "?",
             )
             for agent in agents
         ),

@@ -50,7 +50,7 @@ def _words(item: AttentionItem, here: str) -> tuple[str, str]:
         case "unreached":
             why = "its release is too old" if reason == "unknown-kind" else reason
             fix = f"host grant {here} manage:{host}" if reason == "not-granted" else f"ping {host}"
-            return f"{host} gave no answer ({why}), so it may have more", fix
+            return f"{host} did not answer ({why}), so this list may be incomplete", fix
         case "question":
             return f"{agent} asks a question", f"answer {message} 'TEXT'"
         case "blocked":
