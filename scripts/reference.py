@@ -32,6 +32,7 @@ FOLDER = Path(__file__).resolve().parent.parent / "docs" / "reference"
 PROGRAMS = {"fleettrio": cli, "fleettrio-bridge": bridge_cli}
 WIDTH = 120
 TYPE_NAMES: dict[type[types.Type], str] = {
+    types.AnyType: "any",
     types.BoolType: "boolean",
     types.BytesType: "base64",
     types.FloatType: "number",

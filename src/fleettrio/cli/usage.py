@@ -66,7 +66,7 @@ HELP_SECTIONS = {
         "down": "Stop the daemon on this host",
         "restart": "Restart the daemon, to apply new settings or an upgrade",
         "service": "Start fleettrio at boot, with systemd or launchd",
-        "status": "Show the status of the daemon and its broker connection",
+        "status": "Show the daemon's status, and what needs you",
         "dashboard": "Watch and control the fleet in a web browser",
         "doctor": "Diagnose problems and suggest fixes",
         "logs": "Show the daemon's log",

@@ -63,7 +63,7 @@ def test_unread_messages_on_the_box_are_read_and_answered_from_the_laptop(laptop
 def test_question_on_the_box_is_answered_from_the_laptop(laptop, box):
     token = attach(box, "worker")
     with box.client() as listener:
-        listener.call("pull", {"listen": True})
+        listener.call("pull", {"listen": True, "id": "none"})
         asker = box.popen("ask", "human@box", "which port?", token=token)
         item = wait_item(laptop, "question")
         assert (item.preview, item.until > item.since) == ("which port?", True)

@@ -212,11 +212,12 @@ def run_night(hosts, cast, *, attempts, reset_s):
 
 
 def check_morning_report(hosts, failures):
-    """Check that `desk` reports each task of the batch once, and every task that either host has sent."""
-    desk = hosts["desk"]
-    tasks = desk.ok("status", "--since", "12h", "--json").json()["tasks"]
-    sent = [row for host in hosts for row in host.rows("SELECT msg_id FROM outbox WHERE kind = 'SEND' AND wants_reply")]
-    assert Counter(task["msg_id"] for task in tasks) == Counter(row["msg_id"] for row in sent)
+    """Check that `desk` reports each task of the batch once, and also one that never left `lab`."""
+    desk, lab = hosts
+    lab.attach_filter("clerk", "echo", "filed")
+    lab.ok("send", "clerk", "file it", "--wait")
+    *tasks, local = desk.ok("status", "--since", "12h", "--json").json()["tasks"]
+    assert (len(tasks), local["host"], local["agent"], local["answer"]) == (len(TASKS), "lab", "clerk@lab", "filed")
     for number in TASKS:
         (task,) = (one for one in tasks if (one["from"], one["request"]) == ("human@desk", task_text(number)))
         if number in failures:

@@ -22,7 +22,7 @@ from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import FAILED, NO_BROKER, USAGE
 from fleettrio.ids import HostId
-from fleettrio.schema import METHODS
+from fleettrio.schema import METHODS, Pull
 from fleettrio.schema.attention import AttentionItem, Dismiss, OnHost, OnHostResult, ShowAttention, ShowReport
 from fleettrio.transports.text.sanitise import clean_strings, one_line
 
@@ -151,6 +151,8 @@ class ManagedHosts:
             ) from None
         if _asks_other_hosts(params):
             raise CallError(USAGE, "usage", f"{me.host} answers only for itself", "ask each host separately")
+        if isinstance(params, Pull) and params.listen:  # this host would not learn when the caller has gone
+            raise CallError(USAGE, "usage", f"cannot listen for questions on {me.host}", "omit `listen`")
         connection = Connection(0, os.getuid(), f"{origin.host} {call.session}", is_background=True)
         result = await self._methods[call.method](params, Caller(me.human, "human", is_operator=True), connection)
         return self._first_part(memoryview(msgspec.json.encode(result)), origin)

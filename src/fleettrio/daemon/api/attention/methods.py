@@ -82,7 +82,7 @@ class AttentionMethods:
         while True:
             await trio.sleep(min(POLL_S, gateway.settings.notify_interval_s))
             if (hosts := self._managed.hosts()) or gateway.components.alerts.limit.deferred:
-                with contextlib.suppress(StoreError), isolated("attention"):
+                with isolated("attention"), contextlib.suppress(StoreError):
                     began = self._executor.clock.now().mono
                     items = await self._items(hosts, LIMIT_S)
                     answered = frozenset(hosts).difference(item.host for item in items if item.kind == "unreached")
