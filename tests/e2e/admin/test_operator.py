@@ -87,8 +87,9 @@ def test_overview_starts_with_operators_messages_and_how_to_read_them(room: Tmux
         "short"
     ]
     shown = at_terminal(room, host)
-    assert "1" in shown.splitlines()[0].split()
-    assert f"{short}  worker@laptop (send) which of the two?" in shown
+    _, item, preview, *_ = shown.splitlines()
+    assert {f"{short}@laptop", "worker@laptop"} <= set(item.split())
+    assert "which of the two?" in preview
     assert "fleettrio inbox --take" in shown
     taken = at_terminal(room, host, "inbox", "--take")
     assert "│ second line" in taken

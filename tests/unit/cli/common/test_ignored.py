@@ -12,6 +12,7 @@ from fleettrio import schema
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.ignored import RULES, warn_about_ignored_options
 from fleettrio.cli.main import cli as root
+from fleettrio.schema.attention import OnHostResult
 from fleettrio.schema.claims import Claimed, Claims
 from fleettrio.schema.files import Uploaded
 from fleettrio.schema.pauses import Paused
@@ -89,6 +90,7 @@ def answering(daemon, monkeypatch):
         "claim": Claimed(key="key", granted=True, holder="human", fence=1, arbiter="alpha", at=1, lapsed=False),
         "claims": Claims("alpha", [], False),
         "pause": Paused("w", []),
+        "on_host": lambda params: OnHostResult(msgspec.to_builtins(daemon.answers[params.method])),
     }
     return daemon
 
