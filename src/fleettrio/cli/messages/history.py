@@ -102,7 +102,7 @@ class _Reader:
     def __init__(self, client: Client, request: History) -> None:
         self._client = client
         self._request = request
-        self._host = _host_of(request.agent, client)
+        self._host = "" if request.trace == "@last" else _host_of(request.agent, client)  # each host has its own last
         self._is_reached = True
         self._newest = {"": 0, self._host: 0}
         """How far each host's history has been read. This host's name is empty."""
