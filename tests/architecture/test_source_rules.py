@@ -19,6 +19,7 @@ NURSERY_OWNERS = {
     "daemon/api/agents/steering.py",
     "daemon/api/teams/members.py",
     "daemon/api/teams/places.py",
+    "daemon/api/attention/managed.py",
     "daemon/api/hooks/questions.py",
     "daemon/api/server/listener.py",
     "daemon/broker/amqp.py",

@@ -80,7 +80,7 @@ def bench(
     spawn      traffic of a second spawn --from-here of a 50 MiB repository
     scale      a thousand agents, many hosts and broker recovery
     memory     growth of the daemons' memory under steady traffic with link cuts
-    monitoring scrapes, the dashboard's first view, the cost of metrics, and peek
+    monitoring scrapes, the dashboard, the cost of metrics, peek and overview
     history    search of 100,000 messages, and the cost of keeping sent text
     failover   recovery after a node of a three-node cluster is killed
     curve      hop with varying concurrency, body size and inbox count
