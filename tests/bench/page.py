@@ -24,6 +24,7 @@ OTHERS = {
     "local": ("G11", "Message on one host"),
     "pool": ("pool.cpu", "CPU per task, pool of 20"),
     "files": ("files.rate", "Attachment, 200 MiB"),
+    "spawn": ("spawn.second", "Second spawn, 50 MiB repository"),
     "curve": ("curve.in-flight.1", "One message in flight"),
     "scale": ("G10", "CPU tracking 200 hosts"),
     "memory": ("memory.level", "After 48,000 messages"),

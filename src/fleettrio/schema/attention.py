@@ -43,7 +43,7 @@ class AttentionItem(msgspec.Struct, kw_only=True):
     kind: str
     """One of these, in the order of the list:
 
-    - `unreached`: a host did not answer, so its items are unknown. It cannot be dismissed.
+    - `unreached`: a host did not answer, so its items are unknown. Dismissing `all` leaves it.
     - `question`: an agent waits for the operator's answer.
     - `blocked`: an agent is at a dialog.
     - `unavailable`: an agent's model cannot be used.

@@ -126,6 +126,19 @@ def test_silent_or_offline_host_is_named(laptop, box):
     assert (report.code, report.json()["unreached"][0]["host"]) == (UNKNOWN, "box")
     assert laptop.cli("status", "--dismiss", "all").code == UNKNOWN
 
+    assert laptop.ok("status", "--dismiss", "unreached@box", "--json").json()["count"] == 1
+    assert items(laptop) == []
+    box.up()
+    wait_until("the box is back", lambda: laptop.cli("ping", "box").code == 0)
+    box.stop()
+    assert wait_item(laptop, "unreached").reason == "offline"
+
+
+def test_owner_is_not_told_of_the_rights_that_it_gave(laptop, box):
+    laptop.ok("host", "grant", "laptop", "spawn:tester")
+    wait_item(box, "message")
+    assert items(laptop) == []
+
 
 def test_host_without_the_right_is_refused(fleet, laptop, box):
     send(laptop, "human@laptop", "private")

@@ -206,6 +206,7 @@ async def test_lead_tools_are_listed_only_for_leads(fleet: Fleet, tokens: dict[s
         assert [tool.name for tool in (await lead.list_tools()).tools] == [
             *DEFAULT_TOOLS,
             "fleet_broadcast",
+            "fleet_fetch",
             "fleet_stop",
         ]
     async with sdk_client(fleet["beta"], tokens["worker"]) as worker:

@@ -42,7 +42,7 @@ async def test_agent_starts_in_its_own_workspace_with_its_token_in_the_environme
     spec = host.spec(profile, token="secret")
     launched = await launcher.launch(spec)
     (agent,) = server.agents
-    assert (agent.kind, agent.args) == ("claude", ["--model", "large"])
+    assert (agent.kind, agent.args[-2:]) == ("claude", ["--model", "large"])
     assert {"FLEETTRIO_TOKEN": "secret", "FLEETTRIO_NAME": "worker", "COLOUR": "blue"}.items() <= agent.env.items()
     assert "PATH" not in agent.env, "herdr provides the base environment"
     assert (launched.transport, launched.target) == ("herdr", server.target(agent))

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import trio
+
+from fleettrio.daemon.api.agents.spawn import SpawnMethods
 from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.host_calls import HostCalls
 from fleettrio.daemon.api.server.listener import Connection
 from tests.support.runtime_host import RuntimeHost
 
@@ -11,3 +15,7 @@ CONNECTION = Connection(pid=1, uid=0)
 
 def caller_of(shell: RuntimeHost, name: str) -> Caller:
     return Caller(shell.gid(name), name, name == "human")
+
+
+def spawn_methods(shell: RuntimeHost) -> SpawnMethods:
+    return SpawnMethods(shell.executor, HostCalls(shell.executor), refresh_profiles=trio.lowlevel.checkpoint)

@@ -43,6 +43,7 @@ class FakeDaemon:
             "hello": self._hello,
             "beside": schema.operator.ActivitySummary(),
             "attention": schema.attention.Attention([]),
+            "places": schema.teams.Places([]),
             "status": status(),
         }
         self._started = threading.Event()

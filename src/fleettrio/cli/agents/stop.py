@@ -24,7 +24,6 @@ from fleettrio.client.connection import CallFailed, Client
 from fleettrio.schema import ControlResult, Prune, Pruned, Stop
 from fleettrio.schema.teams import SKIPPED, Keep, Member, Members, Team, TeamReport, TeamResult
 from fleettrio.transports.text.sanitise import one_line
-from fleettrio.wire.selectors import parse_selector
 
 __all__ = ("prune", "stop")
 
@@ -47,8 +46,8 @@ def stop(
 ) -> int:
     """Stop agents and delete their inboxes.
 
-    Without --keep this is permanent, and queued messages fail. Instead of a name, you can give group:NAME, role:NAME or
-    the id printed by `fleettrio spawn`. Members that have open tasks, or another spawner or project, are skipped and
+    Without --keep this is permanent, and queued messages fail. Instead of a name, you can give the id printed by
+    `fleettrio spawn`, or group:NAME. Members that have open tasks, or another spawner or project, are skipped and
     named, and the exit code is then 3.
 
     A git worktree created for the agent is removed, unless it has work that `fleettrio fetch` has not taken, or ignored
@@ -60,7 +59,7 @@ def stop(
         raise click.UsageError("--keep cannot be combined with --discard-ignored")
     request = Stop(targets[0], reason, discard_ignored=discard_ignored or msgspec.UNSET)
     with connect() as client:
-        if len(targets) == 1 and not (keep or discard_ignored or parse_selector(targets[0])):
+        if len(targets) == 1 and not (keep or discard_ignored or targets[0].startswith("group:")):
             return report_outcome(client, client.call("stop", request), timeout, wait=wait, as_json=as_json)
         query = Team(list(targets), stopped=discard_ignored, local=True, cwd=reportable_directory(required=False))
         team: Members = client.call("team", query)

@@ -16,8 +16,10 @@ from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.settings import Settings
 from fleettrio.ids import FleetId, Gid, HostId, Now
 
-__all__ = ("RightsNotices", "describe_rights", "setting_name")
+__all__ = ("NEW_RIGHTS", "RightsNotices", "describe_rights", "setting_name")
 
+NEW_RIGHTS = "new rights over the agents on "
+"""How a notice begins."""
 _REMEDY = (
     "`fleettrio doctor` lists all such rights; "
     "[host] remote_steering = false refuses peek, interrupt, approve and manage"
@@ -55,6 +57,6 @@ class RightsNotices:
         added = {host: [one for one in each if one not in known.get(host, ())] for host, each in rights.items()}
         actions: list[Action] = [RecordSetting(setting_name(me.fleet_id), current)]
         if gained := describe_rights({host: each for host, each in added.items() if each}):
-            text = f"new rights over the agents on {me.host} ({gained}). {_REMEDY}"
+            text = f"{NEW_RIGHTS}{me.host} ({gained}). {_REMEDY}"
             actions += self._warn(me.human, f"rights {current}", text, HopContext(1, self._settings.trace_id), now)
         return actions

@@ -109,7 +109,7 @@ async def run_local_socket(
         HistoryMethods(executor),
         ClaimMethods(executor),
         AskMethods(executor, messages),
-        SpawnMethods(executor, host_calls, launches),
+        SpawnMethods(executor, host_calls, launches.refresh_profiles),
         messages.steering,
         PruneMethods(executor, launches.launcher),
         relaunch,

@@ -19,7 +19,7 @@ from fleettrio.daemon.git.unsaved import CHANGED, IGNORED, Checkout
 
 __all__ = ("UNFETCHED", "without_disposable")
 
-UNFETCHED = "work that has not been fetched"
+UNFETCHED = "work that `fleettrio fetch` has not taken"
 _CACHES = (
     *("__pycache__", "*.pyc", ".pytest_cache", ".mypy_cache", ".ruff_cache", ".tox", ".nox", "*.egg-info"),
     *("node_modules", ".eslintcache", ".parcel-cache", ".turbo", ".gradle", ".DS_Store"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Awaitable, Callable
 from pathlib import PurePath
 
 import msgspec
@@ -19,7 +20,6 @@ from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import sent_view
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, MsgId, TraceId
 from fleettrio.wire.bodies import StartPoint
@@ -32,9 +32,11 @@ __all__ = ("SpawnMethods",)
 class SpawnMethods:
     """Handlers for starting and stopping agents."""
 
-    def __init__(self, executor: Executor, host_calls: HostCalls, launches: LaunchRunner) -> None:
+    def __init__(
+        self, executor: Executor, host_calls: HostCalls, refresh_profiles: Callable[[], Awaitable[None]]
+    ) -> None:
         self._host = host_calls.host
-        self._launches = launches
+        self._refresh_profiles = refresh_profiles
         self._executor = executor
         self._gateway = executor.gateway
         self._lookup = Lookup(executor)
@@ -51,7 +53,7 @@ class SpawnMethods:
             raise CallError(USAGE, "bad-name", text, hint, tool_hint)
         if params.cwd and not PurePath(params.cwd).is_absolute() and params.cwd.partition("/")[0] != "~":
             raise CallError(USAGE, "usage", f"{params.cwd!r} is a relative path", f"use an absolute path on {host}")
-        await self._launches.refresh_profiles()
+        await self._refresh_profiles()
         start = StartPoint(**msgspec.structs.asdict(params.start)) if params.start else None
         salt, brief_id = secrets.token_bytes(16), self._new_id()
         request = ask.SpawnRequested(

@@ -7,6 +7,7 @@ import contextlib
 import trio
 
 from fleettrio.core.notify.attention import AttentionListed, Listed
+from fleettrio.core.notify.rights import NEW_RIGHTS
 from fleettrio.daemon.api.attention.agent_state import agent_state
 from fleettrio.daemon.api.attention.items import KINDS, LocalItems, rank
 from fleettrio.daemon.api.attention.managed import LIMIT_S, ManagedHosts
@@ -55,7 +56,11 @@ class AttentionMethods:
         }
 
     async def attention(self, params: ShowAttention, _caller: Caller, _connection: Connection) -> Attention:
-        return Attention(await self._items([] if params.local else self._managed.hosts(), OVERVIEW_S))
+        items = await self._items([] if params.local else self._managed.hosts(), OVERVIEW_S)
+        if any(item.kind == "unreached" for item in items):
+            dismissed = await self._executor.store.dismissed()
+            items = [item for item in items if not self._absence(item).items() & dismissed.items()]
+        return Attention(items)
 
     async def agent_state(self, params: ShowAgentState, _caller: Caller, _connection: Connection) -> AgentState:
         return agent_state(params.agent, self._executor.gateway, self._executor.clock.now().wall)
@@ -63,8 +68,11 @@ class AttentionMethods:
     async def dismiss(self, params: Dismiss, _caller: Caller, _connection: Connection) -> Dismissed:
         if params.local:
             return Dismissed(*await self._local.dismiss([each.removesuffix(f"@{self._here}") for each in params.ids]))
+        absences = await self._dismiss_absences(params.ids)
         names: dict[HostId, list[str]] = {}
         for given in params.ids:
+            if given in absences:
+                continue
             name, _, host = given.partition("@")
             is_everywhere = not host and name in ("all", *KINDS)
             for each in (HostId(host) or self._here, *(self._managed.hosts() if is_everywhere else ())):
@@ -73,7 +81,28 @@ class AttentionMethods:
         requests = {host: Dismiss(ids, local=True) for host, ids in names.items()}
         results, unreached = await self._managed.ask(requests, "dismiss", Dismissed, LIMIT_S)
         unknown += [f"{name}@{host}" for host, result in results.items() for name in result.unknown]
-        return Dismissed(count + sum(result.count for result in results.values()), unknown, unreached)
+        count += sum(absences.values()) + sum(result.count for result in results.values())
+        return Dismissed(count, unknown, unreached)
+
+    async def _dismiss_absences(self, names: list[str]) -> dict[str, int]:
+        """Dismiss the `unreached` items that are named by id or kind. Return their number for each such name."""
+        counts = {name: 0 for name in names if name == "unreached"}
+        if any(name.startswith("unreached") for name in names):
+            for item in await self._items(self._managed.hosts(), OVERVIEW_S):
+                name = item.id if item.id in names else item.kind
+                if name in names and (absence := self._absence(item)):
+                    await self._executor.store.dismiss(absence, self._executor.clock.now().wall)
+                    counts[name] = counts.get(name, 0) + 1
+        return counts
+
+    def _absence(self, item: AttentionItem) -> dict[str, int]:
+        """Return the dismissal that hides an `unreached` item until its reason changes or its host has been back."""
+        if item.kind != "unreached" or item.reason == "host-silent":
+            return {}
+        roster = self._executor.gateway.roster
+        peer = roster.peers.get(HostId(item.host))
+        is_away = item.reason == "offline" and item.host not in roster.bridged
+        return {f"{item.id} {item.reason}": peer.heard_at if peer and is_away else 0}
 
     async def watch(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Pass the list to the core at intervals, for as long as it can lead to a notification."""
@@ -93,7 +122,13 @@ class AttentionMethods:
         results, items = await self._managed.ask(requests, "attention", Attention, limit_s)
         results[self._here] = Attention(await self._local.listed())
         items += [worded(item, host, self._here) for host, result in results.items() for item in result.items]
+        if self._executor.gateway.settings.is_owner:  # this operator gave those rights
+            items = [item for item in items if item.host == self._here or not _is_rights_notice(item)]
         return sorted(items, key=rank)
+
+
+def _is_rights_notice(item: AttentionItem) -> bool:
+    return item.kind == "message" and item.agent == f"gateway@{item.host}" and item.preview.startswith(NEW_RIGHTS)
 
 
 def _listed(item: AttentionItem) -> Listed:

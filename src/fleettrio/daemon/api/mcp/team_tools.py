@@ -14,7 +14,6 @@ from fleettrio.daemon.api.mcp.waiting import wait_for
 from fleettrio.integrations.mcp_files import Job
 from fleettrio.schema import ControlResult, Spawn
 from fleettrio.schema.teams import Members
-from fleettrio.wire.selectors import parse_selector
 
 __all__ = ("fetch", "spawn", "stop")
 
@@ -51,7 +50,7 @@ async def fetch(call: Call, params: args.FetchArgs) -> ToolResult:
 
 
 async def stop(call: Call, params: args.StopArgs) -> ToolResult:
-    if not parse_selector(params.target):
+    if not params.target.startswith("group:"):
         ordered: ControlResult = await call.request("stop", target=params.target, reason=params.reason)
         return await _await_outcome(call, ordered, params.wait_s)
     team: Members = await call.request("team", addresses=[params.target])

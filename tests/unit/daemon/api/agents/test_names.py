@@ -11,13 +11,13 @@ from fleettrio.config.paths import Paths
 from fleettrio.core.model.rows import PeerEntity
 from fleettrio.daemon.api.admin.pause import PauseMethods
 from fleettrio.daemon.api.agents.attach import AttachMethods
-from fleettrio.daemon.api.agents.spawn import SpawnMethods
 from fleettrio.daemon.api.auth.callers import Caller, TokenUse
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
 from fleettrio.ids import HostId
 from fleettrio.schema.pauses import Pause
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.environments import Environments
+from tests.support.api.callers import spawn_methods
 from tests.support.core.builders import gid_of
 from tests.support.runtime_host import running
 
@@ -32,7 +32,7 @@ async def test_bare_name_never_targets_a_remote_agent(tmp_path: Path, command: s
         operator = Caller(shell.gid("human"), "human", True)
         environments = Environments(Paths(tmp_path, tmp_path, tmp_path), {})
         requests: dict[str, tuple[Handler, object]] = {
-            "stop": (SpawnMethods(shell.executor).stop, schema.Stop("twin")),
+            "stop": (spawn_methods(shell).stop, schema.Stop("twin")),
             "pause": (PauseMethods(shell.executor).pause, Pause(target="twin")),
             "resume": (PauseMethods(shell.executor).resume, Pause(target="twin")),
             "detach": (AttachMethods(shell.executor, TokenUse(), environments).detach, schema.Detach("twin", True)),

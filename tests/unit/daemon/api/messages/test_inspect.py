@@ -12,7 +12,6 @@ import pytest
 from fleettrio import schema
 from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.rows import InboxRow, SentRow
-from fleettrio.daemon.api.agents.spawn import SpawnMethods
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.inspect import InspectMethods
 from fleettrio.daemon.api.messages.trace import TraceMethods
@@ -25,7 +24,7 @@ from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.nonces import nonces_in
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
-from tests.support.api.callers import CONNECTION, caller_of
+from tests.support.api.callers import CONNECTION, caller_of, spawn_methods
 from tests.support.core.builders import agent
 from tests.support.hostile_corpus import HOSTILE, leaks
 from tests.support.runtime_host import ManagedPane, running, until, until_stored
@@ -265,7 +264,7 @@ async def test_replacement_must_go_to_the_same_agent(tmp_path: Path) -> None:
 async def test_cancelling_a_spawn_is_refused_and_suggests_stop(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         request = schema.Spawn(profile="nothing")
-        spawned = await SpawnMethods(shell.executor).spawn(request, caller_of(shell, "human"), CONNECTION)
+        spawned = await spawn_methods(shell).spawn(request, caller_of(shell, "human"), CONNECTION)
         assert spawned.message.recipient == "alpha"  # the name that other hosts see
         with fails_with("not-called-back") as refused:
             await InspectMethods(shell.executor).cancel(
@@ -277,7 +276,7 @@ async def test_cancelling_a_spawn_is_refused_and_suggests_stop(tmp_path: Path) -
 async def test_spawn_request_is_shown_as_a_summary(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, me = InspectMethods(shell.executor), caller_of(shell, "human")
-        spawned = await SpawnMethods(shell.executor).spawn(schema.Spawn(profile="coder", name="w3"), me, CONNECTION)
+        spawned = await spawn_methods(shell).spawn(schema.Spawn(profile="coder", name="w3"), me, CONNECTION)
         shown = await messages.show(schema.Show(spawned.message.msg_id), me, CONNECTION)
         assert [view.preview for view in shown.messages] == ["spawn coder as w3"] * 2
         assert (await messages.body(schema.BodyOf(spawned.message.msg_id), me, CONNECTION)).text == "spawn coder as w3"
@@ -340,7 +339,7 @@ async def test_reading_a_message_does_not_confirm_delivery(tmp_path: Path) -> No
 async def test_control_request_is_framed_as_a_summary(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         me = caller_of(shell, "human")
-        spawned = await SpawnMethods(shell.executor).spawn(schema.Spawn(profile="coder", name="w3"), me, CONNECTION)
+        spawned = await spawn_methods(shell).spawn(schema.Spawn(profile="coder", name="w3"), me, CONNECTION)
         framed = await InspectMethods(shell.executor).framed(schema.BodyOf(spawned.message.msg_id), me, CONNECTION)
         assert unframe(framed.text) == "spawn coder as w3"
 
