@@ -263,7 +263,7 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
         *((t.number, t.agent.gid) for t in history.injections),
         *((h.number, h.client.gid) for h in first_pulls),
     ]
-    last: dict[tuple[str, str, str, str], int] = {}
+    last: dict[tuple[str, str, str, str], tuple[tuple[int, int], int]] = {}
     violations = []
     for message in (history.messages[key] for key in dict.fromkeys(delivered) if key in history.messages):
         is_queued = message.route == "queue" and message.send_state == "queued"
@@ -277,9 +277,10 @@ def _check_order(history: History, exempt: Exemptions) -> list[str]:
         ):
             continue
         stream = (message.sender.address, message.to.address, message.kind + message.route, message.when)
-        if last.get(stream, 0) > message.number:
-            violations.append(f"{message.name} was delivered after #{last[stream]}")
-        last[stream] = max(last.get(stream, 0), message.number)
+        place = message.accepted_as or (message.number, 0), message.number
+        if last.get(stream, place) > place:
+            violations.append(f"{message.name} was delivered after #{last[stream][1]}")
+        last[stream] = max(last.get(stream, place), place)
     return violations
 
 

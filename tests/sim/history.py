@@ -89,6 +89,8 @@ class Message:
     """
     is_scheduled: bool = False
     is_call: bool = False
+    accepted_as: tuple[int, int] | None = None
+    """Its place in the order of acceptance, if that can differ from `number`: a frozen daemon reorders calls."""
     attempts: int = 1
     files: dict[Content, bytes] = dataclasses.field(default_factory=dict)
     """The attached files."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
@@ -26,6 +27,8 @@ __all__ = ("Sender",)
 LIFETIMES_S = (6, 15, 120, 300, 1_800)
 REPLY_LIFETIME_S = 14 * 86_400
 WHENS = ("idle", "idle", "turn")
+
+_REQUESTS = itertools.count(1)
 
 
 class Sender:
@@ -110,6 +113,7 @@ class Sender:
             self._world.history.scheduled[message.msg_id] = message
 
         async def step() -> None:
+            message.accepted_as = self._counter, next(_REQUESTS)
             request = ask.SendRequested(
                 call=call,
                 sender=sender.gid,
@@ -128,6 +132,7 @@ class Sender:
 
     async def _request(self, process: Process, message: Message, lifetime_s: int, older: Message | None) -> None:
         call, message.is_call = self._new_call(process, [message]), message.number % 3 == 0
+        message.accepted_as = self._counter, next(_REQUESTS)
         await process.executor.handle(
             ask.SendRequested(
                 call=call,

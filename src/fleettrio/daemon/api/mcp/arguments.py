@@ -32,7 +32,7 @@ _WAIT_S = int(MAX_POLL_S)
 MAXIMA = {"wait_s": MAX_POLL_S, "timeout_s": 3600.0, "limit": 200}
 """Larger values are clamped. Descriptions repeat limits and defaults, because Codex strips them from schemas."""
 
-WaitS = Annotated[float, Meta(ge=0, description=f"seconds; default and max {_WAIT_S}")]
+WaitS = Annotated[float, Meta(ge=0, description=f"default and max {_WAIT_S}")]
 Limit = Annotated[int, Meta(ge=1, description="default 20, max 200")]
 When = Annotated[
     Literal["idle", "turn", "now"], Meta(description="deliver when idle (default), at the end of the turn, or mid-turn")
@@ -156,7 +156,7 @@ class SpawnArgs(_Args):
     name: str = ""
     cwd: Annotated[str, Meta(description="absolute path on that host")] = ""
     worktree: Annotated[bool, Meta(description="give it its own git worktree and branch")] = False
-    from_here: Annotated[bool, Meta(description="a worktree of your repository as it is now")] = False
+    from_here: Annotated[bool, Meta(description="a worktree with your current files")] = False
     groups: list[str] = []
     brief: Annotated[str, Meta(description="its first task")] = ""
     wait_s: WaitS = _WAIT_S
@@ -165,7 +165,7 @@ class SpawnArgs(_Args):
 class StopArgs(_Args):
     """Arguments of `fleet_stop`."""
 
-    target: Annotated[str, Meta(description="name, name@host, group:x, or the spawn's id")]
+    target: Annotated[str, Meta(description="name, name@host, group:x or spawn id")]
     reason: str = ""
     wait_s: WaitS = _WAIT_S
 
@@ -173,7 +173,7 @@ class StopArgs(_Args):
 class FetchArgs(_Args):
     """Arguments of `fleet_fetch`."""
 
-    agents: Annotated[str | list[str], Meta(description="name, name@host, group:x, or a list")]
+    agents: Annotated[str | list[str], Meta(description="name@host or group:x")]
 
 
 class BroadcastArgs(_Args):

@@ -50,7 +50,7 @@ class Tool:
         """The JSON Schema of its arguments."""
         _, parts = msgspec.json.schema_components([self.args_type])
         whole: dict[str, Any] = parts[self.args_type.__name__]
-        properties = {name: _without_empty_default(part) for name, part in whole["properties"].items()}
+        properties = {name: _shortened(part) for name, part in whole["properties"].items()}
         required = {"required": whole["required"]} if whole.get("required") else {}
         return {"type": "object", "properties": properties, **required, "additionalProperties": False}
 
@@ -73,7 +73,7 @@ class Tool:
         if choices := part.get("enum"):
             return f"{name} is one of {', '.join(choices)}"
         if name.endswith("_s") and part:
-            minimum = f"from {part['minimum']:g}" if "minimum" in part else f"above {part['exclusiveMinimum']:g}"
+            minimum = f"above {part['exclusiveMinimum']:g}" if "exclusiveMinimum" in part else "from 0"
             maximum = f" to {args.MAXIMA[name]:g}" if name in args.MAXIMA else ""
             return f"{name} is a number of seconds {minimum}{maximum}, for example 30"
         return f"arguments: {', '.join(self.schema['properties']) or 'none'}"
@@ -95,9 +95,9 @@ class Tool:
         return getattr(arguments, "cursor", 0) or (0 if self.manual_ack else None)
 
 
-def _without_empty_default(part: dict[str, Any]) -> dict[str, Any]:
-    """Remove empty and zero defaults from a property's schema."""
-    return {key: value for key, value in part.items() if key != "default" or value not in ("", 0, False, [])}
+def _shortened(part: dict[str, Any]) -> dict[str, Any]:
+    """Remove what only costs tokens from a property's schema: the description has the default, and zero is obvious."""
+    return {key: value for key, value in part.items() if key != "default" and (key, value) != ("minimum", 0)}
 
 
 def _find_surrogate(value: Any, name: str = "") -> str:
@@ -197,7 +197,7 @@ TOOLS = (
     ),
     Tool(
         "fleet_fetch",
-        "Bring the work of agents that you spawned into your repository, as branches.",
+        "Fetch the work of agents that you spawned, as local branches.",
         args.FetchArgs,
         team_tools.fetch,
         for_leads=True,

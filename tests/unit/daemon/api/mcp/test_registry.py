@@ -6,6 +6,7 @@ import json
 import re
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from fleettrio.daemon.api.mcp.arguments import MAXIMA
@@ -54,9 +55,11 @@ def test_values_over_a_limit_are_clamped():
 
 def test_descriptions_repeat_the_limits_and_defaults_that_codex_strips():
     for tool in tools_for("lead", ""):
+        defaults = {field.encode_name: field.default for field in msgspec.structs.fields(tool.args_type)}
         for name, part in tool.schema["properties"].items():
             assert "maximum" not in part
-            assert "default" not in part or str(part["default"]).lower() in part["description"]
+            if (default := defaults[name]) and default is not msgspec.NODEFAULT:
+                assert str(default).lower().removesuffix(".0") in part["description"]
             assert name not in MAXIMA or f"{MAXIMA[name]:g}" in part["description"]
 
 
