@@ -61,6 +61,7 @@ COMMANDS = {
     "cli.agents.fetch": ("fetch",),
     "cli.agents.stop": ("stop", "prune"),
     "cli.messages.inbox": ("inbox", "show", "cancel"),
+    "cli.messages.erase": ("erase",),
     "cli.messages.files": ("files",),
     "cli.messages.trace": ("trace",),
     "cli.messages.history": ("history",),

@@ -28,6 +28,7 @@ HELP_SECTIONS = {
         "history": "Read or search past conversations",
         "trace": "Show the timeline of a conversation across hosts",
         "cancel": "Cancel a queued message, or interrupt the work on it",
+        "erase": "Erase the text and attachments of a message",
     },
     "Agents": {
         **{harness: f"Start {title} as an agent" for harness, title in HARNESSES.items()},

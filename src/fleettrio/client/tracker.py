@@ -181,7 +181,7 @@ class Tracker:
             view = self.views[key]
             if view.answered_by and self.until == "answer" and key not in replied:
                 view.exit_code, view.reason = FAILED, NO_BODY
-                view.sentence = "answered, but the reply was pruned or not delivered"
+                view.sentence = "answered, but the reply was erased, pruned or not delivered"
             elif view.answered_by or key in replied:
                 view.exit_code = 0
         if any(view.claim and view.answered_by for view in self.views.values()):

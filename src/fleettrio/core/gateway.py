@@ -64,6 +64,7 @@ class Gateway:
         self.scheduler = components.scheduler
         self.pools = components.pools
         self.files = components.files
+        self.erasures = components.erasures
         self.clock_guard = components.clock_guard
         self._restored = restored
         self.safe_mode_reason = ""
@@ -103,6 +104,7 @@ class Gateway:
         actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
         actions += self.components.inbox.intake.mark_stored(restored.unmarked_replies, now)
         actions += [*self.components.follower.all_changed(now), *self.components.rights_notices.update(now)]
+        actions += self.erasures.start(now)
         self._restored = RestoredState()
         return self.settle(actions, now)
 

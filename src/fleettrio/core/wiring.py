@@ -33,6 +33,7 @@ from fleettrio.core.control.server import ControlServer
 from fleettrio.core.control.trace import Traces
 from fleettrio.core.coordinator import Coordination, CoordinatorReceiptQueue, LeadDirectory
 from fleettrio.core.dispatch import Dispatcher
+from fleettrio.core.erasure import ERASES, Erasures
 from fleettrio.core.files.receiving import FileReceiver
 from fleettrio.core.files.sending import FileSender
 from fleettrio.core.files.transfers import Transfers
@@ -60,6 +61,7 @@ from fleettrio.core.model.actions import (
     DropJob,
     KeepBody,
     RecordClaim,
+    RecordErasure,
     RecordJob,
     RecordSpawn,
 )
@@ -121,8 +123,8 @@ __all__ = ("Components",)
 
 
 def _announced_kinds(settings: Settings) -> tuple[str, ...]:
-    abilities = ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, TEAMS, announced_limit(settings.body_limit)
-    return *SUPPORTED_KINDS, *abilities, *announced_words(settings)
+    abilities = ANNOUNCED, TAKES_COPIES, TAKES_FRESH, TAKES_ATTEMPTS, TEAMS, ERASES
+    return *SUPPORTED_KINDS, *abilities, announced_limit(settings.body_limit), *announced_words(settings)
 
 
 class Components:
@@ -167,6 +169,12 @@ class Components:
         for_results = (self.late_replies.check, self.cascade.check, self.pending_asks.check)
         special = (*for_results, self.file_receiver.check, self.inbox.drift_checks.check, self.claim_gate.check)
         self.plain_policies: Sequence[Policy] = tuple(policy for policy in self.policies if policy not in special)
+        if self.erasures.records:
+            self._check_erasures()
+
+    def _check_erasures(self) -> None:
+        self.policies = (self.erasures.check, *self.policies)
+        self.plain_policies = (self.erasures.check, *self.plain_policies)
 
     def __iter__(self) -> Iterator[Any]:
         return iter(vars(self).values())
@@ -287,6 +295,17 @@ class Components:
             settings.paused,
             on_resume=self._agent_resumed,
             on_resume_sent=self.rests.clear,
+        )
+        self.erasures = Erasures(
+            me,
+            self.roster,
+            self.inbox,
+            self.outbox,
+            self.rpc,
+            self.timers,
+            settings.trace_id,
+            restored.erasures,
+            on_first=self._check_erasures,
         )
         self.traces = Traces(me, self.roster, self.links, self.timers)
 
@@ -660,6 +679,7 @@ class Components:
             undo={
                 RecordSpawn: self.spawns.undo,
                 RecordClaim: self.claims.undo,
+                RecordErasure: self.erasures.undo,
                 RecordJob: lambda action, now: owners[action.row.what].undo_record(action, now),
                 DropJob: lambda action, now: owners[action.row.what].undo_drop(action, now),
                 KeepBody: self.backlog.undo_keep,
@@ -677,6 +697,7 @@ class Components:
                 self.pools.start,
                 self.cascade.start,
                 self.files.start,
+                self.erasures.start,
                 self.peer_tracker.records.on_store_recovered,
                 self.encryption.record,
                 self.coordinator_encryption.record,
@@ -731,6 +752,7 @@ class Components:
 
     def _peer_online(self, host: HostId, now: Now) -> list[Action]:
         self.cascade.peer_online(host, now)
+        self.erasures.peer_online(host, now)
         self.follower.host_changed(host, now)
         requests = self.file_receiver.peer_online(host, now)
         return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now), *requests]

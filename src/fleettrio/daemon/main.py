@@ -85,6 +85,7 @@ from fleettrio.daemon.runtime.tasks.isolation import isolated
 from fleettrio.daemon.runtime.tasks.launch import LaunchRunner
 from fleettrio.daemon.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
 from fleettrio.daemon.runtime.tasks.pruning import run_pruning
+from fleettrio.daemon.runtime.tasks.scrubbing import run_scrubbing
 from fleettrio.daemon.runtime.tasks.stall_watch import watch_stalls
 from fleettrio.daemon.runtime.tasks.steering import run_steering
 from fleettrio.daemon.runtime.tasks.store_reads import run_reads
@@ -93,7 +94,7 @@ from fleettrio.daemon.runtime.tasks.turn_reports import report_received
 from fleettrio.daemon.store.files.blobs import Blobs
 from fleettrio.daemon.store.snapshot import StoreContents
 from fleettrio.daemon.store.store import Store, open_store
-from fleettrio.errors import ConfigError, FleetTrioError
+from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
@@ -154,7 +155,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         open_listeners(config.metrics) as metrics_listeners,
     ):
         await adopt_identity(store, identity, config.paths)
-        contents = await store.load(clock.wall())
+        contents = await _load(store, identity.host, clock.wall())
         gateway = build_gateway(config, identity, contents, clock.wall(), profiles := Profiles(config, env))
         watch_send, watch_recv = trio.open_memory_channel[do.WatchEntity](WATCH_CAPACITY)
         read_send, read_recv = trio.open_memory_channel[StoreRequest](READ_CAPACITY)
@@ -199,7 +200,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await local.start(_run_agents, watch_recv, executor, environments, exits, replies, token)
             local.start_soon(run_steering, steer_recv, executor, config.paths)
             launches = _start_launches(local, launch_recv, config, profiles, executor, environments, env, token)
-            _start_store_upkeep(local, store, clock, config)
+            _start_store_upkeep(local, executor, clock, config)
             local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
@@ -229,6 +230,14 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await _run_sessions(config, identity, executor, verifier, trust, rotator, relay, stopping)
             log.info("stopping")
             local.cancel_scope.cancel()
+
+
+async def _load(store: Store, host: HostId, now: WallMs) -> StoreContents:
+    """Load the store, and finish its erasures while no commit waits for that."""
+    contents = await store.load(now)
+    with contextlib.suppress(StoreError):  # `run_scrubbing` tries again, and reports it
+        await store.scrub(contents.erasures, host)
+    return contents
 
 
 async def _start_disk_tasks(
@@ -268,9 +277,10 @@ def _start_launches(
     return launches
 
 
-def _start_store_upkeep(nursery: trio.Nursery, store: Store, clock: SystemClock, config: Config) -> None:
-    nursery.start_soon(run_pruning, store, clock, config)
-    nursery.start_soon(run_indexing, store.history)
+def _start_store_upkeep(nursery: trio.Nursery, executor: Executor, clock: SystemClock, config: Config) -> None:
+    nursery.start_soon(run_pruning, executor.store, clock, config)
+    nursery.start_soon(run_indexing, executor.store.history)
+    nursery.start_soon(run_scrubbing, executor, config.paths, config.bridge_root)
 
 
 def _start_traffic_log(nursery: trio.Nursery, executor: Executor) -> TrafficLog:
@@ -422,6 +432,7 @@ def build_gateway(
             remote_entities=contents.peer_entities,
             spawns=contents.spawns,
             claims=contents.claims,
+            erasures=contents.erasures,
             jobs=contents.jobs,
             resend_bodies=contents.resend_bodies,
             unreported=contents.unreported,

@@ -74,6 +74,8 @@ class HistoryMessage(msgspec.Struct, kw_only=True):
     """The message, quoted as a record for an agent to read, if that was requested."""
     files: list[FileView] = []
     """The attachments."""
+    erased: bool = False
+    """Whether the message was erased. `text` is then a placeholder."""
 
 
 class HistoryResult(msgspec.Struct):

@@ -9,6 +9,7 @@ from msgspec import Meta
 
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema.base import Done, Line, Methods, Seconds
+from fleettrio.schema.erasures import HostErasure
 from fleettrio.schema.files import FileView
 
 __all__ = (
@@ -110,6 +111,8 @@ class MessageView(msgspec.Struct, kw_only=True):
 
     Beyond 4,096 characters, `[…]` replaces the middle, except in the recipient's record from `show`.
     """
+    erased: list[HostErasure] = []
+    """If the text was erased, the state of this host and, on the sender's, of the others that may have it."""
     wait_reason: str = ""
     """Why an awaited message has no outcome yet, unless it is merely queued or being worked on. Set only by waits.
 

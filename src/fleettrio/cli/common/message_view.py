@@ -10,10 +10,11 @@ from fleettrio.cli.common.body import describe_files
 from fleettrio.cli.common.output import echo, format_time, note, print_json, print_table
 from fleettrio.daemon.api.views.times import via_label
 from fleettrio.schema import JournalLine, MessageView, Shown
+from fleettrio.schema.erasures import HostErasure
 from fleettrio.states import event_word, state_label, state_word
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("print_details", "print_journal", "print_messages")
+__all__ = ("erasure_lines", "print_details", "print_journal", "print_messages")
 
 
 def print_details(shown: Shown, *, as_json: bool) -> int:
@@ -57,6 +58,16 @@ def print_details(shown: Shown, *, as_json: bool) -> int:
         print()
         print_journal(shown.journal)
     return 0
+
+
+def erasure_lines(hosts: Sequence[HostErasure]) -> list[str]:
+    """Say for each host whether it has erased a message, or why not."""
+    return [
+        f"erased on {each.host}"
+        if each.state == "erased"
+        else f"NOT erased on {each.host} ({each.state}): {each.detail}"
+        for each in hosts
+    ]
 
 
 def _key(message: MessageView) -> tuple[str, str]:
@@ -111,8 +122,9 @@ def _fields(message: MessageView, latest: MessageView) -> list[tuple[str, str]]:
         ("id", message.msg_id),
         ("trace", message.trace_id),
         ("body", _format_body(message)),
+        *(("erasure", line) for line in erasure_lines(message.erased)),
         ("files", describe_files(message.files)),
-        ("to save", f"fleettrio files {message.short}" if _can_save(message) else ""),
+        ("to save", f"fleettrio files {message.short}" if _can_save(message) and not message.erased else ""),
     ]
 
 

@@ -15,7 +15,7 @@ import msgspec
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.drift_check import DriftChecks
-from fleettrio.core.inbound.gate import Gate
+from fleettrio.core.inbound.gate import End, Gate
 from fleettrio.core.inbound.hook_delivery import POLL, HookDelivery
 from fleettrio.core.inbound.intake import Intake
 from fleettrio.core.inbound.loop_guard import LoopGuard
@@ -27,7 +27,7 @@ from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, PullCall
 from fleettrio.core.model.endings import SESSION_ENDED
 from fleettrio.core.model.events import DriftChecked, MessagesUnreadable
 from fleettrio.core.model.handlers import CoreCallbacks
-from fleettrio.core.model.rows import InboxRow, InboxState, Key
+from fleettrio.core.model.rows import ERASED, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.clock_guard import LEDGER_LOST, ClockGuard
 from fleettrio.core.state.ledger import Ledger
@@ -281,11 +281,13 @@ class Inbox:
         return actions
 
     def on_unreadable(self, event: MessagesUnreadable, now: Now) -> list[Action]:
-        """Fail the messages that are damaged in the store, and continue with the next ones."""
+        """Fail the messages that are damaged in the store, end the erased ones, and continue with the next ones."""
         actions: list[Action] = []
         for row in filter(None, map(self.rows.get, event.keys)):
             self.pull_delivery.forget(row)
-            actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, "damaged")
+            end = self.gate.check(row, now)
+            end = end if isinstance(end, End) and end.reason == ERASED else End(InboxState.FAILED, "damaged")
+            actions += self.ledger.finish_undelivered(row, now, end.state, end.reason)
             actions += [*self.hook_delivery.drop(row, now), *self.ledger.check_full(row.gid, now)]
         return actions
 

@@ -12,7 +12,17 @@ from typing import final
 
 import msgspec
 
-from fleettrio.core.model.rows import Claim, Entity, InboxRow, Peer, PeerEntity, ScheduledJob, SentRow, SpawnRow
+from fleettrio.core.model.rows import (
+    Claim,
+    Entity,
+    Erasure,
+    InboxRow,
+    Peer,
+    PeerEntity,
+    ScheduledJob,
+    SentRow,
+    SpawnRow,
+)
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.ids import Gid, HostId, MsgId, Tag, TraceId
@@ -53,6 +63,7 @@ __all__ = (
     "ReadChunk",
     "RecordClaim",
     "RecordEntity",
+    "RecordErasure",
     "RecordInbox",
     "RecordJob",
     "RecordKey",
@@ -66,6 +77,7 @@ __all__ = (
     "Reserve",
     "ReserveFiles",
     "Resolve",
+    "Scrub",
     "Steer",
     "StoreAction",
     "StoreChunk",
@@ -181,6 +193,12 @@ class RecordClaim(msgspec.Struct, frozen=True):
     before: Claim | None = None
 
 
+class RecordErasure(msgspec.Struct, frozen=True):
+    """Insert or replace an erasure."""
+
+    row: Erasure
+
+
 class RecordJob(msgspec.Struct, frozen=True):
     """Insert or replace a scheduled job."""
 
@@ -246,6 +264,7 @@ StoreAction = (
     | DropEntity
     | RecordSpawn
     | RecordClaim
+    | RecordErasure
     | RecordJob
     | DropJob
     | RecordPeer
@@ -514,8 +533,13 @@ class ProbeStore:
     """Test whether the store is writable again, and report `StoreRecovered` if it is."""
 
 
+class Scrub:
+    """Remove the erased messages from the disk, and report `Scrubbed` for each, or `ScrubFailed`."""
+
+
 Action = (
     StoreAction
+    | Scrub
     | Ack
     | Reject
     | Publish

@@ -21,6 +21,7 @@ __all__ = (
     "COMMAND_TRANSPORTS",
     "DELIVERED_STATES",
     "ENDED",
+    "ERASED",
     "NOT_FRESH",
     "SIZE_SEPARATOR",
     "STARTING",
@@ -30,6 +31,7 @@ __all__ = (
     "Claim",
     "Conversation",
     "Entity",
+    "Erasure",
     "InboxRow",
     "InboxState",
     "JournalRow",
@@ -65,6 +67,8 @@ AUTO = "auto"
 """The `Entity.reply` mode in which an agent's final output is sent as its reply."""
 ENDED = "ended"
 """The state in a receipt for a message whose turn ended without a reply."""
+ERASED = "erased"
+"""The reason on a message that was erased before its delivery."""
 NOT_FRESH = "not-fresh"
 """The reason on a task that did not get the new conversation that it needs."""
 
@@ -406,6 +410,33 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     at: WallMs
     lease: WallMs
     """The claim cannot time out before this time, even if its holder is offline."""
+
+
+class Erasure(msgspec.Struct, frozen=True):
+    """The record that a message is erased (`core.erasure`). The message need not have arrived."""
+
+    msg_id: MsgId
+    origin: HostId
+    """The host that sent the message."""
+    at: WallMs
+    files: bytes
+    """The message's list of attachments (`wire.files`)."""
+    by_sender: bool
+    """Whether the origin asked for it, rather than the recipient's operator."""
+    is_scrubbed: bool = False
+    """Whether the text has left this host's disk."""
+    waiting: tuple[HostId, ...] = ()
+    confirmed: tuple[HostId, ...] = ()
+    """The last two are the other hosts that may have the message. Only the origin lists them."""
+    kept: tuple[str, ...] = ()
+    """The files that may still hold the text, each as a host, a space and a path."""
+
+    @property
+    def name(self) -> tuple[MsgId, HostId]:
+        return self.msg_id, self.origin
+
+    def kept_on(self, host: HostId) -> list[str]:
+        return [each.partition(" ")[2] for each in self.kept if each.startswith(f"{host} ")]
 
 
 class JournalRow(msgspec.Struct, frozen=True):

@@ -10,6 +10,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.rows import (
     Claim,
     Entity,
+    Erasure,
     InboxRow,
     Key,
     Peer,
@@ -129,6 +130,7 @@ class RestoredState(msgspec.Struct, frozen=True, kw_only=True):
     remote_entities: tuple[PeerEntity, ...] = ()
     spawns: tuple[SpawnRow, ...] = ()
     claims: tuple[Claim, ...] = ()
+    erasures: tuple[Erasure, ...] = ()
     jobs: tuple[ScheduledJob, ...] = ()
     unreported: tuple[SentRow, ...] = ()
     """Failed messages that have not been reported to their senders (`core.notify.failures`)."""

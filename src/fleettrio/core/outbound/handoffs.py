@@ -15,7 +15,7 @@ from fleettrio.core.state.open_requests import MAY_BE_DELIVERED
 from fleettrio.core.state.outcomes import is_refusal
 from fleettrio.ids import Gid, HostId, WallMs
 
-__all__ = ("Handoff", "attempts_of", "back_at", "handoff_of", "handoffs_of", "leaving")
+__all__ = ("Handoff", "attempts_of", "back_at", "handoff_of", "handoffs_of", "leaving", "without_details")
 
 
 class Handoff(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -85,6 +85,11 @@ def back_at(row: SentRow, handoff: Handoff) -> SentRow:
         said_by=Source.PEER,
         files_sent=bool(row.files),
     )
+
+
+def without_details(row: SentRow) -> str:
+    """Return a task's `handoffs` without what its members said."""
+    return _encode(msgspec.structs.replace(handoff, detail="") for handoff in handoffs_of(row))
 
 
 def _encode(handoffs: Iterable[Handoff]) -> str:

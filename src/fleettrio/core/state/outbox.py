@@ -236,6 +236,11 @@ class Outbox:
         else:
             self._put(msgspec.structs.replace(row, **other_copy_changes(SentState.OUTCOME_UNKNOWN, "store", "")))
 
+    def replace(self, row: SentRow) -> None:
+        """Replace a row, if it is in memory, by one in the same state. Nothing is stored."""
+        if self.get(row.key) or self.task(row.msg_id):
+            self._put(row)
+
     def forget(self, key: Key) -> None:
         """Drop a row from memory, for example because it could not be stored and was never sent."""
         if self.rows.pop(key, None):

@@ -39,6 +39,7 @@ from fleettrio.daemon.api.hooks.handler import HookMethods
 from fleettrio.daemon.api.mcp.context import McpContext
 from fleettrio.daemon.api.mcp.endpoint import McpEndpoint
 from fleettrio.daemon.api.messages.ask import AskMethods
+from fleettrio.daemon.api.messages.erase import EraseMethods
 from fleettrio.daemon.api.messages.files import FileMethods
 from fleettrio.daemon.api.messages.history import HistoryMethods
 from fleettrio.daemon.api.messages.inspect import InspectMethods
@@ -107,6 +108,7 @@ async def run_local_socket(
         RotationMethods(rotator),
         TraceMethods(executor),
         HistoryMethods(executor),
+        EraseMethods(executor),
         ClaimMethods(executor),
         AskMethods(executor, messages),
         SpawnMethods(executor, host_calls, launches),

@@ -153,6 +153,8 @@ class Executor(Requester):
         self.host_calls: Callable[[do.Steer], Awaitable[Mapping[str, bytes]]] | None = None
         """Performs a host call, once the API has started."""
         self._files = files
+        self.scrub_due = trio.Event()
+        """Set by `Scrub`. The scrubbing task replaces it."""
         self.workers: dict[Gid, DeliveryWorker] = {}
         """The registered delivery worker of each agent."""
         self._reads = reads
@@ -180,6 +182,7 @@ class Executor(Requester):
             **dict.fromkeys((do.Launch, do.EndAgent), self._launch),
             **dict.fromkeys((do.Load, do.LoadTrace, do.ProbeStore), self._read),
             do.Notify: self._notify,
+            do.Scrub: lambda _: self.scrub_due.set(),
             do.Steer: self._steer,
             do.CheckDrift: self._check_drift,
             do.EndSession: self._end_sessions,

@@ -7,7 +7,7 @@ import sqlite3
 from pathlib import Path
 
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, damaged, store_error
-from fleettrio.daemon.store.queries import BODIES_WITH_LEAVES, is_intact
+from fleettrio.daemon.store.queries import BODIES_WITH_LEAVES, is_damaged
 from fleettrio.daemon.store.schema import schema_version
 
 __all__ = ("check_store", "open_read_only", "verify")
@@ -39,5 +39,5 @@ def verify(connection: sqlite3.Connection, path: Path) -> None:
     (result,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
     if result != "ok":
         raise damaged(f"{path} is damaged: {result.splitlines()[-1]}")
-    if count := sum(not is_intact(*row[2:]) for row in connection.execute(BODIES_WITH_LEAVES)):
+    if count := sum(is_damaged(*row[2:]) for row in connection.execute(BODIES_WITH_LEAVES)):
         raise damaged(f"{path} is damaged: {count} of its messages no longer match their hash")

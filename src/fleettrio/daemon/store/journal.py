@@ -28,7 +28,7 @@ from fleettrio.core.model.rows import JournalRow
 from fleettrio.daemon.store.tables import JOURNAL
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
 
-__all__ = ("LEFT", "STEPS", "encode_step", "journal", "removed_agents")
+__all__ = ("LEFT", "STEPS", "encode_step", "journal", "removed_agents", "without_details")
 
 STEPS = "steps"
 """Name of a journal entry that holds all history lines of one message."""
@@ -54,6 +54,14 @@ def encode_step(at: int, what: str, reason: str = "", detail: str = "", ms: int 
     if reason or detail:
         return _encode((at, what, reason, detail)).decode() + "\n"
     return f'[{at},"{what}"]\n'  # fast path: event names need no JSON escaping
+
+
+def without_details(steps: str) -> str:
+    """Return a message's history without its free text."""
+    lines = (
+        line if line.what in (LEFT, "answered") else msgspec.structs.replace(line, detail="") for line in _decode(steps)
+    )
+    return "".join(encode_step(*msgspec.structs.astuple(line)) for line in lines)
 
 
 def _expand_steps(row: JournalRow) -> Iterator[JournalRow]:

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from fleettrio._accel import leaf_of
+from fleettrio.core.erasure import ERASED_TEXT
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.daemon.store.errors import is_corrupt
 from fleettrio.daemon.store.outcome import OUTCOME
@@ -26,6 +27,7 @@ from fleettrio.wire.gids import is_msg_id
 
 __all__ = (
     "BODIES_WITH_LEAVES",
+    "ERASED_BODY",
     "MIN_ID_CHARS",
     "ActivitySummary",
     "activity_since",
@@ -33,6 +35,7 @@ __all__ = (
     "entity_by_token",
     "find",
     "inbox_rows",
+    "is_damaged",
     "is_intact",
     "key",
     "last_delivered",
@@ -51,6 +54,9 @@ __all__ = (
 
 MIN_ID_CHARS = 4
 """Minimum number of characters needed to search by a partial id."""
+
+ERASED_BODY = ERASED_TEXT.encode()
+"""Replaces the body of an erased message (`store.erasing`)."""
 
 _MAX_LIFETIME_MS = 14 * 86_400_000
 _SENT_SINCE = (
@@ -113,8 +119,13 @@ def is_intact(header: object, body: object, leaf: bytes | None) -> bool:
     )
 
 
+def is_damaged(header: object, body: object, leaf: bytes | None) -> bool:
+    """Return whether a stored message is neither intact nor erased."""
+    return body != ERASED_BODY and not is_intact(header, body, leaf)
+
+
 def messages(connection: sqlite3.Connection, keys: Sequence[Key]) -> tuple[list[StoredMessage | None], list[Key]]:
-    """Return the message for each key, or None if it is missing or damaged, and the keys of the damaged ones."""
+    """Return the message for each key, or None if it is missing, erased or damaged, and the damaged ones' keys."""
     try:
         rows = connection.execute(_MESSAGES, (json.dumps(keys),)).fetchall()
     except sqlite3.DatabaseError as error:
@@ -125,7 +136,8 @@ def messages(connection: sqlite3.Connection, keys: Sequence[Key]) -> tuple[list[
         singly = [messages(connection, [key]) for key in keys]
         return [message for (message,), _ in singly], [key for _, bad in singly for key in bad]
     found = [StoredMessage(*row[:4]) if is_intact(row[0], *row[3:]) else None for row in rows]
-    return found, [key for key, row, message in zip(keys, rows, found, strict=True) if not message and any(row)]
+    unread = [(key, row) for key, row, message in zip(keys, rows, found, strict=True) if not message and any(row)]
+    return found, [key for key, row in unread if is_damaged(row[0], *row[3:])]
 
 
 # `re` has no index, so the traces narrow the search through a covering one.

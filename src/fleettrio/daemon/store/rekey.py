@@ -59,6 +59,7 @@ _REFERENCES = {
     "outbox": ("sender", "to_host", '"to"'),
     "spawn": ("host",),
     "due": ("sender",),
+    "erasure": ("origin",),
     "claim": ("holder", "host"),
     "journal": ("gid", "peer"),
 }

@@ -16,7 +16,7 @@ from fleettrio.daemon.store.backup import drafted, replace_store
 from fleettrio.daemon.store.errors import is_corrupt
 from fleettrio.daemon.store.integrity import open_read_only, verify
 from fleettrio.daemon.store.lock import hold_lock
-from fleettrio.daemon.store.queries import BODIES_WITH_LEAVES, is_intact
+from fleettrio.daemon.store.queries import BODIES_WITH_LEAVES, is_damaged
 from fleettrio.daemon.store.rollback import BACKUP_SETTING, write_setting
 from fleettrio.daemon.store.schema import MIGRATIONS, SENT_TEXT, migrate, schema_version
 from fleettrio.ids import WallMs
@@ -89,7 +89,7 @@ def _recover_bodies(source: sqlite3.Connection, copy: sqlite3.Connection, *, is_
     if not is_complete:
         for key in copy.execute(_MISSING_BODIES).fetchall():
             _copy_rows(source, copy, "bus", "WHERE msg_id = ? AND gid = ?", key)
-    altered = [row[:2] for row in copy.execute(BODIES_WITH_LEAVES) if not is_intact(*row[2:])]
+    altered = [row[:2] for row in copy.execute(BODIES_WITH_LEAVES) if is_damaged(*row[2:])]
     copy.executemany("DELETE FROM bus WHERE msg_id = ? AND gid = ?", altered)
 
 

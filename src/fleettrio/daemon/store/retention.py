@@ -13,6 +13,7 @@ The *retention time* is `[store] retention_days`.
 - An outbox row is kept for the retention time after its terminal status, and for at least 31 days without one. It is
   never deleted before it expires.
 - An idempotency key is deleted the retention time after its use, but never before its messages.
+- An erasure is kept for 31 days, and while its message has a row or a host has yet to confirm it.
 - A released claim is deleted 31 days after its release.
 - The name of a removed agent is kept 31 days longer than the retention time, for at most `NAMES_LIMIT` agents.
 - The journal keeps the retention time and at most `JOURNAL_LIMIT` rows.
@@ -112,6 +113,11 @@ _DROP_NAMES = (
     f" OR gid IN (SELECT gid FROM former_agent ORDER BY at DESC LIMIT -1 OFFSET {NAMES_LIMIT})"
 )
 _DROP_DISMISSALS = f"DELETE FROM dismissed WHERE at < ?1 - {UNKNOWN_MS}"
+_DROP_ERASURES = (
+    f"DELETE FROM erasure WHERE at < ?1 - {UNKNOWN_MS} AND is_scrubbed AND waiting = '[]'"
+    " AND NOT EXISTS (SELECT 1 FROM ledger WHERE ledger.msg_id = erasure.msg_id)"
+    " AND NOT EXISTS (SELECT 1 FROM outbox WHERE outbox.msg_id = erasure.msg_id)"
+)
 # Ids follow insertion order, so every row before the first recent one is old.
 _DROP_JOURNAL = (
     "DELETE FROM journal WHERE id IN (SELECT id FROM journal WHERE id < max("
@@ -130,6 +136,7 @@ def prune_batch(connection: sqlite3.Connection, now: WallMs, bridged: Collection
     connection.executemany(_DROP_INBOX, old)
     connection.executemany(_DROP_BODY, old)
     connection.execute(_DROP_CLAIMS, (now,))
+    connection.execute(_DROP_ERASURES, (now,))
     connection.execute(_DROP_NAMES, (cutoff,))
     connection.execute(_DROP_DISMISSALS, (cutoff,))
     texts = connection.execute(_DROP_SENT_TEXTS, (now, cutoff, cutoff_id)).rowcount

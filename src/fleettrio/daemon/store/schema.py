@@ -268,6 +268,10 @@ _V9: Migration = (
     "ALTER TABLE spawn ADD COLUMN groups TEXT NOT NULL DEFAULT '[]'",
     "ALTER TABLE entity ADD COLUMN outage_since INTEGER NOT NULL DEFAULT 0",
     "CREATE TABLE dismissed(id TEXT PRIMARY KEY, since INTEGER NOT NULL, at INTEGER NOT NULL) WITHOUT ROWID",
+    """CREATE TABLE erasure(
+        msg_id TEXT NOT NULL, origin TEXT NOT NULL, at INTEGER NOT NULL, files BLOB NOT NULL,
+        by_sender INTEGER NOT NULL, is_scrubbed INTEGER NOT NULL, waiting TEXT NOT NULL, confirmed TEXT NOT NULL,
+        kept TEXT NOT NULL, PRIMARY KEY(msg_id, origin)) WITHOUT ROWID""",
     # Only a rerun moves a key. The tasks that it replaces no longer need the operator.
     """CREATE TRIGGER key_moved BEFORE INSERT ON idempotency BEGIN
         INSERT OR REPLACE INTO dismissed SELECT task.value, 0, new.at

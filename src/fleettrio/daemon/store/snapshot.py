@@ -16,6 +16,7 @@ import msgspec
 from fleettrio.core.model.rows import (
     Claim,
     Entity,
+    Erasure,
     InboxRow,
     Key,
     Owed,
@@ -33,7 +34,7 @@ from fleettrio.daemon.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.daemon.store.integrity import open_read_only
 from fleettrio.daemon.store.outcome import AWAITS_REPLY, OUTCOME
 from fleettrio.daemon.store.schema import DELIVERED, OPEN, UNANSWERED, UNFINISHED
-from fleettrio.daemon.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
+from fleettrio.daemon.store.tables import CLAIM, ENTITY, ERASURE, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
 from fleettrio.ids import MsgId, WallMs
 
 __all__ = ("PROBE", "PendingWork", "StoreContents", "load_contents", "pending_work")
@@ -64,6 +65,7 @@ class StoreContents(msgspec.Struct, frozen=True, kw_only=True):
     spawns: tuple[SpawnRow, ...]
     """Every agent ever spawned on this host, so that no spawn id is reused."""
     claims: tuple[Claim, ...]
+    erasures: tuple[Erasure, ...]
     jobs: tuple[ScheduledJob, ...]
     unreported: tuple[SentRow, ...]
     """Failed or expired messages of the last two days that were not reported to their sender, oldest first."""
@@ -82,6 +84,7 @@ _PEER_ENTITIES = f"SELECT {PEER_ENTITY.columns} FROM peer_entity ORDER BY host, 
 _SPAWNS = f"SELECT {SPAWN.columns} FROM spawn ORDER BY at"
 _JOBS = f"SELECT {JOB.columns} FROM due ORDER BY at"
 _CLAIMS = f"SELECT {CLAIM.columns} FROM claim ORDER BY fence"
+_ERASURES = f"SELECT {ERASURE.columns} FROM erasure"
 _SETTINGS = "SELECT key, value FROM setting WHERE key <> ?"
 _NEXT_SEQ = "SELECT coalesce(max(seq), 0) + 1 FROM ledger"
 _INBOX_AT_START = (
@@ -139,6 +142,7 @@ def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
             spawns=tuple(map(SPAWN.row, run(_SPAWNS))),
             jobs=tuple(map(JOB.row, run(_JOBS))),
             claims=tuple(map(CLAIM.row, run(_CLAIMS))),
+            erasures=tuple(map(ERASURE.row, run(_ERASURES))),
             unreported=tuple(
                 map(OUTBOX.row, run(_UNREPORTED, (now - REPORT_WINDOW_MS, REPORTED_PREFIX, ENDINGS_PREFIX)))
             ),

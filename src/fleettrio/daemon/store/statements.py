@@ -29,6 +29,7 @@ from fleettrio.core.model.actions import (
     KeepBody,
     RecordClaim,
     RecordEntity,
+    RecordErasure,
     RecordInbox,
     RecordJob,
     RecordKey,
@@ -47,7 +48,18 @@ from fleettrio.core.state.outcomes import is_refusal
 from fleettrio.daemon.store.inserts import insert_many
 from fleettrio.daemon.store.journal import LEFT, encode_step
 from fleettrio.daemon.store.schema import REPLY_TEXT, SENT_TEXT
-from fleettrio.daemon.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable
+from fleettrio.daemon.store.tables import (
+    CLAIM,
+    ENTITY,
+    ERASURE,
+    JOB,
+    LEDGER,
+    OUTBOX,
+    PEER,
+    PEER_ENTITY,
+    SPAWN,
+    MessageTable,
+)
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
@@ -83,6 +95,7 @@ _KEEP_PEER_NAMES = _KEEP_NAMES + "host, ?2 FROM peer_entity WHERE host = ?1 AND 
 _KEEP_PEER_NAMES += "NOT IN (SELECT value FROM json_each(?3))"
 _SPAWN = SPAWN.replace_sql()
 _CLAIM = CLAIM.replace_sql()
+_ERASURE = ERASURE.replace_sql()
 _JOB = JOB.replace_sql()
 _DROP_JOB = "DELETE FROM due WHERE id = ?"
 _PEER = PEER.replace_sql()
@@ -159,7 +172,9 @@ class Statements:
 
     # --- other tables
 
-    def _add_other(self, action: _RowAction | KeepBody | DropBody | RecordKey | RecordSetting, at: WallMs) -> None:
+    def _add_other(
+        self, action: _RowAction | KeepBody | DropBody | RecordKey | RecordErasure | RecordSetting, at: WallMs
+    ) -> None:
         match action:
             case KeepBody(msg_id=msg_id, gid=gid, body=body):
                 self._add("bus", _BUS, (msg_id, gid, b"", b"", b"", body))
@@ -169,6 +184,8 @@ class Statements:
                 self._add("due", _JOB, JOB.values(job))
             case RecordKey(key=key, sender=sender, msg_ids=msg_ids):
                 self._add("idempotency", _KEY, (key, sender, json.dumps(msg_ids), at))
+            case RecordErasure(row=erasure):
+                self._add("erasure", _ERASURE, ERASURE.values(erasure))
             case RecordSetting(key=key, value=value):
                 self._add("setting", _SETTING, (key, value))
             case _:

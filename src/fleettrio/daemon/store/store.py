@@ -8,6 +8,8 @@ process can have the store open.
 from __future__ import annotations
 
 import contextlib
+import math
+import operator
 import os
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
@@ -20,9 +22,9 @@ import trio
 from fleettrio._util.files import SQLITE_DURABILITY
 from fleettrio.config.settings import RETENTION_DAYS
 from fleettrio.core.model.actions import StoreAction
-from fleettrio.core.model.rows import Entity, InboxRow, JournalRow, Key, SentRow
+from fleettrio.core.model.rows import Entity, Erasure, InboxRow, JournalRow, Key, SentRow
 from fleettrio.daemon.clock import SystemClock
-from fleettrio.daemon.store import attention, former_gids, journal, queries
+from fleettrio.daemon.store import attention, erasing, former_gids, journal, queries
 from fleettrio.daemon.store.cache import WriteCache
 from fleettrio.daemon.store.crash_guard import CrashGuard, open_crash_guard
 from fleettrio.daemon.store.downgrade import secure_copies
@@ -42,7 +44,7 @@ from fleettrio.daemon.store.snapshot import PROBE, StoreContents, load_contents
 from fleettrio.daemon.store.space import enable_incremental_vacuum, reclaim_batch
 from fleettrio.daemon.store.statements import Transaction
 from fleettrio.daemon.store.tables import StoredMessage
-from fleettrio.daemon.store.writer import CLOSE_S, Writer
+from fleettrio.daemon.store.writer import CLOSE_S, AfterCommit, Writer
 from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs, short_id
@@ -88,6 +90,10 @@ class Store:
         self._reader = reader
         self._crash_guard = crash_guard
         self._cache = WriteCache()
+        self._erased: dict[tuple[MsgId, HostId], bool] = {}
+        """The erased messages, and whether the file is free of them."""
+        self._host = HostId("")
+        self._too_large: StoreError | None = None
         self.keep_sent = keep_sent
         self.history = Archive(history_reader or reader, writer, self._flush)
         self.health = writer.health
@@ -109,8 +115,13 @@ class Store:
         `may_wait` to defer the write to the next commit. Raise `StoreError` (`closed` or `backlog`) if the transaction
         was not queued.
         """
-        ticket = self._writer.submit(Transaction(actions, at, self.keep_sent), may_wait=may_wait)
+        written = (
+            [erasing.redact_action(each, self._erased, self._host) for each in actions] if self._erased else actions
+        )
+        ticket = self._writer.submit(Transaction(written, at, self.keep_sent), may_wait=may_wait)
         self._cache.add(actions)
+        if written is not actions and any(map(operator.is_not, written, actions)):
+            self._cache.forget_messages()
         self.history.note_changes(len(actions))
         return ticket
 
@@ -135,6 +146,27 @@ class Store:
         while await self._writer.submit(reclaim_batch, frees_space=True).done():
             pass
         return total
+
+    async def scrub(self, erasures: Sequence[Erasure], me: HostId, limit_s: float = math.inf) -> None:
+        """Remove the text of messages from the file and from all later writes (see `store.erasing`).
+
+        Commits wait meanwhile. If that takes more than `limit_s`, this and all later calls fail.
+        """
+        self._host = me
+        due = [each for each in erasures if not self._erased.setdefault(each.name, each.is_scrubbed)]
+        if not due:
+            return
+        self._cache.forget_messages()
+        await self._writer.submit(partial(erasing.redact, erasures=due, me=me)).done()
+        self.history.note_changes()
+        if self._too_large:
+            raise self._too_large
+        try:
+            await self._writer.submit(AfterCommit(partial(erasing.rewrite, path=self.path, limit_s=limit_s))).done()
+        except StoreError as error:
+            self._too_large = error if error.reason == erasing.TOO_LARGE else None
+            raise
+        self._erased |= {each.name: True for each in due}
 
     async def dismiss(self, items: Mapping[str, int], at: WallMs) -> None:
         """Record that the operator has dismissed these items, given as their ids and when they began."""

@@ -21,6 +21,7 @@ import msgspec
 from fleettrio.core.model.rows import (
     Claim,
     Entity,
+    Erasure,
     InboxRow,
     JournalRow,
     Peer,
@@ -34,6 +35,7 @@ __all__ = (
     "BUS",
     "CLAIM",
     "ENTITY",
+    "ERASURE",
     "JOB",
     "JOURNAL",
     "LEDGER",
@@ -200,6 +202,7 @@ OUTBOX = MessageTable(
 )
 ENTITY = Table("entity", Entity)
 CLAIM = Table("claim", Claim)
+ERASURE = Table("erasure", Erasure)
 JOB = Table("due", ScheduledJob)
 PEER = Table("peer", Peer)
 PEER_ENTITY = Table("peer_entity", PeerEntity)

@@ -22,6 +22,7 @@ import time
 from collections import deque
 from pathlib import Path
 
+import msgspec
 import trio
 
 from fleettrio.daemon.store.delayed import DelayedUpdates
@@ -32,7 +33,7 @@ from fleettrio.daemon.store.rollback import CommitCounter
 from fleettrio.daemon.store.statements import Statements, Transaction
 from fleettrio.errors import StoreError
 
-__all__ = ("CLOSE_S", "GROUP_LIMIT", "Writer")
+__all__ = ("CLOSE_S", "GROUP_LIMIT", "AfterCommit", "Writer")
 
 GROUP_LIMIT = 256
 """Number of transactions at which a commit starts, even if more are queued."""
@@ -44,6 +45,15 @@ TRUNCATE_AFTER_S = 1.0
 """Idle time before the WAL is truncated, which happens only after start-up and after a job that `frees_space`."""
 CLOSE_S = 30.0
 """Time limit for writing the backlog when the store closes."""
+
+
+class AfterCommit(msgspec.Struct, frozen=True):
+    """A job that cannot run in a transaction. It runs after its group's commit, and may also raise `StoreError`."""
+
+    work: Job
+
+    def __call__(self, _: sqlite3.Connection) -> None:
+        """Do nothing within the transaction."""
 
 
 class Writer:
@@ -171,7 +181,7 @@ class Writer:
                 self._connection.execute("ROLLBACK")
             self._connection.execute("BEGIN IMMEDIATE")
             changes = self._connection.total_changes
-            if not self._write_batched(group):
+            if not (is_batched := self._write_batched(group)):
                 for ticket in group:
                     self._write_isolated(ticket)
                     self._truncates |= ticket.frees_space
@@ -188,6 +198,19 @@ class Writer:
                 ticket.fail(store_error(error, "writing the store"))
             self._roll_back()
             self.health.on_error(store_error(error, "writing the store"))
+        else:
+            if not is_batched:
+                self._run_after_commit(group)
+
+    def _run_after_commit(self, group: list[Ticket]) -> None:
+        for ticket in group:
+            try:
+                if isinstance(ticket.work, AfterCommit):
+                    ticket.work.work(self._connection)
+            except StoreError as error:
+                ticket.fail(error)
+            except (sqlite3.Error, OSError) as error:
+                ticket.fail(store_error(error, "writing the store"))
 
     def _write_batched(self, group: list[Ticket]) -> bool:
         """Write the whole group with batched statements, or write nothing and return False if that is not possible.

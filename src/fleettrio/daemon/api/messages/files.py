@@ -91,14 +91,14 @@ class FileMethods:
     # --- receiving
 
     async def files(self, params: schema.FilesOf, caller: Caller, _: Connection) -> schema.FileList:
-        row = await self._lookup.readable(params.id, identity_of(caller))
+        row = await self._lookup.with_content(params.id, identity_of(caller))
         done, total, is_open = self._progress(row)
         return schema.FileList(
             row.msg_id, short_id(row.msg_id), file_views(row.files), total, done, is_open and done < total
         )
 
     async def download(self, params: schema.Download, caller: Caller, _: Connection) -> schema.Downloaded:
-        row = await self._lookup.readable(params.id, identity_of(caller))
+        row = await self._lookup.with_content(params.id, identity_of(caller))
         short, content = short_id(row.msg_id), dict(decode_files(row.files)).get(params.name)
         if content is None:
             raise CallError(FAILED, "no-such-file", f"{short} has no such attachment", f"fleettrio show {short}")

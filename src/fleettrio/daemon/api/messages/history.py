@@ -89,4 +89,5 @@ class HistoryMethods:
             reason=view.reason,
             framed=quote(view.short, sender, to, body, new_nonce(), files=files) if is_quoted else "",
             files=view.files,
+            erased=bool(view.erased),
         )

@@ -142,7 +142,7 @@ class InspectMethods:
 
     async def _read(self, message_id: str, caller: Caller) -> tuple[InboxRow | SentRow, bytes]:
         """Return a message that the caller sent or received, and its body."""
-        row = await self._lookup.readable(message_id, identity_of(caller))
+        row = await self._lookup.with_content(message_id, identity_of(caller))
         if isinstance(row, SentRow):
             return row, await self._lookup.sent_body(row)
         worker = self._executor.workers.get(row.gid) if row.gid == identity_of(caller) else None

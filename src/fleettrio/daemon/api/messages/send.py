@@ -339,6 +339,7 @@ class SendMethods:
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
         row, *members = await self._lookup.all_sent(params.id, identity_of(caller))
+        self._lookup.check_not_erased(row)
         body = await self._lookup.kept_body(row) if params.body is msgspec.UNSET else params.body
         if body is None:
             text = f"the body of {short_id(row.msg_id)} was not kept"

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Sequence
 
 from fleettrio.core.fleet.roster import Target
-from fleettrio.core.model.rows import InboxRow, SentRow, SentState
+from fleettrio.core.model.rows import ERASED, InboxRow, SentRow, SentState
 from fleettrio.daemon.api.server.listener import CallError
 from fleettrio.daemon.api.views.broadcast import in_order
 from fleettrio.daemon.runtime.executor import Executor
@@ -88,6 +88,16 @@ class Lookup:
         if own := [row for row in sent if gid in (row.sender, self._human)]:
             return in_order(own)[0]
         raise CallError(FAILED, "not-yours", f"you did not send or receive {message_id}", *FIND_RECEIVED_ID)
+
+    async def with_content(self, message_id: str, gid: Gid) -> InboxRow | SentRow:
+        """Like `readable`, but refuse an erased message."""
+        self.check_not_erased(row := await self.readable(message_id, gid))
+        return row
+
+    def check_not_erased(self, row: InboxRow | SentRow) -> None:
+        if self._gateway.erasures.of(row):
+            short = short_id(row.msg_id)
+            raise CallError(FAILED, ERASED, f"{short} was erased", "if it is still needed, it must be sent anew")
 
     async def kept_body(self, row: SentRow) -> bytes | None:
         return self._gateway.scheduler.body(row) or await self._store.sent_body(row)

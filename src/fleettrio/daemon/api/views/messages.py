@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from fleettrio.core.erasure import ERASED_TEXT, redacted
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.envelopes import claim_of
 from fleettrio.core.model.outcome import Outcome, outcome_of
@@ -17,6 +18,7 @@ from fleettrio.core.tasks.pending import MAX_SUMMARY
 from fleettrio.core.tasks.states import INTERRUPTED, end_reason
 from fleettrio.daemon.api.views.broadcast import group_name, in_order, tally
 from fleettrio.daemon.api.views.encryption import is_ciphertext, unencrypted_warning, was_encrypted
+from fleettrio.daemon.api.views.erasures import erasure_views
 from fleettrio.daemon.api.views.files import file_views, hold_text
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.api.views.lookup import Lookup
@@ -60,6 +62,8 @@ def sent_view(
     row: SentRow, gateway: Gateway, now: WallMs, members: Sequence[SentRow] = (), *, tools: bool = False
 ) -> MessageView:
     """Build the view of a sent message. For a broadcast's parent row, `members` are the per-recipient rows."""
+    if erased := erasure_views(row, gateway, now) if gateway.erasures.records else []:
+        row = redacted(row)
     recipient = group_name(row.to) if row.is_head else gateway.leads.correspondent(row)
     if row.kind == Kind.SPAWN and row.state is SentState.READY:
         recipient = f"{row.detail}@{row.to_host}"
@@ -108,6 +112,7 @@ def sent_view(
         files=file_views(row.files) if row.files else [],
         waits_for=row.waits_for and one_line(row.waits_for, MAX_SUMMARY),
         progress=row.progress and clean(row.progress),
+        erased=erased,
     )
 
 
@@ -156,6 +161,8 @@ def inbox_view(
     row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", *, tools: bool = False, is_whole: bool = False
 ) -> MessageView:
     """Build the view of a received message. Unless `is_whole`, long progress is cut as it is for the sender."""
+    if erased := erasure_views(row, gateway, now) if gateway.erasures.records else []:
+        row, preview = redacted(row), ERASED_TEXT
     name = gateway.roster.address(row.gid, gateway.settings.me.host)
     reason = row.reason or (gateway.pauses.hold_reason(row) if row.state is InboxState.WAITING else "")
     lacks_files = "" if reason else hold_text(row, gateway)
@@ -188,6 +195,7 @@ def inbox_view(
         files=file_views(row.files) if row.files else [],
         waits_for=row.waits_for and one_line(row.waits_for, MAX_SUMMARY),
         progress=row.progress and clean(row.progress if is_whole else progress_of(row)),
+        erased=erased,
     )
 
 

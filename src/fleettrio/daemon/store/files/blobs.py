@@ -77,6 +77,7 @@ class Blobs:
         self._partial: dict[BlobId, _Blob] = {}
         self._unlisted: dict[BlobId, _Blob] = {}
         self._uploads: set[Upload] = set()
+        self._erased: Collection[BlobId] = ()
 
     def load(self) -> None:
         """Index the files of earlier processes, and delete their unfinished uploads."""
@@ -204,7 +205,7 @@ class Blobs:
     def _add_unlisted(self, blob_id: BlobId, now: WallMs) -> _Blob | None:
         """Admit a file that precedes its message, in place of the oldest such files if necessary."""
         host, content = blob_id
-        if content.size > min(PUSH_BYTES, self.limits.message_bytes):
+        if content.size > min(PUSH_BYTES, self.limits.message_bytes) or blob_id in self._erased:
             return None
         others = [other for other in self._unlisted if other[0] == host]
         excess = sum(_footprint(other[1]) for other in (*others, blob_id)) - UNLISTED_BYTES
@@ -230,6 +231,14 @@ class Blobs:
         for blob_id in old:
             self._delete(blob_id)
         return len(old)
+
+    def erase(self, blob_ids: Collection[BlobId], all_erased: Collection[BlobId]) -> None:
+        """Delete files, and from now on drop the unlisted chunks of `all_erased`. Raise `OSError`."""
+        self._erased = all_erased
+        for blob_id in [blob_id for blob_id in blob_ids if blob_id in self._blobs]:
+            for suffix in ("", ".part"):
+                self._path(blob_id, suffix).unlink(missing_ok=True)
+            self._delete(blob_id)
 
     def make_room(self, host: HostId, contents: Collection[Content], in_use: Collection[BlobId], now: WallMs) -> None:
         """Delete files that have been unused for a day, oldest first, until `host` has room for `contents`.
@@ -303,6 +312,9 @@ class Blobs:
 
     def _folder(self, host: HostId) -> Path:
         return self._root / "sent" if host == self._me else self._root / "received" / host
+
+    def path(self, blob_id: BlobId) -> Path:
+        return self._path(blob_id)
 
     def _path(self, blob_id: BlobId, suffix: str = "") -> Path:
         host, content = blob_id

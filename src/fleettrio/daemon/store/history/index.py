@@ -22,6 +22,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from fleettrio.daemon.store.history.texts import read_texts
+from fleettrio.daemon.store.queries import ERASED_BODY
 from fleettrio.daemon.store.schema import BLOCK
 
 __all__ = (
@@ -56,7 +57,8 @@ BLOCKS_BEFORE = (
 )
 """Selects the blocks that have a position below the parameter, newest first. `{}` stands for further columns."""
 _CONTENTS = (
-    f"SELECT group_concat(rowid || msg_id || gid) FROM bus WHERE rowid >= ?1 * {BLOCK} AND rowid < (?1 + 1) * {BLOCK}"
+    f"SELECT group_concat(rowid || msg_id || gid || (body = x'{ERASED_BODY.hex()}'))"
+    f" FROM bus WHERE rowid >= ?1 * {BLOCK} AND rowid < (?1 + 1) * {BLOCK}"
 )
 _WRITE = (
     f"INSERT OR REPLACE INTO search(block, newest, tags, words) SELECT ?1, ?2, ?3, ?4 WHERE ({_CONTENTS}) = ?5"

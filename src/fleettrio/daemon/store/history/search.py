@@ -188,7 +188,7 @@ def _intact_row(connection: sqlite3.Connection, text: Text, viewer: Gid | None) 
     values = connection.execute(_SENT, (text.msg_id, text.sender)).fetchone()
     sent = OUTBOX.row(values) if values and viewer in (None, text.sender) else None
     if text.gid == SENT_TEXT:
-        return sent if sent and queries.is_intact(sent.header, text.body, sent.leaf) else None
+        return sent if sent and not queries.is_damaged(sent.header, text.body, sent.leaf) else None
     keys = [(text.msg_id, text.gid)]
     _, damaged = queries.messages(connection, keys)
     return None if damaged else sent or queries.received(connection, keys)[0]

@@ -1,0 +1,103 @@
+"""The `erase` method."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import trio
+
+from fleettrio.core.erasure import EraseRequested
+from fleettrio.core.model.kinds import RECALLABLE_KINDS
+from fleettrio.core.model.notices import request_of
+from fleettrio.core.model.requests import CancelRequested
+from fleettrio.core.model.rows import ERASED, InboxRow, SentRow
+from fleettrio.daemon.api.auth.callers import Caller
+from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
+from fleettrio.daemon.api.server.permissions import ASK_OPERATOR, identity_of
+from fleettrio.daemon.api.views.broadcast import in_order
+from fleettrio.daemon.api.views.erasures import PENDING, erasure_views
+from fleettrio.daemon.api.views.lookup import FIND_ID, Lookup
+from fleettrio.daemon.runtime.calls import NEW_CALL
+from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.store.history.search import Filter
+from fleettrio.errors import FAILED, UNKNOWN
+from fleettrio.ids import Gid, HostId, short_id
+from fleettrio.schema.erasures import Erase, Erased
+from fleettrio.wire.kinds import MESSAGE_KINDS
+
+__all__ = ("EraseMethods",)
+
+WAIT_S = 20.0
+"""How long the call waits for this host and those that are online."""
+_MAX_COPIES = 50
+_SEARCHED_BYTES = 200
+
+
+class EraseMethods:
+    """The handler for `erase`."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._me = executor.gateway.settings.me
+        self._lookup = Lookup(executor)
+
+    def methods(self) -> dict[str, Handler]:
+        return {"erase": self.erase}
+
+    async def erase(self, params: Erase, caller: Caller, connection: Connection) -> Erased:
+        gid = identity_of(caller)
+        received, sent = await self._lookup.both(params.id, gid)
+        sent = [await self._lookup.refresh(row) for row in in_order(sent)]
+        first: InboxRow | SentRow = sent[0] if sent else received[0]
+        short = short_id(first.msg_id)
+        if gid != self._me.human and not (sent and gid == first.sender):
+            raise CallError(FAILED, "not-yours", f"only its sender or the operator can erase {short}", ASK_OPERATOR)
+        if first.kind not in MESSAGE_KINDS:
+            raise CallError(FAILED, "no-body", f"{short} is not a message, and has no text to erase", *FIND_ID)
+        sent = (sent and self._gateway.scheduler.together_with(sent[0])) or sent
+        notices = await self._notices(sent)
+        copies = await self._copies(first, gid) | {row.msg_id for row in notices if row.state.is_open}
+        for row in sent if first.kind in RECALLABLE_KINDS else ():
+            if self._gateway.outbox.can_recall(row) or row.pool:
+                await self._executor.request(CancelRequested(NEW_CALL, row), session=connection.session)
+        rows = (*(sent or received), *(row for row in notices if not row.state.is_open))
+        await self._executor.request(EraseRequested(NEW_CALL, rows))
+        with trio.move_on_after(WAIT_S):
+            await self._executor.wait_until(lambda: self._is_settled(first))
+        hosts = erasure_views(first, self._gateway, self._executor.clock.now().wall)
+        states, erasure = {host.state for host in hosts} - {ERASED}, self._gateway.erasures.of(first)
+        return Erased(
+            first.msg_id,
+            short,
+            hosts,
+            exit_code=FAILED if states - {PENDING} else UNKNOWN if states else 0,
+            sender_host=erasure.origin if erasure and not erasure.by_sender else "",
+            copies=[short_id(each) for each in sorted(copies - {row.msg_id for row in rows})],
+        )
+
+    def _is_settled(self, row: InboxRow | SentRow) -> bool:
+        now, roster = self._executor.clock.now().wall, self._gateway.roster
+        views = erasure_views(row, self._gateway, now)
+        return all(view.state != PENDING or roster.is_offline(HostId(view.host), now) for view in views)
+
+    async def _notices(self, sent: Sequence[SentRow]) -> list[InboxRow]:
+        """Return this gateway's notices that a message got no answer. They quote its beginning or its progress."""
+        rows, _ = await self._executor.store.by_trace(sent[0].trace_id) if sent else ([], [])
+        ids = {row.msg_id for row in sent}
+        return [row for row in rows if (request := request_of(row, self._me.gid)) and request[0] in ids]
+
+    async def _copies(self, row: InboxRow | SentRow, caller: Gid) -> set[str]:
+        """Return the ids of the messages that the caller may read, and that contain the whole text of `row`."""
+        store = self._executor.store
+        if self._gateway.erasures.of(row):
+            return set()
+        if isinstance(row, SentRow):
+            text = (await self._lookup.kept_body(row) or b"").strip()
+        else:
+            text = stored.body.strip() if (stored := await store.message(*row.key)) else b""
+        if not (words := text[:_SEARCHED_BYTES].decode(errors="ignore").strip()):
+            return set()
+        wanted = Filter(viewer=None if caller == self._me.human else caller, words=words)
+        page = await store.history.search(wanted, _MAX_COPIES)
+        return {entry.row.msg_id for entry in page.entries if text in entry.body}
