@@ -24,7 +24,7 @@ def run_erasures(seed):
 
 class Erasing(Feature):
     name = "erasing"
-    excluded_faults = frozenset({"cloned-state", "lost-store", "restored-store"})  # an erasure is lost with its store
+    excluded_faults = frozenset({"cloned-state"})  # only one of the two machines would get the request
 
     def __init__(self, stage):
         super().__init__(stage)

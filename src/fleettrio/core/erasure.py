@@ -16,6 +16,8 @@ Rules:
 from __future__ import annotations
 
 import contextlib
+import hashlib
+import itertools
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Annotated, Any, TypeVar
@@ -29,7 +31,7 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.rate_limit import RateLimiter
 from fleettrio.core.inbound.tombstones import RECALL_RATE
 from fleettrio.core.model.actions import Action, AppendJournal, RecordErasure, Resolve, Scrub
-from fleettrio.core.model.envelopes import GatewayIdentity, control
+from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import Request
@@ -42,7 +44,7 @@ from fleettrio.core.tasks.states import end_reason
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import HostId, MsgId, Now, Seconds, TraceId
 from fleettrio.wire.files import contents_of
-from fleettrio.wire.gids import is_msg_id
+from fleettrio.wire.gids import is_msg_id, new_msg_id
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
 __all__ = ("ERASED_TEXT", "ERASES", "EraseRequested", "Erasures", "ScrubFailed", "Scrubbed", "origin_of", "redacted")
@@ -137,6 +139,7 @@ class Erasures:
         self._on_first = on_first
         self._limiter = RateLimiter(RECALL_RATE)
         self._delays: dict[HostId, float] = {}
+        self._numbers = itertools.count()
         self._unstored: set[Name] = set()
         rpc.register(PROCEDURE, self._serve)
         self.handlers: Handlers = {EraseRequested: self._erase, Scrubbed: self._scrubbed, ScrubFailed: self._failed}
@@ -235,7 +238,8 @@ class Erasures:
         self._delays[host] = min(2 * self._delays[host], MAX_RETRY_S)
         actions: list[Action] = []
         for erasure in due[:MAX_CALLS] if self._roster.announces(host, ERASES) else ():
-            msg_id = control(self._me, Kind.RPC, host, trace_id=self._trace_id, now=now).msg_id
+            seed = f"{self._me.gid} {erasure.msg_id} {next(self._numbers)}".encode()
+            msg_id = new_msg_id(now.wall, hashlib.blake2b(seed, digest_size=10).digest())
             args, then = {"id": erasure.msg_id, "files": erasure.files}, partial(self._answered, erasure.name, host)
             actions += self._rpc.call(host, PROCEDURE, args, then, now, msg_id=msg_id, trace_id=self._trace_id)
         return actions

@@ -20,15 +20,15 @@ from fleettrio.daemon.api.views.lookup import FIND_ID, Lookup
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.history.search import Filter
-from fleettrio.errors import FAILED, UNKNOWN
+from fleettrio.errors import FAILED, WAITING
 from fleettrio.ids import Gid, HostId, short_id
 from fleettrio.schema.erasures import Erase, Erased
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = ("EraseMethods",)
 
-WAIT_S = 20.0
-"""How long the call waits for this host and those that are online."""
+LOCAL_WAIT_S, REMOTE_WAIT_S = 20.0, 5.0
+"""How long the call waits for this host, and then for those that are online."""
 _MAX_COPIES = 50
 _SEARCHED_BYTES = 200
 
@@ -57,29 +57,33 @@ class EraseMethods:
             raise CallError(FAILED, "no-body", f"{short} is not a message, and has no text to erase", *FIND_ID)
         sent = (sent and self._gateway.scheduler.together_with(sent[0])) or sent
         notices = await self._notices(sent)
-        copies = await self._copies(first, gid) | {row.msg_id for row in notices if row.state.is_open}
+        wake_ups = [row for row in notices if row.re and row.state.is_open]  # a model would wait for ever without one
+        copies = await self._copies(first, gid) | {row.msg_id for row in wake_ups}
         for row in sent if first.kind in RECALLABLE_KINDS else ():
             if self._gateway.outbox.can_recall(row) or row.pool:
                 await self._executor.request(CancelRequested(NEW_CALL, row), session=connection.session)
-        rows = (*(sent or received), *(row for row in notices if not row.state.is_open))
+        rows = (*(sent or received), *(row for row in notices if row not in wake_ups))
         await self._executor.request(EraseRequested(NEW_CALL, rows))
-        with trio.move_on_after(WAIT_S):
-            await self._executor.wait_until(lambda: self._is_settled(first))
+        with trio.move_on_after(LOCAL_WAIT_S):
+            await self._executor.wait_until(lambda: all(self._me.host not in self._awaited(row) for row in rows))
+        with trio.move_on_after(REMOTE_WAIT_S):
+            await self._executor.wait_until(lambda: not self._awaited(first))
         hosts = erasure_views(first, self._gateway, self._executor.clock.now().wall)
         states, erasure = {host.state for host in hosts} - {ERASED}, self._gateway.erasures.of(first)
         return Erased(
             first.msg_id,
             short,
             hosts,
-            exit_code=FAILED if states - {PENDING} else UNKNOWN if states else 0,
+            exit_code=FAILED if states - {PENDING} else WAITING if states else 0,
             sender_host=erasure.origin if erasure and not erasure.by_sender else "",
             copies=[short_id(each) for each in sorted(copies - {row.msg_id for row in rows})],
         )
 
-    def _is_settled(self, row: InboxRow | SentRow) -> bool:
+    def _awaited(self, row: InboxRow | SentRow) -> list[str]:
+        """Return the hosts that may yet confirm soon."""
         now, roster = self._executor.clock.now().wall, self._gateway.roster
         views = erasure_views(row, self._gateway, now)
-        return all(view.state != PENDING or roster.is_offline(HostId(view.host), now) for view in views)
+        return [view.host for view in views if view.state == PENDING and not roster.is_offline(HostId(view.host), now)]
 
     async def _notices(self, sent: Sequence[SentRow]) -> list[InboxRow]:
         """Return this gateway's notices that a message got no answer. They quote its beginning or its progress."""

@@ -52,7 +52,7 @@ FAILED: Mapping[str, str] = {
     "claim-undecided": "the message's claim could not be decided",
     "crash-suspect": "{host} crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",
     "crashed-mid-spawn": "{host} crashed while starting the agent; spawn it again",
-    "erased": "the message was erased on {host} before it was delivered",
+    "erased": "the message was erased before it was delivered",
     "damaged": "the message was damaged in the store on {host}; send it again",
     "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
     "file-corrupt": "an attached file did not match its checksum when it arrived; send a new message",
