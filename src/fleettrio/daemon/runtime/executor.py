@@ -153,8 +153,7 @@ class Executor(Requester):
         self.host_calls: Callable[[do.Steer], Awaitable[Mapping[str, bytes]]] | None = None
         """Performs a host call, once the API has started."""
         self._files = files
-        self.scrub_due = trio.Event()
-        """Set by `Scrub`. The scrubbing task replaces it."""
+        self._scrub_due = trio.Event()
         self.workers: dict[Gid, DeliveryWorker] = {}
         """The registered delivery worker of each agent."""
         self._reads = reads
@@ -182,7 +181,7 @@ class Executor(Requester):
             **dict.fromkeys((do.Launch, do.EndAgent), self._launch),
             **dict.fromkeys((do.Load, do.LoadTrace, do.ProbeStore), self._read),
             do.Notify: self._notify,
-            do.Scrub: lambda _: self.scrub_due.set(),
+            do.Scrub: lambda _: self._scrub_due.set(),
             do.Steer: self._steer,
             do.CheckDrift: self._check_drift,
             do.EndSession: self._end_sessions,
@@ -322,6 +321,11 @@ class Executor(Requester):
         """Wait until `condition` holds, checking it after each list of actions. Safe to cancel."""
         while not condition():
             await self._handled.wait()
+
+    async def wait_for_scrub(self) -> None:
+        """Wait for the next `Scrub`, unless there was one since the last call. Safe to cancel."""
+        await self._scrub_due.wait()
+        self._scrub_due = trio.Event()
 
     async def wait_for_deadline(self) -> None:
         """Sleep until the core's earliest timer is due, including timers added meanwhile. Safe to cancel."""

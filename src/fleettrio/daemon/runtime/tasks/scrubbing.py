@@ -18,6 +18,7 @@ from fleettrio.daemon.store import erasing
 from fleettrio.daemon.store.files.blobs import BlobId
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
+from fleettrio.integrations import reply_spool
 from fleettrio.wire.files import contents_of
 
 __all__ = ("run_scrubbing",)
@@ -34,8 +35,8 @@ async def run_scrubbing(executor: Executor, paths: Paths, bridge_root: Path) -> 
     retry_s = math.inf
     while True:
         with trio.move_on_after(retry_s):
-            await executor.scrub_due.wait()
-        executor.scrub_due, retry_s = trio.Event(), math.inf
+            await executor.wait_for_scrub()
+        retry_s = math.inf
         try:
             await _scrub(executor, paths, bridge_root)
         except (StoreError, OSError) as error:
@@ -62,9 +63,10 @@ def _files(erasures: Iterable[Erasure]) -> set[BlobId]:
 
 
 def _other_files(paths: Paths, bridge_root: Path, gids: Sequence[Gid]) -> tuple[str, ...]:
-    """Return the copies of the store, the bridge's spool, and the records of these agents' input and output."""
+    """Return the copies of the store, the spools that are in use, and the records of these agents' input and output."""
     state, store = paths.state_dir, paths.store.name
-    patterns = [f"{store}.v*", f"{store}.replaced-*"]
+    patterns = [f"{store}.v*", f"{store}.replaced-*", f"{reply_spool.FOLDER}/[0-9]*"]
     patterns += [pattern for gid in gids for pattern in (f"output/{gid}.log*", f"streams/{gid}-*")]
     found = [path for pattern in patterns for path in sorted(state.glob(pattern))]
+    found += sorted(paths.run_dir.glob("hooks/[0-9]*"))
     return tuple(map(str, [*found, *[bridge_root] * bridge_root.is_dir()]))
