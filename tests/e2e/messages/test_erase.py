@@ -7,6 +7,7 @@ import pytest
 from fleettrio.daemon.store.integrity import check_store
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, failing_checks, send, take, view, wait_state
+from tests.support.e2e.hooked_agent import HookedAgent
 
 
 @pytest.fixture
@@ -151,4 +152,19 @@ def test_broadcasts_pool_tasks_and_unsent_messages(fleet, secret):
     assert erase(alpha, broadcast) == erase(alpha, task) == EVERYWHERE
     assert erase(alpha, scheduled) == erase(alpha, local) == (0, {"alpha": "erased"})
     assert view(alpha, scheduled).state == view(alpha, local).state == "recalled"
+    assert traces(secret, alpha, beta) == []
+
+
+def test_a_task_that_a_client_is_working_on_leaves_no_trace(fleet, room, secret):
+    alpha, beta = fleet["alpha"], fleet["beta"]
+    agent = HookedAgent.start(room, beta, "holder", "--hold")
+    wait_until("alpha lists it", lambda: alpha.agent("holder@beta"))
+    task = send(alpha, "holder@beta", f"log in with {secret}")
+    agent.wait_turns(1)
+    wait_state(alpha, task.msg_id, "injected")
+    assert erase(alpha, task.short) == EVERYWHERE
+    assert traces(secret, alpha, beta) == []
+    assert secret not in repr(call(beta, "peek", agent="holder").task) + beta.ok("list", "--json").text
+    agent.end()
+    wait_state(alpha, task.msg_id, "ended")
     assert traces(secret, alpha, beta) == []
