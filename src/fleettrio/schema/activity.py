@@ -1,12 +1,15 @@
-"""The progress of pools and batches, and the recent traffic of a host."""
+"""The progress of pools and batches, the recent traffic of a host, and the requests of its conversations."""
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 
-from fleettrio.schema.base import Methods
+from fleettrio.schema.base import Line, Methods
+from fleettrio.schema.messages import MessageView
 
-__all__ = ("Activity", "BatchView", "PoolView", "Progress", "ShowActivity", "TrafficSample")
+__all__ = ("Activity", "BatchView", "PoolView", "Progress", "Requests", "RequestsOf", "ShowActivity", "TrafficSample")
 
 
 class ShowActivity(msgspec.Struct, forbid_unknown_fields=True):
@@ -85,6 +88,20 @@ class Activity(msgspec.Struct, kw_only=True):
     """One sample for every 10 s of the last hour in which the daemon ran. The last one is still in progress."""
 
 
+class RequestsOf(msgspec.Struct, forbid_unknown_fields=True):
+    """Return the message that started the exchange of each of these replies. Operator only."""
+
+    ids: Annotated[list[Line], msgspec.Meta(max_length=200)]
+    """Full message ids, such as those of `conversations` in `overview`."""
+
+
+class Requests(msgspec.Struct):
+    """The requests that this host still stores, at most one for each trace."""
+
+    requests: list[MessageView]
+
+
 METHODS: Methods = {
     "activity": (ShowActivity, Activity),
+    "requests": (RequestsOf, Requests),
 }

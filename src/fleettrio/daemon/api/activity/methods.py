@@ -1,4 +1,4 @@
-"""The handler for `activity`."""
+"""The handlers for `activity` and `requests`."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ from fleettrio.daemon.api.activity.traffic import TrafficLog
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.server.listener import Connection, Handler
 from fleettrio.daemon.api.server.permissions import identity_of, operator_only
+from fleettrio.daemon.api.views.conversations import Conversations
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store.history.progress import Count, count_messages, count_pool_tasks
 from fleettrio.ids import Gid, WallMs
-from fleettrio.schema.activity import Activity, BatchView, PoolView, Progress, ShowActivity
+from fleettrio.schema.activity import Activity, BatchView, PoolView, Progress, Requests, RequestsOf, ShowActivity
 
 __all__ = ("ActivityMethods",)
 
@@ -46,6 +47,7 @@ class ActivityMethods:
         self._gateway = executor.gateway
         self._store = executor.store
         self._traffic = traffic
+        self._conversations = Conversations(executor)
         self._batches = Batches()
         self._restore_before: WallMs | None = executor.clock.now().wall
         """When the daemon started, until the batches of earlier runs have been restored."""
@@ -53,7 +55,11 @@ class ActivityMethods:
         self._counting = trio.Lock()
 
     def methods(self) -> dict[str, Handler]:
-        return {"activity": operator_only(self.activity, "see the messages of all agents")}
+        purpose = "see the messages of all agents"
+        return {"activity": operator_only(self.activity, purpose), "requests": operator_only(self.requests, purpose)}
+
+    async def requests(self, params: RequestsOf, _caller: Caller, _connection: Connection) -> Requests:
+        return Requests(await self._conversations.requests(params.ids))
 
     def noting_batches(self, send_many: Handler) -> Handler:
         """Wrap `send_many`. Each tool call is a batch of its own, because an MCP connection lasts a whole session."""

@@ -12,7 +12,7 @@ from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.api.views.messages import Viewer, sent_view
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.daemon.store.history.conversations import ConversationFilter, ConversationFinder, Found
+from fleettrio.daemon.store.history.conversations import ConversationFilter, ConversationFinder, Found, first_requests
 from fleettrio.ids import HostId
 from fleettrio.schema import MessageView
 from fleettrio.schema.overview import ShowOverview
@@ -54,6 +54,11 @@ class Conversations:
                 views += await self._viewer.sent([await current])
         by_trace = {view.trace_id: view for view in views}
         return [by_trace[row.trace_id] for row in latest]
+
+    async def requests(self, ids: list[str]) -> list[MessageView]:
+        """Return the request that each of these replies goes back to, at most one for each conversation."""
+        rows = await self._executor.store.history.read(partial(first_requests, ids=ids))
+        return await self.views(Found(rows, [], frozenset()), len(rows))
 
     def folded(self, found: Found) -> list[str]:
         """Return the address of each folded requester, or its gid if it has been removed."""

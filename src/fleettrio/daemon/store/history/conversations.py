@@ -2,7 +2,8 @@
 
 A script may run as any agent or as the operator, so it is recognised by its volume. A *route* is a requester and a
 responder. It is *bulk* if it has more than `MAX_PER_ROUTE` of the conversations found. All routes of a requester are
-bulk if its other conversations exceed `MAX_PER_REQUESTER`. SQLite skips the rest of a bulk route's rows.
+bulk if its other conversations exceed `MAX_PER_REQUESTER`. SQLite skips the rest of a bulk route's rows. A
+conversation with an open or failed task is never folded.
 """
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
@@ -17,14 +18,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.daemon.store import queries
-from fleettrio.daemon.store.outcome import OUTCOME
+from fleettrio.daemon.store.outcome import IS_TASK, OUTCOME
 from fleettrio.daemon.store.schema import OPEN
 from fleettrio.ids import Gid, MsgId
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("ConversationFilter", "ConversationFinder", "Found", "ids_with_outcome", "is_bulk")
+__all__ = ("ConversationFilter", "ConversationFinder", "Found", "first_requests", "ids_with_outcome", "is_bulk")
 
 MAX_PER_ROUTE, MAX_PER_REQUESTER = 20, 50
 BULK_SHOWN = 3
@@ -57,6 +58,13 @@ _OUTCOMES = {
         "cancelled": "state IN ('recalled', 'superseded')",
     },
 }
+_UNRESOLVED = {
+    "outbox": f"{IS_TASK} AND {OUTCOME} NOT IN ('answered', 'cancelled')",
+    "ledger": "wants_reply AND kind IN ('SEND', 'BROADCAST') AND from_host <> :host AND ("
+    + " OR ".join(_OUTCOMES["ledger"][outcome] for outcome in ("pending", "unanswered", "failed", "unknown"))
+    + ")",
+}
+"""The rows of open and failed tasks."""
 
 
 class ConversationFilter(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,6 +97,8 @@ class _Head(NamedTuple):
     responder: Gid
     position: int
     table: str
+    is_unresolved: bool
+    """Whether this row, or an earlier one that was found, is an open or failed task."""
 
 
 _Heads = dict[tuple[str, str], _Head]
@@ -111,6 +121,11 @@ def _bulk_routes(heads: Collection[_Head]) -> frozenset[str]:
     return frozenset(bulk | {requester for requester, count in others.items() if count > MAX_PER_REQUESTER})
 
 
+def _foldable(heads: Collection[_Head], bulk: Collection[str]) -> set[_Head]:
+    kept = {head.trace_id for head in heads if head.is_unresolved}
+    return {head for head in heads if head.trace_id not in kept and is_bulk(bulk, head.requester, head.responder)}
+
+
 def _has_outcome(table: str, outcome: str) -> str:
     """Return the condition for an outcome. A message within this host is judged by its sender's row."""
     if not outcome:
@@ -122,6 +137,22 @@ def ids_with_outcome(connection: sqlite3.Connection, outcome: str, host: str) ->
     """Return the ids of all messages with this outcome. `host` is this host's name."""
     sql = " UNION ALL ".join(f"SELECT msg_id FROM {table} WHERE {_has_outcome(table, outcome)}" for table in _ORDER)
     return {msg_id for (msg_id,) in connection.execute(sql, {"host": host, "since": 0})}
+
+
+def first_requests(connection: sqlite3.Connection, ids: Collection[str]) -> list[InboxRow | SentRow]:
+    """Follow each message's chain of replies back to its start, and return the rows of those that are still stored."""
+    steps = "".join(f" UNION SELECT re FROM chain JOIN {table} ON msg_id = id" for table in _ORDER)
+    chain = f"WITH RECURSIVE chain(id) AS (SELECT value FROM json_each(?){steps})"
+
+    def keys(table: str) -> list[tuple[MsgId, Gid]]:
+        sql = f"{chain} SELECT msg_id, gid FROM {table} WHERE msg_id IN chain AND re IS NULL GROUP BY msg_id"
+        return connection.execute(sql, (json.dumps([*ids]),)).fetchall()
+
+    return _rows(connection, keys("ledger"), keys("outbox"))
+
+
+def _rows(connection: sqlite3.Connection, received: list[Key], sent: list[Key]) -> list[InboxRow | SentRow]:
+    return [*filter(None, queries.received(connection, received)), *filter(None, queries.sent(connection, sent))]
 
 
 class ConversationFinder:
@@ -178,11 +209,13 @@ class _Scan:
     def _search(self, table: str) -> tuple[_Heads, bool]:
         order, wanted = _ORDER[table], self._wanted
         sql = (
-            f"SELECT msg_id, gid, trace_id, {_REQUESTER}, {_RESPONDER}, {order}, '{table}' FROM {table}"
+            f"SELECT msg_id, gid, trace_id, {_REQUESTER}, {_RESPONDER}, {order}, '{table}', {_UNRESOLVED[table]}"
+            f" FROM {table}"
             f" WHERE {order} BETWEEN :floor AND :top AND {_has_outcome(table, wanted.outcome)}"
             + f" AND (sender IN {_listed('agents')} OR gid IN {_listed('agents')})"
             * bool(wanted.agents)
-            + f" AND {_REQUESTER} || {_RESPONDER} NOT IN {_listed('bulk')} AND {_REQUESTER} NOT IN {_listed('bulk')}"
+            + f" AND ({_REQUESTER} || {_RESPONDER} NOT IN {_listed('bulk')} AND {_REQUESTER} NOT IN {_listed('bulk')}"
+            f" OR {_UNRESOLVED[table]})"
             f" AND trace_id NOT IN {_listed('seen')} AND kind IN ({_KINDS}) AND state <> 'scheduled'"
             f" ORDER BY {order} DESC, msg_id DESC LIMIT {_CHUNK}"
         )
@@ -192,9 +225,11 @@ class _Scan:
             values = {**self._values, **skipped, "floor": self._floors[table] or 0, "top": top}
             chunk = [*map(_Head._make, self._connection.execute(sql, values))]
             for head in chunk:
-                heads.setdefault((table, head.trace_id), head)
+                newest = heads.setdefault((table, head.trace_id), head)
+                if head.is_unresolved:
+                    heads[table, head.trace_id] = newest._replace(is_unresolved=True)
             bulk = _bulk_routes(heads.values()) if wanted.fold else bulk
-            is_full = sum(not is_bulk(bulk, head.requester, head.responder) for head in heads.values()) >= wanted.limit
+            is_full = len(heads) - len(_foldable(heads.values(), bulk)) >= wanted.limit
             if is_full or len(chunk) < _CHUNK:
                 return heads, is_full
             top = chunk[-1].position
@@ -221,9 +256,9 @@ def _listed(parameter: str) -> str:
 def _select(connection: sqlite3.Connection, heads: Collection[_Head], wanted: ConversationFilter) -> Found:
     bulk = _bulk_routes(heads) if wanted.fold else frozenset()
     shown, folded = dict[Gid, set[str]](), dict[Gid, None]()
-    kept = []
+    kept, foldable = [], _foldable(heads, bulk)
     for head in sorted(heads, reverse=True):
-        if is_bulk(bulk, head.requester, head.responder):
+        if head in foldable:
             traces = shown.setdefault(head.requester, set())
             if head.trace_id not in traces and len(traces) == BULK_SHOWN:
                 folded[head.requester] = None
@@ -235,5 +270,4 @@ def _select(connection: sqlite3.Connection, heads: Collection[_Head], wanted: Co
     def keys(table: str) -> list[tuple[MsgId, Gid]]:
         return [(head.msg_id, head.gid) for head in kept if head.table == table][: wanted.limit]
 
-    received, sent = queries.received(connection, keys("ledger")), queries.sent(connection, keys("outbox"))
-    return Found([row for row in received if row] + [row for row in sent if row], [*folded], bulk)
+    return Found(_rows(connection, keys("ledger"), keys("outbox")), [*folded], bulk)
