@@ -89,7 +89,7 @@ class Activity(msgspec.Struct, kw_only=True):
 
 
 class RequestsOf(msgspec.Struct, forbid_unknown_fields=True):
-    """Return the message that started the exchange of each of these replies. Operator only."""
+    """Return the message that started the exchange of each of these replies or notices. Operator only."""
 
     ids: Annotated[list[Line], msgspec.Meta(max_length=200)]
     """Full message ids, such as those of `conversations` in `overview`."""

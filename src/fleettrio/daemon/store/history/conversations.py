@@ -65,6 +65,8 @@ _UNRESOLVED = {
     + ")",
 }
 """The rows of open and failed tasks."""
+_PARENT = {"outbox": "re", "ledger": "coalesce(re, nullif(substr(subject, 1, instr(subject, ' ') - 1), ''))"}
+"""The message that a row replies to or, for an outcome notice, is about (`core.model.notices`)."""
 
 
 class ConversationFilter(msgspec.Struct, frozen=True, kw_only=True):
@@ -140,12 +142,12 @@ def ids_with_outcome(connection: sqlite3.Connection, outcome: str, host: str) ->
 
 
 def first_requests(connection: sqlite3.Connection, ids: Collection[str]) -> list[InboxRow | SentRow]:
-    """Follow each message's chain of replies back to its start, and return the rows of those that are still stored."""
-    steps = "".join(f" UNION SELECT re FROM chain JOIN {table} ON msg_id = id" for table in _ORDER)
+    """Follow each chain of replies and notices back to its start, and return the rows that are still stored."""
+    steps = "".join(f" UNION SELECT {_PARENT[table]} FROM chain JOIN {table} ON msg_id = id" for table in _ORDER)
     chain = f"WITH RECURSIVE chain(id) AS (SELECT value FROM json_each(?){steps})"
 
     def keys(table: str) -> list[tuple[MsgId, Gid]]:
-        sql = f"{chain} SELECT msg_id, gid FROM {table} WHERE msg_id IN chain AND re IS NULL GROUP BY msg_id"
+        sql = f"{chain} SELECT msg_id, gid FROM {table} WHERE msg_id IN chain AND {_PARENT[table]} IS NULL GROUP BY 1"
         return connection.execute(sql, (json.dumps([*ids]),)).fetchall()
 
     return _rows(connection, keys("ledger"), keys("outbox"))
