@@ -10,10 +10,16 @@ from fleettrio import schema
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.dashboard import agents
 from fleettrio.dashboard.downloads import unavailable_files
+from fleettrio.dashboard.managed import Call, locate
 from fleettrio.dashboard.messages import format_bodies, format_body, read_source
+from fleettrio.dashboard.resending import read_task, resend
 from fleettrio.errors import FAILED
+from fleettrio.schema.asks import Answer
+from fleettrio.schema.attention import Dismiss, Dismissed
 from fleettrio.schema.dead_letters import RetryLetter, ShowLetter
+from fleettrio.schema.files import Attachments, FilesOf
 from fleettrio.schema.pauses import Pause
+from fleettrio.schema.regions import ShowRegions
 
 __all__ = ("REQUESTS", "Action")
 
@@ -25,36 +31,55 @@ class Action(msgspec.Struct, forbid_unknown_fields=True):
     text: str = ""
     key: str = ""
     shown: str = ""
-    """The id of the turn or permission request that the page displayed."""
+    """The id of the turn, permission request or attention item that the page displayed."""
     incomplete: bool = False
     """Whether the user has accepted that part of that request is not shown."""
+    to: str = ""
+    """The recipient of a task that is resent."""
+    files: Attachments | msgspec.UnsetType = msgspec.UNSET
+    spawn: schema.Spawn | None = None
 
 
 def _send(client: Client, action: Action) -> object:
-    return client.call("send", schema.Send(to=[action.target], body=action.text.encode(), key=action.key))
+    request = schema.Send(to=[action.target], body=action.text.encode(), key=action.key, files=action.files)
+    return client.call("send", request)
 
 
 def _reply(client: Client, action: Action) -> object:
     """Reply to a message, and then acknowledge it. The daemon does that only for a message that was fetched."""
-    result: schema.SendResult = client.call(
-        "reply", schema.Reply(re=action.target, body=action.text.encode(), key=action.key)
+    call, msg_id = locate(client, action.target)
+    result: schema.SendResult = call(
+        "reply", schema.Reply(re=msg_id, body=action.text.encode(), key=action.key, files=action.files)
     )
     if not any(message.state == "failed" for message in result.messages):
-        _acknowledge(client, action.target)
+        _acknowledge(call, msg_id)
     return result
 
 
+def _answer(client: Client, action: Action) -> object:
+    call, msg_id = locate(client, action.target)
+    return call("answer", Answer(msg_id, action.text.encode(), action.key))
+
+
 def _mark_read(client: Client, action: Action) -> object:
-    if not _acknowledge(client, action.target):
+    if not _acknowledge(*locate(client, action.target)):
         text, hint = "the message is paused, already read or being read elsewhere", f"fleettrio show {action.target}"
         raise CallFailed(text, hint=hint, reason="not-queued", exit_code=FAILED)
     return schema.Done()
 
 
-def _acknowledge(client: Client, msg_id: str) -> bool:
-    pulled: schema.Pulled = client.call("pull", schema.Pull(id=msg_id))
-    client.call("confirm", schema.Confirm(pulled.cursor))
+def _acknowledge(call: Call, msg_id: str) -> bool:
+    pulled: schema.Pulled = call("pull", schema.Pull(id=msg_id))
+    call("confirm", schema.Confirm(pulled.cursor))
     return bool(pulled.messages)
+
+
+def _dismiss(client: Client, action: Action) -> object:
+    result: Dismissed = client.call("dismiss", Dismiss(action.target.split()))
+    if result.unreached:
+        text = f"{', '.join(item.host for item in result.unreached)} did not answer, so items may remain"
+        raise CallFailed(text, hint=result.unreached[0].command, reason="unreached", exit_code=FAILED)
+    return result
 
 
 def _pause(client: Client, action: Action) -> object:
@@ -90,7 +115,8 @@ def _approve(client: Client, action: Action) -> object:
 
 
 def _body(client: Client, action: Action) -> object:
-    return {"text": client.call("body", schema.BodyOf(action.target)).text}
+    call, msg_id = locate(client, action.target)
+    return {"text": call("body", schema.BodyOf(msg_id)).text, "files": call("files", FilesOf(msg_id)).files}
 
 
 def _dead_letter(client: Client, action: Action) -> object:
@@ -106,11 +132,18 @@ REQUESTS: dict[str, dict[str, Callable[[Client, Action], object]]] = {
         "source": lambda client, action: read_source(client, action.target),
         "files": lambda client, action: unavailable_files(client, action.target),
         "dead-letter": _dead_letter,
+        "task": lambda client, action: read_task(client, action.target),
+        "control": lambda client, action: agents.await_control(client, action.target),
+        "regions": lambda client, _action: client.call("regions", ShowRegions()),
     },
     "POST": {
         "send": _send,
         "reply": _reply,
+        "answer": _answer,
+        "resend": lambda client, action: resend(client, action.target, action.to, action.key, action.shown),
         "mark-read": _mark_read,
+        "dismiss": _dismiss,
+        "spawn": lambda client, action: agents.spawn(client, action.spawn),
         "pause": _pause,
         "resume": _resume,
         "pause-all": _pause_all,

@@ -1,4 +1,4 @@
-"""The queries and actions of an agent's page."""
+"""The queries and actions that concern one agent."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from fleettrio.client.connection import CallFailed, Client
 from fleettrio.errors import USAGE, is_failure
 from fleettrio.schema.steering import Decide, Interrupt, Peek
 
-__all__ = ("decide", "interrupt", "read_history", "read_peek", "stop")
+__all__ = ("await_control", "decide", "interrupt", "read_history", "read_peek", "spawn", "stop")
 
 OUTPUT_LINES = 200
 HISTORY_MESSAGES = 10
 _PREVIEW_LENGTH = 201
 """One more than the page shows, so that it can tell that a text continues. It loads the whole text separately."""
-_STOP_WAIT_S = 20.0
+_CONTROL_WAIT_S = 20.0
 
 
 def read_peek(client: Client, agent: str) -> dict[str, object]:
@@ -47,8 +47,16 @@ def _required(shown: str, noun: str) -> str:
 def stop(client: Client, agent: str) -> schema.MessageView:
     """Stop an agent, and return the status of the request once it has an outcome or the wait is over."""
     request: schema.MessageView = client.call("stop", schema.Stop(agent)).message
-    if not is_failure(request.exit_code):
-        [request] = client.call(
-            "wait", schema.Wait([request.msg_id], "delivered", _STOP_WAIT_S, questions=False)
-        ).messages
-    return request
+    return request if is_failure(request.exit_code) else await_control(client, request.msg_id)
+
+
+def spawn(client: Client, request: schema.Spawn | None) -> object:
+    if request is None:
+        raise CallFailed("the agent was not described", hint="reload the page", reason="usage", exit_code=USAGE)
+    return client.call("spawn", request)
+
+
+def await_control(client: Client, msg_id: str) -> schema.MessageView:
+    """Return the status of a spawn or stop request once it has an outcome or the wait is over."""
+    waited: schema.Waited = client.call("wait", schema.Wait([msg_id], "delivered", _CONTROL_WAIT_S, questions=False))
+    return waited.messages[0]

@@ -20,7 +20,9 @@ from fleettrio.dashboard.daemon import Daemon, Problem
 from fleettrio.dashboard.downloads import download
 from fleettrio.dashboard.events import EventStream
 from fleettrio.dashboard.guard import Guard, json_response
+from fleettrio.dashboard.resending import UNANSWERED
 from fleettrio.dashboard.topics import topics_of
+from fleettrio.dashboard.uploads import receive_file
 from fleettrio.errors import FleetTrioError
 from fleettrio.states import OUTAGE_FIXES, WORDS, WORDS_BY_REASON
 
@@ -42,44 +44,40 @@ def make_app(daemon: Daemon, token: str) -> ASGIApp:
             return action
         try:
             return json_response(await daemon.run(lambda client: handler(client, action), CALL_TIMEOUT_S))
-        except FleetTrioError as error:
-            return _failure(error)
         finally:
             if request.method == "POST":
                 daemon.announce_change()
 
     async def attachment(request: Request) -> Response:
-        query = request.query_params
-        try:
-            return await download(daemon, query.get("target", ""), query.get("name", ""))
-        except FleetTrioError as error:
-            return _failure(error)
+        return await download(daemon, request.query_params.get("target", ""), request.query_params.get("name", ""))
+
+    async def upload(request: Request) -> Response:
+        return json_response(await receive_file(daemon, request))
 
     async def find(request: Request) -> Response:
         words, filters = request.query_params.get("target", ""), filters_of(request.query_params)
-        try:
-            return json_response(await daemon.run(lambda client: search(client, words, filters), CALL_TIMEOUT_S))
-        except FleetTrioError as error:
-            return _failure(error)
+        return json_response(await daemon.run(lambda client: search(client, words, filters), CALL_TIMEOUT_S))
 
     routes = [
         Route("/states.js", _state_words),
         Route("/api/events", events),
         Route("/api/download", attachment),
+        Route("/api/upload", upload, methods=["POST"]),
         Route("/api/search", find),
         Route("/api/{name}", act, methods=[*REQUESTS]),
         Mount("/", StaticFiles(directory=Path(__file__).with_name("static"), html=True)),
     ]
-    return Guard(Starlette(routes=routes), token)
+    return Guard(Starlette(routes=routes, exception_handlers={FleetTrioError: _failure}), token)
 
 
-def _failure(error: FleetTrioError) -> Response:
+async def _failure(_request: Request, error: Exception) -> Response:
+    assert isinstance(error, FleetTrioError)
     return json_response(Problem.of(error), 409 if isinstance(error, CallFailed) else 503)
 
 
 async def _state_words(_request: Request) -> Response:
-    tables = msgspec.json.encode([WORDS, WORDS_BY_REASON, OUTAGE_FIXES])
-    script = b"export const [WORDS, WORDS_BY_REASON, OUTAGE_FIXES] = %b;\n" % tables
+    tables = msgspec.json.encode([WORDS, WORDS_BY_REASON, OUTAGE_FIXES, UNANSWERED])
+    script = b"export const [WORDS, WORDS_BY_REASON, OUTAGE_FIXES, UNANSWERED] = %b;\n" % tables
     return Response(script, media_type="text/javascript")
 
 

@@ -10,6 +10,8 @@ import msgspec
 from fleettrio import schema
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.dashboard.daemon import Problem
+from fleettrio.schema.activity import RequestsOf
+from fleettrio.schema.overview import Overview
 
 __all__ = ("filters_of", "read_overview", "search")
 
@@ -30,12 +32,25 @@ def read_overview(client: Client, filters: Mapping[str, object], *, is_first: bo
     is_only_folded = filters.keys() == {"fold"}
     params = {**filters, "quick": True} if is_first and is_only_folded else dict(filters)
     try:
-        return {**msgspec.structs.asdict(client.call("overview", params)), "filter_error": None}
+        return _values(client, client.call("overview", params))
     except CallFailed as error:
-        values = {**msgspec.structs.asdict(client.call("overview", {})), "filter_error": None}
+        values = _values(client, client.call("overview", {}))
         if is_only_folded:  # the running daemon is an earlier release
             return values
         return values | {"conversations": [], "scheduled": [], "filter_error": Problem.of(error)}
+
+
+def _values(client: Client, overview: Overview) -> dict[str, object]:
+    """Add the request of each conversation whose latest message is a reply or a notice."""
+    gateway = f"gateway@{client.welcome.host}"
+    replies = [message.msg_id for message in overview.conversations if message.re or message.sender == gateway]
+    try:
+        requests = client.call("requests", RequestsOf(replies)).requests if replies else []
+    except CallFailed as error:
+        if error.reason != "no-such-method":  # the running daemon may be an earlier release
+            raise
+        requests = []
+    return {**msgspec.structs.asdict(overview), "requests": requests, "filter_error": None}
 
 
 def search(client: Client, words: str, filters: Mapping[str, object]) -> schema.HistoryResult:

@@ -12,6 +12,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from fleettrio.dashboard.daemon import Daemon, Problem
+from fleettrio.dashboard.listening import listen
 from fleettrio.dashboard.topics import Topic, Values
 from fleettrio.errors import FleetTrioError
 
@@ -19,12 +20,12 @@ __all__ = ("EventStream",)
 
 _REST_FACTOR, _MAX_REST_S = 5, 5.0
 """A slow query is followed by a proportionally longer pause, so that a page cannot keep a large daemon busy."""
-_SET_UP_REASONS, _SET_UP_RETRY_S = ("not-allowed", "no-relay"), 60.0
+_SET_UP_REASONS, _SET_UP_RETRY_S = ("not-allowed", "not-counted", "no-relay"), 60.0
 """Failures that last until someone changes the set-up. The broker or another host records each attempt."""
 
 
 class EventStream(Response):
-    """A response that follows `topics` until the client disconnects."""
+    """A response that follows `topics`, and listens for questions, until the client disconnects."""
 
     def __init__(self, daemon: Daemon, topics: Sequence[Topic]) -> None:
         self._daemon = daemon
@@ -36,6 +37,7 @@ class EventStream(Response):
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         await send({"type": "http.response.start", "status": 200, "headers": [(b"content-type", b"text/event-stream")]})
         async with anyio.create_task_group() as tasks:
+            tasks.start_soon(listen, self._daemon)
             for topic in self._topics:
                 tasks.start_soon(self._follow, topic, send)
             while (await receive())["type"] != "http.disconnect":

@@ -15,7 +15,8 @@ from fleettrio.dashboard.conversations import filters_of, read_overview
 from fleettrio.errors import FAILED
 from fleettrio.schema import Empty, Inbox, Status, Trace
 from fleettrio.schema.activity import ShowActivity
-from fleettrio.schema.dead_letters import DeadLetters, ListLetters
+from fleettrio.schema.attention import ShowAttention
+from fleettrio.schema.dead_letters import ListLetters
 from fleettrio.schema.regions import Regions, ShowRegions
 
 __all__ = ("Topic", "Values", "topics_of")
@@ -43,13 +44,18 @@ class Topic:
 def topics_of(query: Mapping[str, str]) -> list[Topic]:
     """Return the topics that a page needs. Those that cost broker traffic are followed only while they are shown."""
     view, trace_id, agent = (query.get(name, "") for name in ("view", "trace", "agent"))
+    attention = Topic("attention", _read_attention, 1.0)
+    if view == "hidden":
+        return [dataclasses.replace(attention, interval_s=5.0)]
     reads, lists_letters = itertools.count(), view == "dead-letters"
     read_letters = _list_dead_letters if lists_letters else _DeadLetterCount()
     topics = [
         Topic("fleet", lambda client: _read_fleet(client, filters_of(query), is_first=next(reads) == 0), 1.0),
+        attention,
         Topic("dead_letters", read_letters, 5.0, 30.0, is_deferred=not lists_letters),
     ]
     if view in ("fleet", "conversations"):
+        topics.append(Topic("places", _read_places, 2.0))
         topics.append(Topic("activity", _read_activity, 2.0, 30.0, is_deferred=True))
     if agent:
         topics.append(Topic("peek", lambda client: read_peek(client, agent), 1.0, 15.0))
@@ -75,6 +81,14 @@ def _read_fleet(client: Client, filters: Mapping[str, object], *, is_first: bool
     }
 
 
+def _read_attention(client: Client) -> Values:
+    return {"attention": client.call("attention", ShowAttention()).items}
+
+
+def _read_places(client: Client) -> Values:
+    return {"places": client.call("places", Empty())}
+
+
 def _read_activity(client: Client) -> Values:
     return msgspec.structs.asdict(client.call("activity", ShowActivity()))
 
@@ -93,14 +107,13 @@ class _DeadLetterCount:
         self._is_readable: bool | None = None
 
     def __call__(self, client: Client) -> Values:
-        if self._is_readable is not False:
-            totals: DeadLetters = client.call("dlq_list", ListLetters(0))
-            if totals.reported and self._is_readable is None:
-                self._is_readable = _may_read_dead_letters(client)
-            if totals.counted and self._is_readable is not False:
-                return {"dead_letters": totals}
-        text, hint = "the broker does not let this host count or read dead letters", "open the list instead"
-        raise CallFailed(text, hint=hint, reason="not-allowed", exit_code=FAILED)
+        if self._is_readable is None:
+            self._is_readable = _may_read_dead_letters(client)
+        if self._is_readable and (totals := client.call("dlq_list", ListLetters(0))).counted:
+            return {"dead_letters": totals}
+        verb, reason = ("count", "not-counted") if self._is_readable else ("read", "not-allowed")
+        text, hint = f"the broker does not let this host {verb} dead letters", "see `fleettrio dlq list`"
+        raise CallFailed(text, hint=hint, reason=reason, exit_code=FAILED)
 
 
 def _may_read_dead_letters(client: Client) -> bool:

@@ -67,7 +67,7 @@ def is_paused(host):
     ],
 )
 def test_foreign_request_is_refused(fleet, url, changes, expected):
-    assert refusal(url, **changes) == expected
+    assert refusal(url, **changes) == refusal(url, path="/api/upload", **changes) == expected
     if changes != {"Origin": None}:  # browsers omit it from a same-origin GET
         assert refusal(url, "GET", "/api/events", None, **changes) == expected
     assert not is_paused(fleet["alpha"])
@@ -95,10 +95,13 @@ def test_other_spellings_of_a_path_reveal_nothing(url, path):
         ("POST", "/api/send", b'{"target": "%b"}' % (b"x" * 300), (409, "bad-request")),
         ("POST", "/api/send", b'{"target": "human", "text": "%b"}' % (b"x" * 300_000), (409, "oversize")),
         ("POST", "/api/send", b" " * (REQUEST_LIMIT + 1), (413, "too-large")),
+        ("POST", "/api/spawn", b'{"target": ""}', (409, "usage")),
+        ("POST", "/api/upload?total=many", b"x", (409, "usage")),
+        ("POST", "/api/upload", iter([b"no length"]), (409, "usage")),
         ("POST", "/api/pause", b'{"target": ""}', (409, "usage")),
         ("POST", "/api/mark-read", b'{"target": "nothing"}', (409, "not-queued")),
     ],
-    ids=lambda value: str(value)[:24],
+    ids=lambda value: str(value)[:24].partition(" object")[0],
 )
 def test_invalid_request_is_refused(url, method, path, body, expected):
     assert refusal(url, method, path, body) == expected

@@ -176,8 +176,8 @@ def test_late_interrupt_leaves_the_next_turn_alone(fleet, page, printer):
 
 @pytest.mark.parametrize(("action", "decision"), [("approve", "allowed"), ("deny", "denied")])
 def test_blocked_row_leads_to_the_request_which_is_decided(page, start_asker, action, decision):
-    agent = start_asker()
-    page.locator("#attention li", has_text=agent.name).locator(".actions a").click()
+    agent = start_asker(host="alpha")
+    page.locator("#attention [data-kind=blocked]", has_text=agent.name).locator(".actions a").click()
     expect(card(page, "dialog").locator("pre")).to_contain_text("rm -r build")
     button(page, action).click()
     expect_toast(page, "done")
@@ -337,6 +337,15 @@ def test_output_keeps_the_readers_scroll_position_and_selection(fleet, page, pri
         button(page, "follow-output").click()
         expect(output).to_contain_text(f"news {number}")
         assert output.evaluate("box => box.scrollTop") == 0
+
+
+def test_output_has_no_blank_runs_and_its_rules_do_not_wrap(fleet, page, printer):
+    send(fleet["alpha"], printer.address)
+    printer.print("\n" * 40 + "─" * 300 + "\n" + " \n" * 40 + "end")
+    visit(page, printer.address)
+    expect(page.locator("#output")).to_contain_text("end")
+    assert page.locator("#output").text_content() == f"started\n\n{'─' * 300}\n\nend"
+    assert page.locator("#output .rule").bounding_box()["height"] < 25
 
 
 def test_agent_is_peeked_at_only_while_its_page_is_visible(page, printer):

@@ -198,7 +198,7 @@ def test_script_is_folded_and_filters_apply_to_search_and_survive_a_reload(fleet
         alpha,
         "send_many",
         script_token,
-        messages=[{"to": [worker], "body": f"{word} {n}".encode()} for n in range(120)],
+        messages=[{"to": [worker], "body": f"{word} {n}".encode(), "wants_reply": False} for n in range(120)],
     )
     requests, results = page.locator(".conversations a", has_text=script), page.locator("[data-result]")
     expect(page.locator(f"[data-folded='{script}']")).to_be_visible()

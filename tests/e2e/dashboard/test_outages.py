@@ -31,7 +31,7 @@ for line in sys.stdin:
 @pytest.fixture(scope="module")
 def fleet(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
-        for grant in ("pause", "peek"):
+        for grant in ("pause", "peek", "manage:beta"):
             fleet["alpha"].ok("host", "grant", "alpha", grant)
         yield fleet
         for agent in call(fleet["alpha"], "list").agents:  # a stream agent outlives its daemon
@@ -74,7 +74,7 @@ def test_the_cause_is_shown_everywhere_until_the_agent_is_resumed(fleet, page, t
     metrics = Exposition(beta.ok("metrics").text)
     assert metrics("agents_unavailable", reason=reason) == metrics("agents_unavailable") == 1
 
-    item = page.locator("#attention li[data-key^=unavailable]")
+    item = page.locator("#attention li[data-kind=unavailable]")
     expect(item).to_contain_text(WORDS)
     expect(item.locator("time")).to_have_count(int(is_limit))
     item.get_by_role("link").click()

@@ -1,7 +1,6 @@
 """The dashboard in Chromium, against two real hosts. No test reloads the page."""
 
 import concurrent.futures
-import re
 import secrets
 from urllib.parse import urlsplit
 
@@ -76,8 +75,8 @@ def row_of(page, agent):
 
 
 def unread(page, message):
-    page.get_by_role("button", name=re.compile("^Show all")).evaluate_all("all => all.forEach(one => one.click())")
-    return page.locator(f"#attention [data-key='unread {message.msg_id}']")
+    page.evaluate("import('./state.js').then(({state}) => state.expanded.add('attention'))")
+    return page.locator(f"#attention [data-about='{message.msg_id}']")
 
 
 def open_conversation(page, message):
@@ -189,7 +188,7 @@ def test_host_conversation_and_fleet_are_paused_and_resumed(fleet, page):
     ):
         press(page.locator(selector), action)
         wait_until("beta has paused", lambda pause=pause: pauses(fleet["beta"]) == [pause])
-        press(page.locator(f"#attention [data-key='paused {pause[1]}']"), action.replace("pause", "resume"))
+        press(page.locator(f"#notices [data-key='paused {pause[1]}']"), action.replace("pause", "resume"))
         wait_until("both have resumed", lambda: not pauses(fleet["alpha"]) and not pauses(fleet["beta"]))
 
 
@@ -208,7 +207,7 @@ def test_loop_needs_attention_and_can_be_resumed(fleet, page):
         sender.send(recipient.address, b"again")
         recipient.take()
     held = sender.send(recipient.address, b"again")
-    item = page.locator(f"#attention [data-key='loop {held.trace_id}']")
+    item = page.locator(f"#attention [data-kind=held][data-about='{held.msg_id}']")
     expect(item).to_be_visible()
     assert recipient.take(wait_s=0) == []
     press(item, "resume")
@@ -222,10 +221,9 @@ def test_blocked_agent_and_its_host_come_first(fleet, room, page):
     Agent(fleet, "alpha"), Agent(fleet, "beta")
     fleet["beta"].ok("attach", "--name", "zebra", "--pane", agent.target, "--harness", "script")
     expect(page.locator("[data-agent]").first).to_have_attribute("data-agent", "zebra@beta")
-    expect(badge(page.locator("#attention li").first, "blocked")).to_be_visible()
     agent.finish()
     fleet["beta"].ok("send", "zebra", "go on")
-    expect(badge(page, "blocked")).to_have_count(0)
+    expect(badge(page.locator("#hosts"), "blocked")).to_have_count(0)
 
 
 def test_dead_letter_is_shown_and_retried(fleet, page):
@@ -303,11 +301,10 @@ def test_every_view_fits_a_phone(fleet, open_page, url, scheme):
     message = worker.send("human@alpha", b"y" * 2_000)
     page = open_page(url, viewport={"width": 360, "height": 740}, color_scheme=scheme)
     for link, content in (
-        (".tab-fleet", f"[data-key='unread {message.msg_id}']"),
+        (".tab-fleet", ".needs"),
         (".tab-conversations", ".conversations"),
         (f"#conversations [data-key='{message.trace_id}'] a", ".timeline .markdown"),
         (".tab-dead-letters", "#detail .card"),
-        (".tab-regions", "#detail .card"),
     ):
         page.click(link)
         expect(page.locator(content)).to_be_visible()

@@ -41,16 +41,16 @@ def badge(scope, value):
 def test_refused_pause_is_shown_as_a_local_hold(fleet, open_page):
     with running_dashboard(fleet["beta"]) as url:
         page = open_page(url)
-        card, attention = page.locator("article[data-host=alpha]"), page.locator("#attention")
+        card, notices = page.locator("article[data-host=alpha]"), page.locator("#notices")
         for scope in (card.locator("[data-agent='near@alpha']"), card.locator("> .title")):
             press(scope, "pause")
             expect(badge(scope, "held")).to_be_visible()
-            expect(badge(attention, "held")).to_be_visible()
-            assert badge(card, "paused").count() + badge(attention, "paused").count() == 0
+            expect(badge(notices, "held")).to_be_visible()
+            assert badge(card, "paused").count() + badge(notices, "paused").count() == 0
             press(scope, "resume")
             expect(badge(scope, "held")).to_have_count(0)
         press(page.locator("header"), "pause-all")
-        expect(attention.locator("[data-key='paused ']")).to_contain_text(re.compile(r"on beta\b(?!,)"))
+        expect(notices.locator("[data-key='paused ']")).to_contain_text(re.compile(r"on beta\b(?!,)"))
         expect(badge(page.locator("article[data-host=beta] > .title"), "paused")).to_be_visible()
         assert badge(card, "paused").count() == 0
 
@@ -60,7 +60,7 @@ def test_pause_made_on_another_host_is_shown_and_can_be_resumed(fleet, page):
     call(fleet["beta"], "pause", target="@beta")
     expect(badge(card.locator("> .title"), "paused")).to_be_visible()
     expect(badge(card.locator("[data-agent='far@beta']"), "paused")).to_be_visible()
-    press(page.locator("#attention [data-key='paused @beta']"), "resume")
+    press(page.locator("#notices [data-key='paused @beta']"), "resume")
     expect(badge(card, "paused")).to_have_count(0)
     assert call(fleet["beta"], "overview").pauses == []
 

@@ -45,7 +45,7 @@ def test_request_is_whole_on_every_page_and_is_replied_to_beside_its_text(page, 
     assert_whole(page.locator("[data-key=dialog] > pre"), command)
     assert_whole(page.locator(f"#detail {entry} pre"), command)
     visit(page, "fleet")
-    unread = page.locator(f"#attention [data-key='unread {message.msg_id}']")
+    unread = page.locator(f"#attention [data-about='{message.msg_id}']")
     expect(unread.locator("a.button")).to_be_visible()
     expect(unread.locator("[data-action=compose-reply]")).to_have_count(0)
     unread.locator("a.button").click()

@@ -43,11 +43,16 @@ async function request(action, target) {
   changed();
 }
 
+const open = (draft) => compose(draft).catch((problem) => report("failed", problemText(problem)));
+
 export function onClick(event) {
   const { action, target, about } = event.target.closest("[data-action]")?.dataset ?? {};
   if (!action) return;
-  if (action === "compose") compose({ to: target });
-  else if (action === "compose-reply") compose({ re: target, title: `Reply ${about}` });
+  const [re, item] = target?.split(" ") ?? [];
+  if (action === "compose") open({ to: target });
+  else if (action === "compose-reply") open({ method: "reply", re, title: `Reply to ${about.split(" ").at(-1)}` });
+  else if (action === "compose-answer") open({ method: "answer", re, title: `Answer ${about}` });
+  else if (action === "compose-resend") open({ method: "resend", re, item, title: "Resend this task" });
   else if (action === "dismiss") patch(toast);
   else if (action === "toggle") state.expanded.delete(target) || state.expanded.add(target);
   else request(action, target);

@@ -54,8 +54,8 @@ export function activity() {
   return [
     h("div", { class: "heading", "data-key": "heading" }, h("h2", {}, "Activity"), problem && traffic && h("span", { class: "hint" }, "out of date")),
     problem && !state.fleet_error && h("div", { class: "card", "data-key": "problem" }, problemText({ ...problem, hint })),
-    traffic ? charts(traffic) : !problem && h("div", { class: "card charts", "data-key": "charts" }),
     views.length > 0 && h("div", { class: "card", "data-key": "progress" },
       h("ul", { class: "progress" }, shown.map((view) => (view.members ? poolRow(view) : batchRow(view)))), more),
+    traffic ? charts(traffic) : !problem && h("div", { class: "card charts", "data-key": "charts" }),
   ];
 }

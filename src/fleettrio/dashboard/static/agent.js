@@ -7,7 +7,7 @@ import { historyItem } from "./history_item.js";
 import { output } from "./output.js";
 import { pauseOf, state } from "./state.js";
 import { decisionButtons, interruptButton } from "./steering.js";
-import { age, agentLink, agentState, badge, button, conversationUrl, count, empty, name, outageText, pauseButton, problemText, time, withCode } from "./widgets.js";
+import { age, agentLink, agentState, badge, button, conversationUrl, count, empty, name, outageText, pauseButton, place, problemText, time, withCode } from "./widgets.js";
 
 const STALE_MS = 8000;
 
@@ -30,7 +30,7 @@ function summary(agent, peek, isLive) {
     [
       badge(agentState(agent, status)), paused && badge("paused"), agent.full && badge("full"),
       host && host.status !== "up" && badge(host.status, `host ${host.status === "left" ? "shut down" : host.status}`),
-      h("span", { class: "hint" }, since > 0 && `for ${age(since)}`, about && [since > 0 && " · ", name(about)]),
+      h("span", { class: "hint" }, since > 0 && `for ${age(since)}`, about && [since > 0 && " · ", name(about)], peek?.project && [" · ", place(peek)]),
       h("div", { class: "actions" },
         button("Send message", "compose", agent.address), pauseButton(pauseOf("agent", agent.address) || unavailable || agent.resting, agent.address, agent.address), stop),
     ],

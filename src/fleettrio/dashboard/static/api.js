@@ -48,6 +48,11 @@ async function json(path, options) {
 export const get = (name, target, more = {}) => json(`${name}?${new URLSearchParams({ target, ...more })}`);
 export const post = (name, action) => json(name, { method: "POST", body: JSON.stringify(action) });
 
+export const upload = (file, total) => json(`upload?total=${total}`, { method: "POST", body: file }).catch(async (problem) => {
+  const isReadable = await file.slice(0, 1).arrayBuffer().then(() => true, () => false);
+  throw isReadable ? problem : { reason: "file-changed", message: `${file.name} has changed or cannot be read`, hint: "remove it, and attach it again" };
+});
+
 export async function getBlob(name, query) {
   const response = await fetchOk(`${name}?${new URLSearchParams(query)}`).catch((error) => Promise.reject(asProblem(error)));
   return response.blob().catch(() => Promise.reject(INCOMPLETE));

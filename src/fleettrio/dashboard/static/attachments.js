@@ -4,7 +4,7 @@ import { handlers } from "./actions.js";
 import { get, getBlob } from "./api.js";
 import { h } from "./dom.js";
 import { changed } from "./state.js";
-import { badge, button, name } from "./widgets.js";
+import { badge, button, name, size } from "./widgets.js";
 
 const RECHECK_MS = 2000;
 const REVOKE_MS = 60_000;
@@ -25,11 +25,6 @@ export function fileProblems(id) {
     });
   }
   return check.problems;
-}
-
-function size(bytes) {
-  const power = Math.min(3, Math.floor(Math.log2(bytes || 1) / 10));
-  return `${(bytes / 1024 ** power).toLocaleString("en", { maximumFractionDigits: 1 })}\u00a0${["B", "KiB", "MiB", "GiB"][power]}`;
 }
 
 export function attachments(id, files) {

@@ -1,83 +1,81 @@
-// Everything that needs the operator, most urgent first.
+// The daemon's list of what needs the operator, in its order, with the buttons that resolve or open each item.
 
+import { handlers } from "./actions.js";
+import { post } from "./api.js";
 import { h } from "./dom.js";
-import { allPauses, state } from "./state.js";
-import { age, agentLink, agentUrl, badge, button, conversationUrl, count, name, outageText, shorten, withCode } from "./widgets.js";
+import { changed, state } from "./state.js";
+import { age, agentLink, agentUrl, badge, button, conversationUrl, count, empty, linkButton, name, problemText, shorten, time } from "./widgets.js";
 
-const item = (key, label, content, ...buttons) =>
-  h("li", { "data-key": key }, label, h("div", { class: "content" }, content), h("div", { class: "actions" }, buttons));
+/** Few enough are shown to leave room for the agents on the first screen. */
+const phone = matchMedia("(max-width: 640px)");
+phone.addEventListener("change", changed);
 
-const conversationLink = (id) => h("a", { href: conversationUrl(id) }, `conversation ${id.slice(-8)}`);
+const reference = (item) => `${item.msg_id}@${item.host}`;
+const isHere = (item) => item.host === state.daemon.host;
+const resume = ({ target }) => (target ? button("Resume", "resume", target, target) : button("Resume", "resume-all"));
 
-export const canReply = (message) => !["ASK", "ANSWER"].includes(message.kind);
+/** A reply decides a permission request, so that is opened in its conversation. */
+const messageButtons = (item) => [
+  isHere(item) && item.preview.startsWith("Permission needed")
+    ? linkButton("Review", conversationUrl(item.trace_id), `the request of ${item.agent}`)
+    : button(isHere(item) ? "Reply" : "Read", "compose-reply", reference(item), isHere(item) ? `to ${item.agent}` : `from ${item.agent}`),
+  button("Mark read", "mark-read", reference(item)),
+];
 
-const blocked = (agent) =>
-  item(`blocked ${agent.gid}`, badge("blocked"), [
-    h("strong", {}, agentLink(agent.address)), ` has been waiting at a dialog for ${age(agent.since)}`,
-    agent.attach && h("div", { class: "hint" }, h("code", {}, agent.attach)),
-  ], h("a", { class: "button", href: agentUrl(agent.address), "aria-label": `Review the dialog of ${agent.address}` }, "Review"));
+/** For each kind: the state that gives its badge a colour, the badge's label, and the buttons. */
+const KINDS = new Map(Object.entries({
+  unreached: ["unknown", "unreached", () => null],
+  question: ["blocked", "question", (item) => button("Answer", "compose-answer", reference(item), item.agent)],
+  blocked: ["blocked", "blocked", (item) => linkButton("Review", agentUrl(item.agent), `the dialog of ${item.agent}`)],
+  unavailable: ["blocked", "unavailable", resume],
+  held: ["paused", "held", resume],
+  stalled: ["paused", "stalled", () => button("Show pool", "show-activity")],
+  task: ["failed", "unanswered", (item) => button("Resend", "compose-resend", `${reference(item)} ${item.id}`, `the task for ${item.agent}`)],
+  message: ["working", "unread", messageButtons],
+}));
+const kindOf = (item) => KINDS.get(item.kind) ?? ["", item.kind, () => null];
+const canDismiss = (item) => item.kind !== "unreached";
 
-const unavailable = (agent) =>
-  item(`unavailable ${agent.gid}`, badge("blocked", "unavailable"), [h("strong", {}, agentLink(agent.address)), outageText(agent.unavailable)],
-    button("Resume", "resume", agent.address, agent.address));
-
-const loop = (id) =>
-  item(`loop ${id}`, badge("loop"), ["Messages are held in ", conversationLink(id)], button("Resume", "resume", id));
-
-/** A reply decides a permission request, so it is offered only beside the whole text. */
-const isRequest = (message) => message.preview.startsWith("Permission needed");
-
-const unread = (message) =>
-  item(`unread ${message.msg_id}`, badge("working", "unread"),
-    [h("strong", {}, agentLink(message.sender)), " ", h("a", { class: "excerpt", href: conversationUrl(message.trace_id) }, name(message.preview || "(no text)"))],
-    isRequest(message)
-      ? h("a", { class: "button", href: conversationUrl(message.trace_id), "aria-label": `Review the request of ${message.sender}` }, "Review")
-      : canReply(message) && button("Reply", "compose-reply", message.msg_id, `to ${message.sender}`),
-    canReply(message) && button("Mark read", "mark-read", message.msg_id));
-
-const check = (found, index) =>
-  item(`check ${found.name} ${index}`, badge("unknown", "problem"),
-    [found.detail, found.fix && h("div", { class: "hint" }, withCode(found.fix))]);
-
-/** Describe the pauses of one target, naming the hosts on which they are in effect. */
-function paused(pauses) {
-  const confirmed = pauses.filter((pause) => !pause.incoming_only);
-  const { scope, target, by, at } = confirmed[0] ?? pauses[0];
-  const subject = { all: "All delivery", host: `Host ${target.slice(1)}`, agent: agentLink(target) }[scope] ?? conversationLink(target);
-  const where = ["all", "trace"].includes(scope) && ` on ${pauses.map((pause) => pause.host || state.daemon.host).join(", ")}`;
-  const text = confirmed.length
-    ? [h("strong", {}, subject), where, " paused by "]
-    : [h("strong", {}, "Messages from ", name(target.replace(/^@/, ""))), " held on this host by "];
-  return item(`paused ${target}`, badge(confirmed.length ? "paused" : "held"), [text, name(by), `, ${age(at)} ago`],
-    scope === "all" ? button("Resume", "resume-all") : button("Resume", "resume", target));
+function sentence({ text, agent }) {
+  const start = agent ? text.indexOf(agent) : -1;
+  return start < 0 ? name(text) : [text.slice(0, start), h("strong", {}, agentLink(agent)), name(text.slice(start + agent.length))];
 }
 
-function pausesByTarget() {
-  const groups = new Map();
-  for (const pause of allPauses()) groups.set(pause.target, [...(groups.get(pause.target) ?? []), pause]);
-  return [...groups.values()];
+function row(item) {
+  const [tone, label, buttons] = kindOf(item);
+  const excerpt = name(item.preview || "Open the conversation");
+  return h("li", { "data-key": item.id, "data-kind": item.kind, "data-about": item.msg_id || item.agent || item.host },
+    badge(tone, label),
+    h("div", { class: "content" }, sentence(item),
+      h("span", { class: "hint" }, item.since > 0 && ` · ${age(item.since)}`, item.until > 0 && [" · until ", time(item.until)])),
+    h("div", { class: "more-text" },
+      item.kind === "unreached" ? h("code", { title: item.preview }, item.command)
+      : item.trace_id ? h("a", { class: "excerpt", href: conversationUrl(item.trace_id) }, excerpt)
+      : item.preview && excerpt),
+    h("div", { class: "actions" }, buttons(item), canDismiss(item) &&
+      h("button", { type: "button", class: "quiet", "data-action": "dismiss-items", "data-target": item.id, title: "Dismiss", "aria-label": `Dismiss: ${item.text}` }, "×")));
 }
+
+export const attentionCount = () => (state.attention ?? []).reduce((sum, item) => sum + (item.kind === "more" ? item.count : 1), 0);
 
 export function attention() {
-  const agents = state.agents.filter((agent) => agent.status === "blocked");
-  const local = agents.filter((agent) => agent.host === state.daemon.host);
-  const listedAbove = new Set(["paused", "loop", ...local.map((agent) => `agent ${agent.unavailable ? agent.address : agent.name}`)]);
-  const items = [
-    ...agents.map((agent) => () => (agent.unavailable ? unavailable : blocked)(agent)),
-    ...state.loops.map((id) => () => loop(id)),
-    ...state.unread.messages.map((message) => () => unread(message)),
-    ...pausesByTarget().map((pauses) => () => paused(pauses)),
-    ...state.checks.filter((one) => !listedAbove.has(one.name)).map((one, index) => () => check(one, index)),
+  const { attention: items, attention_error: problem } = state;
+  const [shown, more] = shorten(items ?? [], phone.matches ? 3 : 5, "attention");
+  const rest = Map.groupBy(items?.slice(shown.length) ?? [], (item) => kindOf(item)[1]);
+  more?.append(...[...rest].map(([label, { length }]) => h("span", { class: "hint" }, `+${length} ${label}`)));
+  const dismissible = shown.filter(canDismiss).filter((item) => item.kind !== "more");
+  const hint = problem?.reason === "no-such-method" ? "run `fleettrio restart` to update the daemon" : problem?.hint;
+  return [
+    h("div", { class: "heading" }, h("h2", {}, "Needs attention"),
+      problem && items && h("span", { class: "hint" }, "out of date"),
+      more && !rest.size && h("div", { class: "actions" }, button(`Dismiss ${count(dismissible.length, "item")}`, "dismiss-items", dismissible.map((item) => item.id).join(" ")))),
+    h("div", { class: "card" },
+      problem && !state.fleet_error && problemText({ ...problem, hint }),
+      shown.length ? h("ul", { class: "needs" }, shown.map(row))
+        : !problem && empty(items ? "Nothing, on this host or those that it manages." : "Asking the hosts…"),
+      more),
   ];
-  const unlisted = state.unread.total - state.unread.messages.length;
-  const total = items.length + unlisted;
-  const [shown, more] = shorten(items, 6, "attention");
-  return {
-    total,
-    nodes: total > 0 && [
-      h("div", { class: "heading" }, h("h2", {}, "Needs attention"),
-        unlisted > 0 && h("span", { class: "hint" }, `${count(unlisted, "older unread message")} not listed`)),
-      h("div", { class: "card" }, h("ul", { class: "items" }, shown.map((build) => build())), more),
-    ],
-  };
 }
+
+handlers.set("dismiss-items", (target) => post("dismiss", { target }));
+handlers.set("show-activity", () => document.getElementById("activity").scrollIntoView());

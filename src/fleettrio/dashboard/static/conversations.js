@@ -8,11 +8,24 @@ import { age, badge, button, conversationUrl, empty, messageBadge, name, problem
 
 const SCHEDULED_SHOWN = 3;
 
-/** A row that opens a message's conversation. */
-export const conversationRow = (attributes, message) =>
+/** The sender's record of a request has its outcome. The recipient's does not note a reply. */
+const outcome = (request, reply) => messageBadge(reply?.re && request.direction === "in" ? { state: "answered" } : request);
+
+/** The state of a reply matters until an agent has it. The operator's unread ones are in the attention list. */
+const isOnItsWay = (reply) => !["injected", "drained", "answered"].includes(reply.state) && reply.recipient !== state.unread.owner;
+
+/** A row that opens a conversation. It shows a message and its outcome, and the latest reply or notice if there is one. */
+export const conversationRow = (attributes, message, reply) =>
   h("li", attributes, h("a", { class: "plain", href: conversationUrl(message.trace_id) },
-    h("div", { class: "title" }, route(message), h("span", { class: "hint end" }, age(message.ts))),
-    h("div", { class: "title" }, h("span", { class: "preview" }, name(message.preview)), messageBadge(message))));
+    h("div", { class: "title" }, h("span", { class: "preview request" }, name(message.preview || "(no text)")), outcome(message, reply)),
+    h("div", { class: "title hint" }, route(message), h("span", { class: "end" }, age((reply ?? message).ts))),
+    reply && h("div", { class: "title" },
+      h("span", { class: "preview reply" }, "↳ ", name(reply.sender.split("@")[0]), ": ", name(reply.preview)), isOnItsWay(reply) && messageBadge(reply))));
+
+function listed(latest) {
+  const request = state.requests.find((one) => one.trace_id === latest.trace_id && one.msg_id !== latest.msg_id);
+  return conversationRow({ "data-key": latest.trace_id }, request || latest, request ? latest : undefined);
+}
 
 export const nothingFound = (text) =>
   h("div", { class: "card" }, empty(text), isFiltered() && h("div", { class: "more" }, button("Clear filters", "clear-filters")));
@@ -29,7 +42,7 @@ function scheduled() {
 
 const foldedNote = (requester) =>
   h("li", { "data-key": `folded ${requester}`, "data-folded": requester, class: "folded-note" },
-    h("span", { class: "hint" }, "Many more requests from ", name(requester), " are folded."),
+    h("span", { class: "hint" }, "More finished requests from ", name(requester), " are folded."),
     button("Show", "unfold", requester, `the requests from ${requester}`));
 
 export function conversations() {
@@ -41,6 +54,6 @@ export function conversations() {
     scheduled(),
     h("ul", { class: "card conversations", "data-key": "list" },
       state.folded.map(foldedNote),
-      state.conversations.map((message) => conversationRow({ "data-key": message.trace_id }, message))),
+      state.conversations.map(listed)),
   ];
 }

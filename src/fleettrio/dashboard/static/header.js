@@ -1,21 +1,36 @@
 // The header with the tabs, and the banner that reports a lost connection.
 
+import { get } from "./api.js";
 import { h } from "./dom.js";
-import { state } from "./state.js";
+import { changed, state } from "./state.js";
 import { badge, button, problemText } from "./widgets.js";
 
 /** The reason that the page is not up to date, if there is one. */
 export const outage = () => state.stream_error ?? state.fleet_error;
 
-function tab(view, label, number) {
+const FIND_REGIONS_MS = 60_000;
+
+/** Find out whether this host has a relay. Hosts record each such call, so it is repeated only until that is known. */
+export function findRegions() {
+  get("regions", "").then(
+    () => {
+      state.has_regions = true;
+      changed();
+    },
+    (problem) => ["no-relay", "not-allowed"].includes(problem.reason) || setTimeout(findRegions, FIND_REGIONS_MS),
+  );
+}
+
+function tab(view, label, applies = true, number = 0) {
   const isCurrent = state.view === view;
-  return h("a", { href: `#/${view}`, class: `tab-${view}`, "aria-current": isCurrent && "page" },
+  return (applies || isCurrent) && h("a", { href: `#/${view}`, class: `tab-${view}`, "aria-current": isCurrent && "page" },
     label, number > 0 && h("span", { class: "badge bad" }, String(number)));
 }
 
 export function header() {
   const { daemon } = state;
   const isLive = daemon && !outage();
+  const readsLetters = daemon?.broker !== "standalone" && Boolean(state.dead_letters || state.dead_letters_error?.reason === "not-counted");
   return [
     h("h1", {}, "fleettrio"),
     h("span", { class: "host" },
@@ -25,8 +40,8 @@ export function header() {
     h("nav", {},
       tab("fleet", "Fleet"),
       tab("conversations", "Conversations"),
-      tab("dead-letters", "Dead letters", !state.dead_letters_error && state.dead_letters?.reported),
-      tab("regions", "Regions")),
+      tab("dead-letters", "Dead letters", readsLetters, !state.dead_letters_error && state.dead_letters?.reported),
+      tab("regions", "Regions", Boolean(state.has_regions))),
     h("div", { class: "actions" }, isLive && [
       state.pauses?.some((pause) => pause.scope === "all") ? button("Resume all", "resume-all") : button("Pause all", "pause-all"),
       h("button", { type: "button", class: "primary", "data-action": "compose", "data-target": "" }, "New message"),

@@ -1,8 +1,8 @@
-// The hosts and their agents, with the depth and age of each queue. Those that need the operator come first.
+// The hosts and their agents, each with its project, task and queue. Those that need the operator come first.
 
 import { h } from "./dom.js";
 import { pauseOf, state } from "./state.js";
-import { age, agentLink, agentState, badge, button, count, empty, name, pauseButton, shorten, withCode } from "./widgets.js";
+import { age, agentLink, agentState, badge, button, conversationUrl, count, empty, name, pauseButton, place, shorten, withCode } from "./widgets.js";
 
 const AGENTS_PER_HOST = 20;
 const OLD_MS = 60_000;
@@ -23,19 +23,24 @@ function rank(agent, queue) {
 const byUrgency = (a, b) =>
   a.rank - b.rank || (a.rank < NORMAL && (b.queue?.count ?? 0) - (a.queue?.count ?? 0)) || 0;
 
-function agentRow({ agent, queue, rank }, host) {
+const workCell = (work) => [
+  h("div", { class: "preview" }, place(work)),
+  work.task && h("a", { class: "excerpt task", href: conversationUrl(work.task.trace_id), title: work.task.text }, name(work.task.text || "(no text)")),
+];
+
+function agentRow({ agent, work, queue, rank }) {
   const isOperator = agent.name === "human";
-  const isYou = isOperator && host.is_self;
   const pause = pauseOf("agent", agent.address);
-  const about = [isYou ? "you" : isOperator ? "operator" : agent.role, agent.harness].filter(Boolean).join(" · ");
+  const about = [isOperator ? "operator" : agent.role, agent.harness].filter(Boolean).join(" · ");
   return h("tr", { "data-key": agent.gid, "data-agent": agent.address, class: !queue && "unqueued" },
     h("th", { scope: "row" }, agentLink(agent.address, agent.name), about && h("div", { class: "hint" }, name(about))),
     h("td", { class: "state" },
       !isOperator && badge(agentState(agent), agent.unavailable?.reason), agent.resting && badge("resting"), pauseBadge(agent, pause), agent.full && badge("full"),
       !isOperator && agent.since > 0 && h("span", { class: "hint since" }, age(agent.since))),
-    h("td", { class: "number depth" }, queue ? queue.count.toLocaleString("en") : "–"),
-    h("td", { class: `number age${rank < NORMAL ? " old" : ""}` }, queue ? age(queue.oldest_at) : "–"),
-    h("td", {}, !isYou && h("div", { class: "actions" },
+    h("td", { class: "work" }, work && workCell(work)),
+    h("td", { class: "number" }, h("div", { class: "depth" }, queue ? queue.count.toLocaleString("en") : "–"),
+      queue && h("div", { class: `hint age${rank < NORMAL ? " old" : ""}`, title: "The age of the oldest message" }, age(queue.oldest_at))),
+    h("td", {}, h("div", { class: "actions" },
       button("Send", "compose", agent.address, `to ${agent.address}`),
       pauseButton(pause, agent.address, agent.address))));
 }
@@ -47,6 +52,7 @@ function hostCard({ host, rows }) {
     host.is_self && "this host",
     count(rows.filter((row) => row.agent.name !== "human").length, "agent"),
     host.status !== "up" && host.heard_at > 0 && `last seen ${age(host.heard_at)} ago`,
+    state.places?.unanswered.includes(host.host) && "did not report its projects and tasks",
     host.bridge?.spooled > 0 && `${count(host.bridge.spooled, "parcel")} spooled`,
   ];
   const column = (label, attributes = {}) => h("th", { scope: "col", ...attributes }, label);
@@ -60,22 +66,24 @@ function hostCard({ host, rows }) {
     host.link_problem && h("div", { class: "note hint" }, withCode(`${host.link_problem}; ${host.link_fix}`)),
     shown.length > 0 && h("table", { class: "agents" },
       h("thead", {}, h("tr", {},
-        column("Agent"), column("State"),
+        column("Agent"), column("State"), column("Project and task"),
         column(host.is_self ? "Queued" : "Pending", { class: "number", title: !host.is_self && "Sent from this host and not yet delivered" }),
-        column("Oldest", { class: "number" }), column("", { "aria-label": "Actions" }))),
-      h("tbody", {}, shown.map((row) => agentRow(row, host)))),
+        column("", { "aria-label": "Actions" }))),
+      h("tbody", {}, shown.map(agentRow))),
     more);
 }
 
 export function hosts() {
   const queues = new Map(state.queues.map((queue) => [queue.gid, queue]));
+  const places = new Map(state.places_error ? [] : state.places?.places.map((work) => [work.gid, work]));
   const words = state.filter.toLowerCase().split(/\s+/).filter(Boolean);
   const groups = new Map(state.hosts.map((host) => [host.host, { host, rows: [] }]));
   for (const agent of state.agents) {
-    const text = `${agent.address} ${agent.role} ${agent.harness} ${agent.status}`.toLowerCase();
+    const work = places.get(agent.gid);
+    const text = [agent.address, agent.role, agent.harness, agent.status, work?.project, work?.branch].join(" ").toLowerCase();
     const queue = queues.get(agent.gid);
-    if (agent.name === "human" && !queue) continue;
-    if (words.every((word) => text.includes(word))) groups.get(agent.host)?.rows.push({ agent, queue, rank: rank(agent, queue) });
+    if (agent.name === "human" && (!queue || agent.host === state.daemon.host)) continue;
+    if (words.every((word) => text.includes(word))) groups.get(agent.host)?.rows.push({ agent, work, queue, rank: rank(agent, queue) });
   }
   const shown = [...groups.values()].filter((group) => group.rows.length || !words.length);
   for (const group of shown) {
@@ -83,5 +91,5 @@ export function hosts() {
     const isTroubled = group.host.status === "unknown" || group.host.refuses_us || group.host.we_refuse;
     group.rank = Math.min(group.rows[0]?.rank ?? NORMAL, isTroubled ? 1 : NORMAL);
   }
-  return shown.length ? shown.sort((a, b) => a.rank - b.rank).map(hostCard) : empty("No agent matches the filter.");
+  return shown.length ? shown.sort((a, b) => a.rank - b.rank || !a.rows.length - !b.rows.length).map(hostCard) : empty("No agent matches the filter.");
 }

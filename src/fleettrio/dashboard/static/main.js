@@ -3,12 +3,14 @@
 import { onClick, report } from "./actions.js";
 import { activity } from "./activity.js";
 import { follow, takeToken } from "./api.js";
-import { attention } from "./attention.js";
+import { attention, attentionCount } from "./attention.js";
 import { conversations } from "./conversations.js";
 import { patch } from "./dom.js";
 import { filterQuery, filters, takeFilters } from "./filters.js";
-import { banner, header, outage } from "./header.js";
+import { banner, findRegions, header, outage } from "./header.js";
 import { hosts } from "./hosts.js";
+import { notices } from "./notices.js";
+import "./spawn.js";
 import { changed, forgetLoaded, state } from "./state.js";
 import { conversationUrl } from "./widgets.js";
 
@@ -33,14 +35,13 @@ function render() {
   patch(element("header"), header());
   patch(element("banner"), banner());
   if (state.daemon) {
-    const { total, nodes } = attention();
-    document.title = `${total ? `(${total}) ` : ""}${state.daemon.host} · fleettrio`;
-    patch(element("attention"), nodes);
+    patch(element("attention"), attention());
+    patch(element("notices"), notices());
     patch(element("activity"), activity());
     patch(element("hosts"), hosts());
     patch(element("conversations"), state.trace ? details?.timeline() : filters.words ? details?.searchResults() : conversations());
     patch(element("detail"), details?.pages[state.view]?.());
-    preload ??= setTimeout(loadDetails, PRELOAD_MS);
+    preload ??= setTimeout(() => [loadDetails(), findRegions()], PRELOAD_MS);
   }
   element("conversations-heading").hidden = element("search").hidden = Boolean(state.trace);
   document.querySelector("main").hidden = !state.daemon;
@@ -50,16 +51,31 @@ function render() {
 
 let stopFollowing;
 
-/** A hidden tab does not follow: browsers allow only six connections to one server. */
+function onUpdate(update) {
+  const wasOut = outage();
+  Object.assign(state, update);
+  if (wasOut && !outage()) forgetLoaded();
+  const total = attentionCount();
+  if (state.daemon) document.title = `${total ? `(${total}) ` : ""}${state.daemon.host} · fleettrio`;
+  changed();
+}
+
+/** Follow only the attention list, and in only one hidden tab: browsers allow six connections to one server. */
+function followWhileHidden() {
+  const stopped = new AbortController();
+  const { signal } = stopped;
+  navigator.locks.request("hidden", { signal }, async () => {
+    if (signal.aborted) return;
+    const stop = follow({ view: "hidden" }, onUpdate);
+    await new Promise((resolve) => signal.addEventListener("abort", resolve));
+    stop();
+  }).catch(() => null); // the tab was shown before it got the lock
+  return () => stopped.abort();
+}
+
 function subscribe() {
   stopFollowing?.();
-  if (document.hidden) return;
-  stopFollowing = follow({ view: state.view, trace: state.trace, agent: state.agent, ...filterQuery() }, (update) => {
-    const wasOut = outage();
-    Object.assign(state, update);
-    if (wasOut && !outage()) forgetLoaded();
-    changed();
-  });
+  stopFollowing = document.hidden ? followWhileHidden() : follow({ view: state.view, trace: state.trace, agent: state.agent, ...filterQuery() }, onUpdate);
 }
 
 function navigate() {

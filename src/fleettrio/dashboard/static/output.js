@@ -16,13 +16,20 @@ function isBeingRead(box) {
   return box.scrollTop < -SLACK_PX || isSelected || box.matches(":active");
 }
 
-export function output(agent, latest) {
+/** A line that only draws a rule or the edge of a box. It is as wide as the agent's terminal, so it is not wrapped. */
+const RULE = /^( *[-=_\u2500-\u259f]{20,})$/m;
+
+const withoutBlankRuns = (text) => text.split("\n").map((line) => line.trimEnd()).join("\n").replace(/\n{3,}/g, "\n\n").replace(/^\n+/, "").trimEnd();
+const withRules = (text) => text.split(RULE).map((part, index) => (index % 2 ? h("span", { class: "rule" }, part) : part));
+
+export function output(agent, screenText) {
+  const latest = withoutBlankRuns(screenText);
   const box = screen()?.dataset.key === agent && screen();
   const text = box && isBeingRead(box) ? box.textContent : latest;
   return [
     h("div", { class: "title", "data-key": "title" }, h("h3", {}, "Output"),
       text !== latest && [h("span", { class: "hint" }, "Held while you read"), button("Show latest", "follow-output")]),
-    h("div", { id: "output", "data-key": agent, tabindex: 0, role: "region", "aria-label": "Output" }, h("pre", { dir: "ltr" }, text)),
+    h("div", { id: "output", "data-key": agent, tabindex: 0, role: "region", "aria-label": "Output" }, h("pre", { dir: "ltr" }, withRules(text))),
   ];
 }
 

@@ -2,11 +2,11 @@
 
 import { handlers } from "./actions.js";
 import { attachments, fileProblems } from "./attachments.js";
-import { canReply } from "./attention.js";
 import { cancelAction, cancelButton } from "./cancel.js";
 import { h, lazy } from "./dom.js";
 import { bodyVersion, messageBody, sourceButtons } from "./message_body.js";
 import { pauseOf, state } from "./state.js";
+import { UNANSWERED } from "./states.js";
 import { agentLink, badge, button, count, empty, messageBadge, name, pauseButton, problemText, stateWord, time } from "./widgets.js";
 
 const KINDS_WITH_TEXT = ["SEND", "REPLY", "ASK", "ANSWER", "BROADCAST", "COORD"];
@@ -55,6 +55,17 @@ function stepTable(steps, start) {
   return h("table", { class: "steps" }, h("tbody", {}, steps.map(row)));
 }
 
+const itemOf = (id) => state.attention?.find((item) => item.kind === "task" && item.msg_id === id)?.id ?? "";
+
+/** The hosts that did not respond, unless the records show that they had no part in the conversation. */
+function silentParties({ silent, messages, journal }) {
+  const parties = new Set([
+    ...messages.flatMap((one) => [one.sender, one.recipient].map((address) => address.split("@").at(-1))),
+    ...journal.map((step) => step.peer),
+  ]);
+  return silent.filter((host) => parties.has(host) || !messages.length);
+}
+
 function entryContent({ id, records, steps }) {
   if (!records.length) {
     return [h("div", { class: "title" }, h("span", { class: "hint" }, id ? `Message ${id.slice(-8)}` : "Events"),
@@ -69,7 +80,9 @@ function entryContent({ id, records, steps }) {
   const { sentence } = records.find((one) => one.direction === "out" && one.gid === main.gid && word(one) === word(main)) ?? main;
   const progress = !main.answered_by && records.find((one) => one.progress && one.gid === main.gid)?.progress;
   const mine = records.find((one) => one.direction === "in" && one.recipient === state.unread.owner);
-  const isRepliable = mine && KINDS_WITH_TEXT.includes(mine.kind) && canReply(mine);
+  const isRepliable = mine && KINDS_WITH_TEXT.includes(mine.kind) && !["ASK", "ANSWER"].includes(mine.kind);
+  const isOpenQuestion = mine?.kind === "ASK" && ["waiting", "offered"].includes(mine.state);
+  const isResendable = records.some((one) => one.direction === "out" && one.host === state.daemon.host && one.kind === "SEND" && UNANSWERED.includes(one.state));
   const isUnread = isRepliable && mine.state === "waiting" && !mine.reason;
   return [
     h("div", { class: "title" },
@@ -81,6 +94,8 @@ function entryContent({ id, records, steps }) {
       isUnread ? badge("working", "unread") : [messageBadge(main), h("span", { class: "hint" }, name(sentence))],
       h("div", { class: "actions" },
         isRepliable && button("Reply", "compose-reply", id, `to ${mine.sender}`),
+        isOpenQuestion && button("Answer", "compose-answer", id, mine.sender),
+        isResendable && button("Resend", "compose-resend", `${id} ${itemOf(id)}`),
         isUnread ? button("Mark read", "mark-read", id) : cancelButton(records))),
     progress && h("div", { class: "body", "data-key": "progress" },
       h("div", { class: "hint" }, "Progress from ", name(main.recipient), ", which is not the reply:"), h("pre", { dir: "auto" }, progress)),
@@ -94,7 +109,7 @@ function entryItem(entry, opener, shared) {
   const { id, records, steps } = entry;
   const isOpen = state.expanded.has(`steps ${id}`);
   const stored = records.length > 0 && hasText(records) && [bodyVersion(id), filesOf(records) && fileProblems(id)];
-  const version = JSON.stringify([shared, records, isOpen || !records.length ? steps : steps.length, stored, cancelAction(records)]);
+  const version = JSON.stringify([shared, records, isOpen || !records.length ? steps : steps.length, stored, cancelAction(records), itemOf(id)]);
   const isOtherSide = records.length > 0 && records[0].sender !== opener;
   return lazy(h("li", { "data-key": id || "other", "data-message": id, class: isOtherSide && "other-side" }), version, () => entryContent(entry));
 }
@@ -117,7 +132,7 @@ export function timeline() {
         entries.length > LONG_CONVERSATION && button("Latest", "scroll-to-latest"), pauseButton(isPaused || isLoop, id, "conversation"))),
     h("div", { class: "card", "data-key": `trace ${state.trace}` },
       problem && !state.fleet_error && problemText(problem),
-      warning("No response from", conversation?.silent),
+      warning("No response from", conversation && silentParties(conversation)),
       warning("Only some of the delivery events were returned by", conversation?.cut),
       Math.max(stored("in"), stored("out")) >= MAX_RECORDS && h("p", { class: "note" },
         "This conversation is too long to show completely. For its newest messages, run ", h("code", {}, `fleettrio history --trace ${id.slice(-8)}`)),

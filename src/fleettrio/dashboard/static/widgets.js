@@ -35,6 +35,11 @@ export function messageBadge({ state: value, reason }) {
 
 export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 
+export function size(bytes) {
+  const power = Math.min(3, Math.floor(Math.log2(bytes || 1) / 10));
+  return `${(bytes / 1024 ** power).toLocaleString("en", { maximumFractionDigits: 1 })}\u00a0${["B", "KiB", "MiB", "GiB"][power]}`;
+}
+
 export function age(since) {
   const seconds = Math.max(0, (state.now - since) / 1000);
   const [size, unit] = [[172_800, "d"], [7200, "h"], [120, "min"]].find(([limit]) => seconds >= limit) ?? [2, "s"];
@@ -74,6 +79,12 @@ export const button = (label, action, target = "", about = "") =>
     "aria-label": about && `${label} ${about}` || null,
     "aria-busy": state.busy.has(`${action} ${target}`) && "true",
   }, label);
+
+export const linkButton = (label, href, about) => h("a", { class: "button", href, "aria-label": `${label} ${about}` }, label);
+
+/** An agent's project and branch. */
+export const place = ({ project, branch }) =>
+  project && h("span", { class: "place", title: `${project} ${branch}` }, h("bdi", { class: "project" }, project), branch && [" ", h("code", {}, name(branch))]);
 
 export const pauseButton = (isPaused, target, about) =>
   isPaused ? button("Resume", "resume", target, about) : button("Pause", "pause", target, about);
