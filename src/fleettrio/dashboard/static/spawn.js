@@ -11,7 +11,7 @@ const dialog = document.getElementById("spawn");
 const form = dialog.querySelector("form");
 const fields = form.elements;
 
-/** The status of each request of the latest run, and the problem that ended it. */
+/** The `ControlResult` of each request of the latest run, and the problem that ended it. */
 let requests = [], problem;
 
 const spawners = () => state.hosts.filter((host) => host.profiles?.length);
@@ -19,8 +19,8 @@ const options = (values) => values.map((value) => h("option", { value, "data-key
 const listProfiles = () => patch(fields.profile, options(spawners().find((host) => host.host === fields.host.value)?.profiles ?? []));
 
 /** A started agent is shown in its current state, because it may have stopped at its client's first question. */
-function row(request) {
-  const agent = request.state === "ready" && state.agents.find((one) => one.gid === request.gid);
+function row({ message: request, gid }) {
+  const agent = request.state === "ready" && state.agents.find((one) => one.gid === gid);
   return h("li", { "data-key": request.msg_id, "data-state": request.state },
     agent ? badge(agentState(agent)) : messageBadge(request),
     h("div", { class: "content" }, agent
@@ -32,13 +32,14 @@ const showProgress = () =>
   patch(document.getElementById("spawn-progress"), requests.length > 0 && h("ul", { class: "items" }, requests.map(row)), problem && problemText(problem));
 
 async function start(spawn) {
-  const index = requests.push((await post("spawn", { target: "", spawn })).message) - 1;
-  while (!["ready", "failed", "expired"].includes(requests[index].state)) {
+  const sent = await post("spawn", { target: "", spawn });
+  requests.push(sent);
+  while (!["ready", "failed", "expired"].includes(sent.message.state)) {
     showProgress();
     await new Promise((resolve) => setTimeout(resolve, RECHECK_MS));
-    requests[index] = await get("control", requests[index].msg_id);
+    sent.message = await get("control", sent.message.msg_id);
   }
-  return requests[index].state === "ready";
+  return sent.message.state === "ready";
 }
 
 async function startAll() {
@@ -48,7 +49,7 @@ async function startAll() {
   [requests, problem] = [[], null];
   try {
     while (started < total && (await start({ ...shared, name: prefix && total > 1 ? `${prefix}-${started + 1}` : prefix }))) started += 1;
-    if (started < total) problem = { reason: requests.at(-1).reason, message: `${started} of ${count(total, "agent")} started` };
+    if (started < total) problem = { reason: requests.at(-1).message.reason, message: `${started} of ${count(total, "agent")} started` };
   } catch (error) {
     problem = { ...error, message: `${started} of ${count(total, "agent")} confirmed: ${error.message}` };
   }
