@@ -32,9 +32,10 @@ const KINDS = new Map(Object.entries({
   stalled: ["paused", "stalled", () => button("Show pool", "show-activity")],
   task: ["failed", "unanswered", (item) => button("Resend", "compose-resend", `${reference(item)} ${item.id}`, `the task for ${item.agent}`)],
   message: ["working", "unread", messageButtons],
+  more: ["", "more", (item) => button("Dismiss all of that kind", "dismiss-items", item.id)],
 }));
 const kindOf = (item) => KINDS.get(item.kind) ?? ["", item.kind, () => null];
-const canDismiss = (item) => item.kind !== "unreached";
+const canDismiss = (item) => !["unreached", "more"].includes(item.kind);
 
 function sentence({ text, agent }) {
   const start = agent ? text.indexOf(agent) : -1;
@@ -63,7 +64,7 @@ export function attention() {
   const [shown, more] = shorten(items ?? [], phone.matches ? 3 : 5, "attention");
   const rest = Map.groupBy(items?.slice(shown.length) ?? [], (item) => kindOf(item)[1]);
   more?.append(...[...rest].map(([label, { length }]) => h("span", { class: "hint" }, `+${length} ${label}`)));
-  const dismissible = shown.filter(canDismiss).filter((item) => item.kind !== "more");
+  const dismissible = shown.filter(canDismiss);
   const hint = problem?.reason === "no-such-method" ? "run `fleettrio restart` to update the daemon" : problem?.hint;
   return [
     h("div", { class: "heading" }, h("h2", {}, "Needs attention"),

@@ -15,6 +15,9 @@ let draft;
 
 const isHere = (reference) => [undefined, state.daemon.host].includes(reference.split("@")[1]);
 
+/** The copies of a broadcast share one id, so only the attention item says which of them is meant. */
+const recipientOf = (task, item) => task.pool || (state.attention?.find((one) => one.id === item)?.agent ?? task.recipient);
+
 /** Sending an unchanged draft again uses the same idempotency key, so a lost response cannot cause a duplicate. */
 const edit = (changes) => Object.assign(draft, changes, { key: crypto.randomUUID() });
 
@@ -25,7 +28,7 @@ const edit = (changes) => Object.assign(draft, changes, { key: crypto.randomUUID
 export async function compose({ method = "send", to = "", re = "", item = "", title = "New message" }) {
   const [original, task] = await Promise.all([re && get("body", re), method === "resend" && get("task", re)]);
   const id = `${method} ${re.split("@")[0]} ${item}`;
-  if (!drafts.has(id)) drafts.set(id, { id, method, re, item, to: task ? task.pool || task.recipient : "", text: "", files: [], key: crypto.randomUUID() });
+  if (!drafts.has(id)) drafts.set(id, { id, method, re, item, to: task ? recipientOf(task, item) : "", text: "", files: [], key: crypto.randomUUID() });
   draft = Object.assign(drafts.get(id), { title, original, task });
   if (to && to !== draft.to) edit({ to });
   show();
