@@ -10,6 +10,7 @@ from playwright.sync_api import expect
 
 from fleettrio.cli.common.fleet_view import format_state
 from fleettrio.errors import FAILED
+from fleettrio.testing.dashboard import running_dashboard
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, call, send, wait_state
@@ -31,7 +32,7 @@ for line in sys.stdin:
 @pytest.fixture(scope="module")
 def fleet(broker):
     with Fleet(broker, "alpha", "beta") as fleet:
-        for grant in ("pause", "peek", "manage:beta"):
+        for grant in ("pause", "peek"):
             fleet["alpha"].ok("host", "grant", "alpha", grant)
         yield fleet
         for agent in call(fleet["alpha"], "list").agents:  # a stream agent outlives its daemon
@@ -45,7 +46,7 @@ def checks(host, address):
 
 
 @pytest.mark.parametrize("reason", ["usage-limit", "login"])
-def test_the_cause_is_shown_everywhere_until_the_agent_is_resumed(fleet, page, tmp_path, reason):
+def test_the_cause_is_shown_everywhere_until_the_agent_is_resumed(fleet, page, open_page, tmp_path, reason):
     alpha, beta, address, is_limit = fleet["alpha"], fleet["beta"], f"{reason}@beta", reason == "usage-limit"
     until, file = (int(time.time()) + 3_600) * 1_000 if is_limit else None, tmp_path / "outage.json"
     file.write_text(json.dumps({"reason": reason, "text": f"{WORDS} {KEY}", "until": until or 0}))
@@ -74,10 +75,12 @@ def test_the_cause_is_shown_everywhere_until_the_agent_is_resumed(fleet, page, t
     metrics = Exposition(beta.ok("metrics").text)
     assert metrics("agents_unavailable", reason=reason) == metrics("agents_unavailable") == 1
 
-    item = page.locator("#attention li[data-kind=unavailable]")
-    expect(item).to_contain_text(WORDS)
-    expect(item.locator("time")).to_have_count(int(is_limit))
-    item.get_by_role("link").click()
+    with running_dashboard(beta) as url:  # alpha does not manage beta, so it has no item
+        item = open_page(url).locator("#attention li[data-kind=unavailable]")
+        expect(item).to_contain_text(WORDS)
+        expect(item.locator("time")).to_have_count(int(is_limit))
+        expect(item.locator("[data-action=resume]")).to_have_attribute("data-target", address)
+    page.locator(f"[data-agent='{address}'] a.agent").click()
     summary = page.locator("#detail article[data-key=summary]")
     expect(page.locator("#detail article[data-key=task]")).to_be_visible()
     expect(summary).to_contain_text(WORDS)
@@ -106,7 +109,7 @@ def test_a_resting_member_is_shown_until_it_is_resumed(fleet, page, tmp_path):
     assert checks(alpha, "bad@alpha") == [("resting", True, True)]
     row = page.locator("[data-agent='bad@alpha']")
     expect(row.locator(".badge[data-value=resting]")).to_be_visible()
-    row.get_by_role("link").click()
+    row.locator("a.agent").click()
     expect(page.locator("#detail [data-reason=resting]")).to_be_visible()
     assert alpha.ok("resume", "bad", "--json").json()["resumed"]
     assert alpha.agent("bad@alpha").resting is None
