@@ -239,6 +239,7 @@ def test_agents_are_spawned_and_show_their_project_and_task_on_the_first_screen(
             expect(part).to_be_in_viewport(ratio=1)
     row.locator("th a").click()
     expect(page.locator("#detail .place")).to_contain_text("shop fleettrio/crew-1-")
+    call(alpha, "interrupt", agent="crew-1@beta")
     alpha.ok("stop", "crew-1@beta", "crew-2@beta")
 
 
