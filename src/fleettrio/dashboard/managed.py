@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
-import msgspec
-
 from fleettrio.client.connection import Client
-from fleettrio.schema import METHODS
-from fleettrio.schema.attention import OnHost
+from fleettrio.client.on_host import call_on
 
 __all__ = ("Call", "locate")
 
@@ -19,9 +17,4 @@ Call = Callable[[str, Any], Any]
 def locate(client: Client, reference: str) -> tuple[Call, str]:
     """Return a function that calls a method on the message's host, and the message's id there."""
     msg_id, _, host = reference.partition("@")
-
-    def call(method: str, params: Any) -> Any:
-        response = client.call("on_host", OnHost(host, method, msgspec.to_builtins(params)))
-        return msgspec.convert(response.result, METHODS[method][1])
-
-    return client.call if host in ("", client.welcome.host) else call, msg_id
+    return client.call if host in ("", client.welcome.host) else partial(call_on, client, host), msg_id

@@ -30,7 +30,8 @@ class ShowOverview(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=Tru
     fold: bool = False
     """List only the newest 3 conversations of each requester's bulk traffic.
 
-    That is more than 20 conversations with one agent, or more than 50 with others, among those searched.
+    That is more than 20 conversations with one agent, or more than 50 with others, among those searched. An open
+    or failed task is never folded.
     """
     quick: bool = False
     """Search only the newest 2,000 sent and received messages, unless the result for older ones is cached."""

@@ -144,7 +144,10 @@ def test_thousands_of_requests_do_not_crowd_out_an_older_conversation(operator, 
     for number in range(recipients):
         operator.call("attach", schema.Attach(name=f"w{number}"))
     for first in range(0, 3_000, 250):
-        batch = [schema.Send(to=[f"w{n % recipients}"], body=b"job %d" % n) for n in range(first, first + 250)]
+        batch = [
+            schema.Send(to=[f"w{n % recipients}"], body=b"job %d" % n, wants_reply=False)
+            for n in range(first, first + 250)
+        ]
         script.call("send_many", schema.SendMany(batch))
 
     assert real.msg_id not in listed(operator)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 
 from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.attention_view import fetch_attention, print_attention
@@ -52,7 +53,7 @@ def show_fleet() -> int:
         _print_host(host, [agent for agent in fleet.agents if agent.host == host.host])
     print_link_hints(fleet.hosts, status)
     print_agent_hints(fleet.agents, status, items)
-    print_problems(status)
+    print_problems(status, items or [])
     return 0
 
 
@@ -237,14 +238,18 @@ def _print_peek_hints(agents: list[AgentView]) -> None:
         echo(f"{agent.name}: to see {what}: fleettrio peek {agent.address}{inbox}", indent="  ")
 
 
-def print_problems(status: Status) -> None:
-    """Print the daemon's problems and the suggested next step."""
-    if status.problems or status.next_step:
+def print_problems(status: Status, items: Iterable[AttentionItem] = ()) -> None:
+    """Print the daemon's problems and the suggested next step, except for the outages among `items`."""
+    names = {f"agent {item.agent}" for item in items if item.kind == "unavailable"}
+    shown = [check for check in status.checks if check.name in names]
+    problems = [each for each in status.problems if not any(each.startswith(check.detail) for check in shown)]
+    next_step = "" if status.next_step in (*status.problems, *(check.fix for check in shown)) else status.next_step
+    if problems or next_step:
         print()
-    for problem in status.problems:
+    for problem in problems:
         echo(f"problem: {one_line(problem, 500)}", indent="         ")
-    if status.next_step and status.next_step not in status.problems:
-        echo(f"next: {one_line(status.next_step, 500)}", indent="      ")
+    if next_step:
+        echo(f"next: {one_line(next_step, 500)}", indent="      ")
 
 
 def format_place(project: str, branch: str) -> str:

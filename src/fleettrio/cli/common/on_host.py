@@ -5,24 +5,13 @@ from __future__ import annotations
 import os
 from typing import Any
 
-import msgspec
-
 from fleettrio.cli.common.connect import connect, connect_as
 from fleettrio.client.connection import Client
 from fleettrio.client.link import CALL_TIMEOUT_S
+from fleettrio.client.on_host import call_on
 from fleettrio.config.paths import resolve_socket
-from fleettrio.schema import METHODS
-from fleettrio.schema.attention import OnHost
 
-__all__ = ("call_on", "connect_for", "connect_to")
-
-
-def call_on(client: Client, host: str, method: str, params: Any, limit_s: float = CALL_TIMEOUT_S) -> Any:
-    """Call a method on `host`, or on this host if that is empty."""
-    if not host:
-        return Client.call(client, method, params, limit_s)
-    response = Client.call(client, "on_host", OnHost(host, method, msgspec.to_builtins(params)), limit_s)
-    return msgspec.convert(response.result, METHODS[method][1])
+__all__ = ("connect_for", "connect_to")
 
 
 class _HostClient(Client):

@@ -12,12 +12,12 @@ import msgspec
 
 from fleettrio.cli.common.body import file_lines, flush
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.on_host import call_on
 from fleettrio.cli.common.options import json_option, not_blank, since_ms
 from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_json, warn
 from fleettrio.cli.common.wait import reconnect
 from fleettrio.client.connection import Client
 from fleettrio.client.errors import CallFailed, DaemonEnded
+from fleettrio.client.on_host import call_on
 from fleettrio.ids import MsgId, short_id
 from fleettrio.schema import Empty
 from fleettrio.schema.history import MAX_LIMIT, History, HistoryMessage, HistoryResult
