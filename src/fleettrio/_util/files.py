@@ -6,7 +6,6 @@ import contextlib
 import errno
 import fcntl
 import os
-import secrets
 import stat
 import time
 from collections.abc import Iterable, Iterator
@@ -76,7 +75,7 @@ def _sync(path: Path, flags: int = 0) -> None:
 
 def publish(path: Path, data: bytes, *, tmp: Path, sync: bool = True) -> None:
     """Create `path` with `write_atomic`, using a temporary file in the folder `tmp`."""
-    write_atomic(path, data, tmp / f".tmp-{secrets.token_hex(8)}", replace=False, sync=sync)
+    write_atomic(path, data, tmp / f".tmp-{os.urandom(8).hex()}", replace=False, sync=sync)
 
 
 def write_atomic(path: Path, data: bytes, temporary: Path, *, replace: bool, sync: bool = True) -> None:

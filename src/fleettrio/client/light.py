@@ -30,7 +30,7 @@ RESULTS = {
 NESTED = {
     "MessageView": "msg_id short kind direction sender recipient gid state reason detail sentence trace_id ts "
     "expires_at at via size re answered_by exit_code stale to is_head late host sender_gid preview bridge pool "
-    "claim encrypted encryption_warning files waits_for progress wait_reason",
+    "claim encrypted encryption_warning files waits_for progress erased wait_reason",
     "InboxMessage": "msg_id short kind sender gid trace_id ts re intent auto repeat wants_reply stale body text framed "
     "sender_gid expires_at depth files foreign_operator",
     "FileView": "name size sha256",

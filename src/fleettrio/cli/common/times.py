@@ -25,13 +25,14 @@ _UNITS = {
     )
     for name in names.split()
 }
+# Most commands read no time, so these patterns are compiled on first use.
 _NUMBER = r"\d{1,9}(?:[.,]\d{1,9})?|\.\d{1,9}"
-_TERM = re.compile(rf"({_NUMBER}) ?([a-z]+)")
-_TERMS = re.compile(rf"(?:in |\+)?{_TERM.pattern}(?:,? ?(?:and )?{_TERM.pattern})*")
-_THOUSANDS = re.compile(r"(?<![\d.])[1-9]\d{0,2},\d{3}(?!\d)")
-_CLOCK_LIKE = re.compile(r"([01]?\d|2[0-3])([.,]?)([0-5]\d)")
+_TERM = rf"({_NUMBER}) ?([a-z]+)"
+_TERMS = rf"(?:in |\+)?{_TERM}(?:,? ?(?:and )?{_TERM})*"
+_THOUSANDS = r"(?<![\d.])[1-9]\d{0,2},\d{3}(?!\d)"
+_CLOCK_LIKE = r"([01]?\d|2[0-3])([.,]?)([0-5]\d)"
 _DAY = r"yesterday|today|tomorrow|\d{4}-\d\d-\d\d"
-_TIME = re.compile(
+_TIME = (
     rf"(?:(?P<day>{_DAY})(?:t|,? ))?(?P<at>at )?"
     r"(?P<hour>\d{1,2})(?:(?P<separator>[:.])(?P<minute>\d\d)(?::(?P<second>\d\d)(?:[.,]\d+)?)?)?"
     r" ?(?:(?P<half>[ap])\.?m\.?)? ?(?P<zone>z|utc|[+-]\d\d:?\d\d)?"
@@ -68,7 +69,7 @@ def parse_due(text: str, now: float) -> Reading:
     found = _duration(text) or _time(text, now)
     if found is None:
         raise ValueError(f"{text!r} is not a valid time; use {_DUE_EXAMPLES}")
-    clock = _CLOCK_LIKE.fullmatch(text.strip())
+    clock = re.fullmatch(_CLOCK_LIKE, text.strip())
     if clock is None or (len(clock[0]) == 3 and found.seconds % 60 == 0):  # 300 and 600 are usual delays
         return found
     advice = f"for a time of day, write {clock[1]:0>2}:{clock[3]}"
@@ -101,13 +102,13 @@ def _duration(text: str) -> Reading | None:
     plain = _normalise(text)
     if re.fullmatch(_NUMBER, plain):
         plain += "s"
-    if not _TERMS.fullmatch(plain):
+    if not re.fullmatch(_TERMS, plain):
         return None
-    terms = [(float(number.replace(",", ".")), _UNITS.get(unit, 0)) for number, unit in _TERM.findall(plain)]
+    terms = [(float(number.replace(",", ".")), _UNITS.get(unit, 0)) for number, unit in re.findall(_TERM, plain)]
     units = [unit for _, unit in terms]
     if not all(units) or units != sorted(set(units), reverse=True):
         return None
-    if _THOUSANDS.search(plain):
+    if re.search(_THOUSANDS, plain):
         raise ValueError(f"the comma in {text!r} is ambiguous; omit it, or use a decimal point")
     may_be_months = len(terms) == 1 and text.rstrip().endswith("M")
     warning = f"{text!r} was read as minutes, not months" if may_be_months else ""
@@ -115,7 +116,7 @@ def _duration(text: str) -> Reading | None:
 
 
 def _time(text: str, now: float, *, is_past: bool = False) -> Reading | None:
-    found = _TIME.fullmatch(_normalise(text).replace("noon", "12pm").replace("midnight", "12am"))
+    found = re.fullmatch(_TIME, _normalise(text).replace("noon", "12pm").replace("midnight", "12am"))
     if found is None or (found["day"] and found["day_after"]):
         return None
     day, hour = found["day"] or found["day_after"], int(found["hour"])

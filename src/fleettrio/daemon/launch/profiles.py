@@ -30,6 +30,7 @@ class Profiles:
     def __init__(self, config: Config, env: Mapping[str, str]) -> None:
         self._config = config
         self._env = env
+        self._file = config.paths.config_file
         self._text: bytes | None = None
         self._problem = ""
         self._builtin = installed_clients(config, env)
@@ -38,18 +39,23 @@ class Profiles:
 
     def refresh(self) -> None:
         """Look for changes. While the file is invalid, its earlier profiles stay listed but cannot be used."""
-        try:
-            text = self._config.paths.config_file.read_bytes()
-        except OSError:
-            text = b""
-        if text != self._text or self._problem:
-            self._text = text
+        if self.is_edited() or self._problem:
+            self._text = self._read()
             try:
                 self._config, self._problem = load_config(self._env, self._config.paths), ""
             except ConfigError:
                 self._problem = "its configuration has become invalid; run `fleettrio config check` on that host"
         self._builtin = installed_clients(self._config, self._env)
         self.has_sandboxes |= any(profile.sandbox for profile in self._config.profiles)
+
+    def is_edited(self) -> bool:
+        return self._read() != self._text
+
+    def _read(self) -> bytes:
+        try:
+            return self._file.read_bytes()
+        except OSError:
+            return b""
 
     def get(self, name: str) -> Profile:
         """Return the profile as it is now. Raises `LaunchError`."""

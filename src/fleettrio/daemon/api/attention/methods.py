@@ -34,7 +34,7 @@ __all__ = ("AttentionMethods",)
 
 OVERVIEW_S = 0.8
 """How long the list waits for other hosts."""
-POLL_S = 5.0
+POLL_S, IDLE_POLL_S = 5.0, 30.0
 
 
 class AttentionMethods:
@@ -109,7 +109,7 @@ class AttentionMethods:
         task_status.started()
         gateway = self._executor.gateway
         while True:
-            await trio.sleep(min(POLL_S, gateway.settings.notify_interval_s))
+            await trio.sleep(min(POLL_S if self._managed.hosts() else IDLE_POLL_S, gateway.settings.notify_interval_s))
             if (hosts := self._managed.hosts()) or gateway.components.alerts.limit.deferred:
                 with isolated("attention"), contextlib.suppress(StoreError):
                     began = self._executor.clock.now().mono

@@ -7,6 +7,7 @@ cancels a start in progress and waits for it to finish.
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
@@ -46,7 +47,8 @@ from fleettrio.transports.worker_token import worker_token
 __all__ = ("LaunchRunner", "describe_failure", "describe_removal")
 
 CLEAN_UP_S = 15.0
-PROFILES_S = 3.0
+PROFILES_S, CLIENTS_EVERY = 10.0, 3
+"""The interval for reading the configuration, and the number of intervals between searches for clients."""
 MAX_DETAIL = 900
 """The maximum length of a failure's detail, in characters. A receipt can carry 1,024."""
 
@@ -98,10 +100,11 @@ class LaunchRunner:
 
     async def follow_profiles(self) -> None:
         """Keep the announced profiles current, until cancelled."""
-        while True:
+        for number in itertools.count(1):
             await trio.sleep(PROFILES_S)
             with isolated("profiles"):
-                await self.refresh_profiles()
+                if number % CLIENTS_EVERY == 0 or self.profiles.is_edited():
+                    await self.refresh_profiles()
 
     def is_starting(self, gid: Gid) -> bool:
         return gid in self._starting
