@@ -78,7 +78,7 @@ def test_release_joins_as_own_machine_but_its_daemon_cannot_invite_one(broker, r
         restart_with(alpha, current)
         old.ok("join", invite(alpha, "old", "--broker", uri, "--own", "--grants", "send,reply,peek"))
         wait_ping(old, "alpha")
-        assert load_fleet(old.paths).grants("old") == {"send", "reply", "peek"} | OWN_GRANTS
+        assert load_fleet(old.paths).grants("old") == {"send", "reply", "peek", "manage:alpha"} | OWN_GRANTS
 
 
 @before_0_3

@@ -89,8 +89,8 @@ def new_token(host):
 
 def test_invitation_gives_the_grants_to_the_own_machines_only(guest):
     assert {host: set(row["grants"]) for host, row in host_rows(guest).items()} == {
-        "desk": DEFAULT_GRANTS | OWN_GRANTS | {"report"},
-        "laptop": DEFAULT_GRANTS | OWN_GRANTS,
+        "desk": DEFAULT_GRANTS | OWN_GRANTS | {"report", "manage:laptop"},
+        "laptop": DEFAULT_GRANTS | OWN_GRANTS | {"manage:desk"},
         "guest": DEFAULT_GRANTS,
     }
 

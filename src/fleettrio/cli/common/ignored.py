@@ -43,7 +43,10 @@ RULES: Mapping[str, tuple[_Rule, ...]] = {
     ),
     "fleettrio broadcast": (_NEEDS_WAIT,),
     "fleettrio spawn": (_NO_WAIT,),
-    "fleettrio stop": (_NO_WAIT,),
+    "fleettrio stop": (
+        _NO_WAIT._replace(applies=lambda given: not (given["wait"] or given["keep"])),
+        _Rule("--reason --wait --timeout", "with --keep", lambda given: given["keep"]),
+    ),
     "fleettrio attach": (
         _Rule(
             "--pid",
@@ -89,6 +92,10 @@ def given_options(ctx: click.Context) -> dict[str, click.Option]:
     }
 
 
+def _as_given(name: str, option: click.Option, ctx: click.Context) -> str:
+    return option.secondary_opts[0] if option.secondary_opts and not ctx.params[option.name] else name
+
+
 def warn_about_ignored_options(ctx: click.Context) -> None:
     """Print a warning for each option of a parsed command that will have no effect."""
     given = given_options(ctx)
@@ -96,6 +103,6 @@ def warn_about_ignored_options(ctx: click.Context) -> None:
         if ctx.params.get(option.name) == option.default == "":  # typically an unset shell variable
             warn_ignored(name, "because its value is empty")
     for rule in (_NEEDS_NAME, *RULES.get(ctx.command_path, ())):
-        names = [name for name in rule.options.split() if name in given]
+        names = [_as_given(name, given[name], ctx) for name in rule.options.split() if name in given]
         if names and rule.applies(ctx.params):
             warn_ignored(", ".join(names), rule.condition)

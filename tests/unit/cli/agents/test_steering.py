@@ -83,8 +83,7 @@ def test_peek_shows_every_part_and_the_commands_that_act_on_it(cli, daemon):
 def test_a_dialog_that_cannot_be_decided_here_points_to_the_terminal(cli, daemon, changes):
     daemon.answers["peek"] = peeked(turn="", attach="tmux attach -t worker", **changes)
     text = cli("peek", "worker").text
-    assert commands(text) == []
-    assert "tmux attach -t worker" in text
+    assert commands(text) == [["peek", "worker@beta", "--terminal"]]
 
 
 def test_peek_keeps_hostile_text_inert(cli, daemon):

@@ -90,6 +90,8 @@ def answering(daemon, monkeypatch):
         "claim": Claimed(key="key", granted=True, holder="human", fence=1, arbiter="alpha", at=1, lapsed=False),
         "claims": Claims("alpha", [], False),
         "pause": Paused("w", []),
+        "team": schema.teams.Members([schema.teams.Member(gid="gid-w", name="w", host="alpha", address="w@alpha")]),
+        "keep": schema.Done(),
         "on_host": lambda params: OnHostResult(msgspec.to_builtins(daemon.answers[params.method])),
     }
     return daemon
