@@ -33,7 +33,7 @@ def test_directory_outside_the_roots_is_rejected(tmp_path: Path, requested: str)
     assert caught.value.reason == "cwd"
 
 
-@pytest.mark.parametrize("requested", ["", "src", "../src", "~/src", "/srv/\0x"])
+@pytest.mark.parametrize("requested", ["", "src", "../src", "~root/src", "~/../src", "/srv/\0x"])
 def test_path_that_is_not_absolute_is_rejected(requested: str) -> None:
     with pytest.raises(LaunchError, match=r"`\.\.`"):
         resolve_cwd(requested, ["/"])

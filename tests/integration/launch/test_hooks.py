@@ -34,8 +34,10 @@ async def test_harness_without_setup_starts_as_its_launch_command_does(host, wra
     assert seen == ["kept", *launch.env.values(), *launch.arguments]
 
 
-async def test_command_of_a_harness_with_setup_is_unchanged(host):
-    assert await started(host, spec_of(host, "claude", "--model", "m")) == ["kept", "", "--model", "m"]
+async def test_harness_with_setup_gets_its_hooks_and_tools_too(host):
+    seen = await started(host, spec_of(host, "claude", "--model", "m"))
+    assert (seen[0], seen[-2:]) == ("kept", ["--model", "m"])
+    assert {"--mcp-config", "--settings"} <= set(seen)
 
 
 async def test_argument_that_turns_off_the_hooks_is_refused(host):
