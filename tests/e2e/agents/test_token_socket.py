@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import re
 import socket
 import stat
 import subprocess
@@ -72,6 +73,8 @@ def example(part, parts):
         return {field: example(part["properties"][field], parts) for field in part["required"]}
     if part.get("minItems"):
         return [example(part["items"], parts)]
+    if "pattern" in part and re.match(part["pattern"], object_id := "0" * 40):
+        return object_id
     return part["enum"][0] if "enum" in part else EXAMPLES[part["type"]]
 
 
