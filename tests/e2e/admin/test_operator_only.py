@@ -13,7 +13,7 @@ OPERATOR_ONLY = {
     *("detach", "token", "prune", "relaunch.candidates", "relaunch.respawn", "overview", "activity"),
     *("dlq_list", "dlq_show", "dlq_retry", "dlq_drop", "peek", "approve", "deny", "resume"),
     *("reload_link", "keep", "relaunch.on", "places"),
-    *("attention", "dismiss", "report", "on_host"),
+    *("attention", "dismiss", "report", "requests", "on_host"),
 }
 OPERATOR_ONLY_PARAMETERS = (
     ("attach", {"take": True}),
