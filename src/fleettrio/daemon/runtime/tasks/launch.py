@@ -47,7 +47,7 @@ from fleettrio.transports.worker_token import worker_token
 __all__ = ("LaunchRunner", "describe_failure", "describe_removal")
 
 CLEAN_UP_S = 15.0
-PROFILES_S, CLIENTS_EVERY = 10.0, 3
+PROFILES_S, CLIENTS_EVERY = 10.0, 6
 """The interval for reading the configuration, and the number of intervals between searches for clients."""
 MAX_DETAIL = 900
 """The maximum length of a failure's detail, in characters. A receipt can carry 1,024."""
