@@ -163,7 +163,7 @@ def test_as_the_first_prompt_of_a_spawned_agent(harness):
         client.host.ok("spawn", client.name, body)
         client.wait_model(f"SAY {answer}")
 
-    # Without `setup`, a spawned Claude Code lacks the tools. An image's name would make the message a notice.
+    # An image's name would make the message a notice.
     form = [line.removesuffix(" @{image}") for line in FORMS[0]] if harness == "claude" else FORMS[0]
     with installed(harness) as client, client.spawned():
         assert_no_file_is_read(client, send, forms=[form], is_exact=harness != "claude")
