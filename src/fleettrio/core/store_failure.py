@@ -27,6 +27,7 @@ from fleettrio.core.model.actions import (
     StoreMessage,
     WatchEntity,
 )
+from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.events import LoadFailed, StoreFailed, StoreRecovered
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import Key
@@ -69,6 +70,7 @@ class StoreFailureHandler:
         loader: RowLoader,
         roster: Roster,
         timers: Timers,
+        calls: CallRegistry,
         *,
         undo: Mapping[type, Undo],
         on_failed: Callable[[], None],
@@ -84,6 +86,7 @@ class StoreFailureHandler:
         self._loader = loader
         self._roster = roster
         self._timers = timers
+        self._calls = calls
         self._undo: dict[type, Undo] = {
             StoreMessage: lambda action, now: inbox.undo(action.row, None, now),
             RecordInbox: self._undo_inbox,
@@ -125,12 +128,14 @@ class StoreFailureHandler:
         return Fail(call, FAILED, "store", text, "run `fleettrio doctor` for the remedy")
 
     def _failed(self, event: StoreFailed, now: Now) -> list[Action]:
-        actions = self._suspend(event.reason, now)
+        actions, calls = self._suspend(event.reason, now), [*event.calls]
         for action in event.undone:
             if undo := self._undo.get(type(action)):
                 undo(action, now)
+            if isinstance(action, RecordSent) and action.before is None:  # its calls may still await a publish
+                calls += self._calls.end_sends_of(action.row.key)
         self._outbound.keys.clear()
-        return [*(self.refuse(call) for call in event.calls), *actions]
+        return [*map(self.refuse, calls), *actions]
 
     def _load_failed(self, event: LoadFailed, now: Now) -> list[Action]:
         self._loader.load_failed(event.load_id)

@@ -676,6 +676,7 @@ class Components:
             self.loader,
             self.roster,
             self.timers,
+            self.calls,
             undo={
                 RecordSpawn: self.spawns.undo,
                 RecordClaim: self.claims.undo,

@@ -243,7 +243,7 @@ class CallRegistry:
         self._hook_calls: _CallIndex[HookDeliveryCall] = _CallIndex()
         self._sends: dict[int, SendCall] = {}
         self._new: list[SendCall] = []
-        """Sends in this batch that were complete when added. `settle` resolves them with their latest rows."""
+        """Sends in this batch that were complete when added or moved. `settle` resolves them."""
         self._by_message: dict[Key, list[SendCall]] = {}
         """The calls that are waiting on each outbound message."""
 
@@ -355,6 +355,8 @@ class CallRegistry:
             call.pending.discard(old)
             call.changed(row.key, row)
             self._by_message.setdefault(row.key, []).append(call)
+            if call.is_complete and call.call in self._sends:  # a rollback has returned the task to its queue
+                self._new.append(call)
 
     def on_sent_changed(self, key: Key, row: SentRow) -> list[Action]:
         """Update the calls that wait on an outbound message, and resolve those that are now complete."""

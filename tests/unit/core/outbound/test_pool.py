@@ -10,6 +10,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import WaitResult
 from fleettrio.core.model.outcome import Outcome, outcome_of
+from fleettrio.core.model.rows import SentState
 from fleettrio.core.outbound import pool
 from fleettrio.core.outbound.handoffs import handoffs_of
 from fleettrio.core.outbound.pool_members import HOLD_S
@@ -316,6 +317,33 @@ def test_store_failure_loses_no_task_and_keeps_none_that_was_refused() -> None:
     fleet.finish(second)
     assert len(fleet.alpha.results[call].answers) == 1
     assert not fleet.alpha.jobs
+
+
+@pytest.mark.parametrize("is_busy", [False, True], ids=["free", "busy"])
+@pytest.mark.parametrize("member", ["near@alpha", "far@beta"])
+def test_task_that_cannot_be_stored_is_refused_once(member: str, is_busy: bool) -> None:
+    fleet = Pool(member)
+    fleet.send(int(is_busy))
+    alpha, call = fleet.alpha, fleet.alpha.call() + 1
+    alpha.store_broken = True
+    fleet.send()
+    assert (alpha.results[call].reason, alpha.resolved[call]) == ("store", 1)
+    assert not alpha.gateway.components.calls.is_open(call)
+
+
+def test_repeated_send_returns_when_its_hand_out_is_rolled_back() -> None:
+    fleet = Pool("far@beta")
+    fleet.send()
+    (task,) = fleet.send(key="k", body=b"task")
+    alpha, gateway = fleet.alpha, fleet.alpha.gateway
+    queued = gateway.components.outbox.tasks[task]
+    handed = msgspec.structs.replace(queued, gid=fleet.beta.gid("far"), is_unassigned=False, state=SentState.ACCEPTED)
+    moved, *_ = gateway.components.outbox.move(queued, handed, fleet.world.clock.now)
+    call = alpha.call() + 1
+    fleet.send(key="k", body=b"task")
+    assert call not in alpha.results
+    alpha.run(ev.StoreFailed("the disk is full", (moved,)))
+    assert [row.state for row in alpha.results[call].rows] == [SentState.QUEUED]
 
 
 def test_scheduled_task_joins_the_queue_when_it_is_due() -> None:
