@@ -1,4 +1,4 @@
-"""Generate the tables in `docs/performance.md` from `benchmarks/results`.
+"""Generate the tables in `docs/performance.md` and `benchmarks/README.md` from `benchmarks/results`.
 
 `make docs` replaces the text between each pair of markers. The rest of the page is edited directly.
 """
@@ -10,13 +10,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from fleettrio.bench.reporting.recorded import Recorded, read_csv
-from fleettrio.bench.reporting.report import format_spread, format_value, goal_count
+from fleettrio.bench.reporting.report import format_spread, format_value
 from fleettrio.bench.results import MORE_IS_BETTER, Row
 
-__all__ = ("NO_RESULTS", "OTHERS", "PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")
+__all__ = ("GOALS_PAGE", "NO_RESULTS", "OTHERS", "PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")
 
 ROOT = Path(__file__).parents[2]
 PAGE, RESULTS = ROOT / "docs" / "performance.md", ROOT / "benchmarks" / "results"
+GOALS_PAGE = ROOT / "benchmarks" / "README.md"
 _MARKED = re.compile(r"<!-- figures: ([a-z-]+) -->\n(.*?)<!-- end -->\n", re.DOTALL)
 NO_RESULTS = "No results are recorded.\n"
 OTHERS = {
@@ -67,7 +68,7 @@ def draw(page: Path = PAGE, folder: Path = RESULTS) -> None:
 
 
 def tables_on_page() -> dict[str, str]:
-    return dict(_MARKED.findall(_text(PAGE)))
+    return dict(_MARKED.findall(_text(PAGE) + _text(GOALS_PAGE)))
 
 
 def _text(page: Path) -> str:
@@ -112,11 +113,11 @@ def _comparison(benchmark: str, peer: str, names: Mapping[str, str]) -> Callable
     def table(results: Results) -> str:
         rows = _rows(results, benchmark)
         lines = [
-            (name, _value(row.measured, row.unit), _value(row.peer, row.unit), _ratio(row), _goal(row))
+            (name, _value(row.measured, row.unit), _value(row.peer, row.unit), _ratio(row))
             for row_id, name in names.items()
             if (row := rows.get(row_id))
         ]
-        return _table(("Measure", "fleettrio", peer, "Ratio", "Goal"), lines)
+        return _table(("Measure", "fleettrio", peer, "Ratio"), lines)
 
     return table
 
@@ -127,11 +128,10 @@ def _paths(results: Results) -> str:
     for row_id, local in rows.items():
         path = row_id.removeprefix("G14.here.")
         if remote := None if "." in path else rows.get(f"G14.{path}"):
-            worse = remote if local.met else local
-            lines.append((path, _value(local.measured, "ms"), _value(remote.measured, "ms"), _goal(worse)))
+            lines.append((path, _value(local.measured, "ms"), _value(remote.measured, "ms")))
     adapter = [row for row_id, row in rows.items() if row_id.startswith("latency.acp.")]
-    costs = " and ".join(f"{_value(row.measured, row.unit)} ({_goal(row)})" for row in adapter)
-    return _table(("Path", "Local", "Remote", "Goal"), lines) + (f"\nThe ACP adapter adds {costs}.\n" if costs else "")
+    costs = " and ".join(_value(row.measured, row.unit) for row in adapter)
+    return _table(("Path", "Local", "Remote"), lines) + (f"\nThe ACP adapter adds {costs}.\n" if costs else "")
 
 
 def _ssh(results: Results) -> str:
@@ -166,10 +166,19 @@ def _others(results: Results) -> str:
         rows = _rows(results, benchmark)
         if row := rows.get(row_id):
             peer = "" if row.peer is None else f" ({row.peer_label}: {_value(row.peer)})"
-            goals = goal_count(rows.values()).replace(" of ", "/") if any(one.goal for one in rows.values()) else "–"
             link = f"[{benchmark}](../benchmarks/results/{benchmark}.csv)"
-            lines.append((link, f"{name}: {_value(row.measured, row.unit)}{peer}", goals))
-    return _table(("Benchmark", "Example", "Goals met"), lines)
+            lines.append((link, f"{name}: {_value(row.measured, row.unit)}{peer}"))
+    return _table(("Benchmark", "Example"), lines)
+
+
+def _missed_goals(results: Results) -> str:
+    lines = [
+        (f"`{name}`", row.name, _ratio(row) if row.goal.endswith("×") else _value(row.measured, row.unit), _goal(row))
+        for name in results
+        for row in _rows(results, name).values()
+        if row.goal and row.status != "met"
+    ]
+    return _table(("Benchmark", "Measure", "Result", "Goal"), lines)
 
 
 TABLES: dict[str, Callable[[Results], str]] = {
@@ -197,6 +206,7 @@ TABLES: dict[str, Callable[[Results], str]] = {
     "ssh": _ssh,
     "profile": _profile,
     "others": _others,
+    "goals": _missed_goals,
     "environment": _environment,
 }
 """Marker name → function that renders the Markdown for that marker."""
@@ -222,9 +232,7 @@ def _ratio(row: Row) -> str:
 
 
 def _goal(row: Row) -> str:
-    if not row.goal:
-        return "–"
     sign, bound, unit = row.goal.split()
     if unit == "×" and row.unit not in MORE_IS_BETTER:
         sign, bound = "≤", f"{1 / float(bound):.2g}"
-    return f"{sign}{bound}{'' if unit == '×' else ' '}{unit}: {row.status}"
+    return f"{sign}{bound}{'' if unit == '×' else ' '}{unit}"

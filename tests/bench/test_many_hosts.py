@@ -24,7 +24,7 @@ def test_outside_a_checkout_the_cpu_is_measured_without_a_ratio(monkeypatch):
     assert (cpu.id, settle.id) == ("G10", "G10.settle")
     assert None not in (cpu.measured, settle.measured)
     assert (cpu.ratio, cpu.goal) == (None, "")
-    assert "2bdfd84" in cpu.notes[0]
+    assert "release 0.2" in cpu.notes[0]
 
 
 def test_release_is_unavailable_without_git_history(tmp_path):

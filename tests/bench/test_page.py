@@ -67,30 +67,18 @@ def test_ratios_and_goals_are_plain_quotients(tmp_path: Path) -> None:
         failed_row("hop.baseline.large", "title", "msg/s", "why", goal=ratio_at_least(0.6)),
     )
     table = TABLES["baseline"](recorded(tmp_path))
-    assert "| 4,000 msg/s | 5,000 msg/s | 0.80× | ≥0.75×: met |" in table
-    assert "| 15.0 ms | 5.00 ms | 3.00× ±10% | ≤2.3×: missed |" in table
-    assert "| – | – | – | ≥0.6×: no result |" in table
-
-
-def test_delivery_path_misses_its_goal_if_either_origin_does(tmp_path: Path) -> None:
-    times = {"here.tmux": 90.0, "tmux": 70.0, "here.pull": 2.0, "pull": 95.0, "here.mcp": 3.0, "mcp": 4.0}
-    record(
-        tmp_path,
-        "latency",
-        *(row(f"G14.{name}", "title", "ms", Samples((ms,)), goal=at_most(80)) for name, ms in times.items()),
-    )
-    assert re.findall(r"\| (\w+) \|.*: (\w+) \|", TABLES["paths"](recorded(tmp_path))) == [
-        ("tmux", "missed"),
-        ("pull", "missed"),
-        ("mcp", "met"),
-    ]
+    assert "| 4,000 msg/s | 5,000 msg/s | 0.80× |" in table
+    assert "| 15.0 ms | 5.00 ms | 3.00× ±10% |" in table
+    assert "| – | – | – |" in table
+    missed = re.findall(r"\| title \| (.*) \|", TABLES["goals"](recorded(tmp_path)))
+    assert missed == ["3.00× ±10% | ≤2.3×", "– | ≥0.6×"]
 
 
 def test_costs_of_the_acp_adapter_follow_the_delivery_paths(tmp_path):
     delay = row("latency.acp.delay", "title", "ms", Samples((2.0,)), goal=at_most(20))
     memory = row("latency.acp.memory", "title", "MiB", Samples((45.0,)), goal=at_most(40))
     record(tmp_path, "latency", delay, memory)
-    assert "2.00 ms (≤20 ms: met) and 45.0 MiB (≤40 MiB: missed)" in TABLES["paths"](recorded(tmp_path))
+    assert "2.00 ms and 45.0 MiB" in TABLES["paths"](recorded(tmp_path))
 
 
 def test_results_from_another_commit_or_a_busy_machine_are_named(tmp_path: Path) -> None:

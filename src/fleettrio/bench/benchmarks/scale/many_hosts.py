@@ -22,7 +22,7 @@ from fleettrio.bench.beats import Task, seed_of
 from fleettrio.bench.context import Context, checkout
 from fleettrio.bench.hop_result import cpu_s
 from fleettrio.bench.processes import MeasurementFailed, run_process, wait_ready
-from fleettrio.bench.releases import RELEASES, ReleaseUnavailable, install, unpack
+from fleettrio.bench.releases import ReleaseUnavailable, install, unpack
 from fleettrio.bench.results import Row, at_most, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import Samples
 from fleettrio.core.fleet.peer_records import MAX_LAG_MS
@@ -45,7 +45,7 @@ HOSTS, ENTITIES = 200, 20
 _PROGRAMS = 4
 _FLEET = "bench"
 _RELEASE = "0.2"
-_RELEASE_NAME = f"release {RELEASES[_RELEASE][:7]}"
+_RELEASE_NAME = f"release {_RELEASE}"
 _MAX_SHARE = 0.35
 """The goal: this much of the release's CPU time."""
 _MEASURE_S = MAX_LAG_MS / 1000
