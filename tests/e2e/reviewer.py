@@ -1,10 +1,12 @@
-"""The manual's fake agent: check the diff in a message against three rules and reply with the findings."""
+"""The manual's fake agent: check the diff in a message or its git work against three rules, or ask another to."""
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 from fleettrio.testing.hosts import COMMAND
 
@@ -30,13 +32,24 @@ def review(diff: str) -> list[str]:
     return sorted(found, key=lambda text: "error" not in text)
 
 
+def fleettrio(*arguments: str) -> str:
+    return subprocess.run([*COMMAND, *arguments], stdout=subprocess.PIPE, check=True, encoding="utf-8").stdout
+
+
 def main() -> None:
     # Search the whole input: a hook may have added text around the frame.
-    footer = re.search(r"\[fleettrio [0-9a-f]+\] end of ([0-9a-f]{8}) ", sys.stdin.read())
+    footer = re.search(r"\[fleettrio [0-9a-f]+\] end of ([0-9a-f]{8}) ", frame := sys.stdin.read())
     if footer is None:
         return
-    body = subprocess.run([*COMMAND, "show", footer[1], "--body"], capture_output=True, check=True)
-    findings = "\n".join(review(body.stdout.decode())) or "nothing found"
+    text = fleettrio("show", footer[1], "--body")
+    if asked := re.match(r"Have (\S+) review my git work since (\w+)", text):
+        findings = fleettrio("send", asked[1], "Review this.", "--attach-git", "--base", asked[2], "--wait", "--json")
+        findings = json.loads(findings)["answers"][0]["text"]
+    else:
+        if "work.diff" in frame:
+            (diff,) = (path for path in fleettrio("files", footer[1]).splitlines() if path.endswith("work.diff"))
+            text = Path(diff).read_text("utf-8")
+        findings = "\n".join(review(text)) or "nothing found"
     subprocess.run([*COMMAND, "reply", footer[1], "-"], input=findings.encode(), stdout=subprocess.DEVNULL, check=True)
 
 

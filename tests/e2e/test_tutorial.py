@@ -49,6 +49,12 @@ def test_readme_commands_work_and_the_tutorial_can_follow_them():
         run_page(TUTORIAL, machines, compares=False)
 
 
+def test_readme_shows_the_call_and_frame_that_the_guide_checks():
+    samples = re.findall(r"(?ms)^```(?:json\n|text\n\[fleettrio).*?^```$", README)
+    assert len(samples) == 2
+    assert all(sample in DELEGATE for sample in samples)
+
+
 def test_a_machine_connects_as_the_guide_shows():
     with laptop_and_box("laptop") as machines:
         run_page(CONNECT, machines)
@@ -138,7 +144,7 @@ def test_agents_delegate_as_the_guide_shows(desk):
 @pytest.mark.parametrize(
     ("page", "expected"),
     [
-        (README, ["uv", "python3", "make"]),
+        (README, ["make", "python3"]),
         (TUTORIAL, ["python3"]),
         (RECIPES, []),
         (DELEGATE, []),
