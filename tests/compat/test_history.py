@@ -18,6 +18,24 @@ def is_indexed(host):
         return not missing_blocks(connection)
 
 
+@pytest.mark.parametrize("released", ["0.3"], indirect=True)
+def test_search_finds_what_a_release_indexed_in_another_form(released, current):
+    with ReleasedFleet(None, "alpha", env={"PYTHONPATH": str(released)}) as fleet:
+        alpha = fleet["alpha"]
+        filler = attach(alpha, "filler")
+        wanted = send(alpha, "filler", "İptal: it doesn’t\nbuild").msg_id
+        for _ in range(MIN_MISSING + 1):
+            call(alpha, "send_many", messages=[{"to": ["filler"], "body": b"filler"}] * BLOCK)
+            take(alpha, filler, BLOCK)
+        restart_with(alpha, released)
+        wait_until("the release has indexed the messages", lambda: is_indexed(alpha))
+
+        restart_with(alpha, current)
+
+        for words in ("iptal", '"doesn\'t build"'):
+            assert [message.msg_id for message in call(alpha, "history", search=words).messages] == [wanted]
+
+
 @before_0_3
 def test_search_finds_what_a_release_received(broker, released, current):
     with ReleasedFleet(broker, "alpha", "beta", env={"PYTHONPATH": str(released)}) as fleet:

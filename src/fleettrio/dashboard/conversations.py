@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 
 import msgspec
@@ -12,6 +11,7 @@ from fleettrio.client.connection import CallFailed, Client
 from fleettrio.dashboard.daemon import Problem
 from fleettrio.schema.activity import RequestsOf
 from fleettrio.schema.overview import Overview
+from fleettrio.transports.text.matching import locate
 
 __all__ = ("filters_of", "read_overview", "search")
 
@@ -56,8 +56,7 @@ def _values(client: Client, overview: Overview) -> dict[str, object]:
 def search(client: Client, words: str, filters: Mapping[str, object]) -> schema.HistoryResult:
     """Return the newest matches, each with an excerpt around the first word instead of its text."""
     found: schema.HistoryResult = client.call("history", {"search": words, **filters})
-    word = re.compile(re.escape(next(iter(words.split()), "")), re.IGNORECASE)
     for message in found.messages:
-        start = max(0, match.start() - _EXCERPT_LEAD) if (match := word.search(message.text)) else 0
+        start = max(0, locate(message.text, words) - _EXCERPT_LEAD)
         message.text = "…" * bool(start) + message.text[start : start + _EXCERPT_LENGTH]
     return found

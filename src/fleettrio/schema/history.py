@@ -27,7 +27,7 @@ class History(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
     agent: Line = ""
     """Only messages from or to this agent."""
     search: Annotated[str, Meta(max_length=1000)] = ""
-    """Only messages that contain each of these words, also inside a longer word. Case is ignored."""
+    """Only messages that contain each of these words and "quoted phrases", in any case, also inside a word."""
     trace: Line = ""
     """Only this conversation: a trace id, a message id, or a prefix or suffix of either."""
     since: _Number = 0

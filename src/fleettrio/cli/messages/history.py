@@ -62,8 +62,8 @@ def history(
     messages from or to that agent. An agent sees its own messages, and you see all of this host's. Nothing is fetched
     or acknowledged. For an agent of a host that you manage, you also see the messages that only its host has.
 
-    Search words are plain text, and are also found inside longer words and in the names of attachments. Text is kept
-    for `[store] retention_days`.
+    Search words are plain text, and are also found inside longer words and in the names of attachments. Put quotes
+    around a phrase: --search '"flaky login"'. Text is kept for `[store] retention_days`.
     """
     if limit is None:
         limit = 0 if trace or since is not None else _DEFAULT_LIMIT

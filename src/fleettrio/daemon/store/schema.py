@@ -280,6 +280,7 @@ _V9: Migration = (
         END""",
     "DROP INDEX IF EXISTS ledger_unanswered",
     f"CREATE INDEX ledger_unanswered ON ledger(gid) WHERE {UNANSWERED}",
+    "DELETE FROM search",  # words are folded differently
 )
 
 MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6, _V7, _V8, _V9)

@@ -23,6 +23,9 @@ from typing import Any
 
 __all__ = (
     "BODY_MARK",
+    "INVISIBLE",
+    "REMOVED",
+    "REMOVED_ASTRAL",
     "changes",
     "clean",
     "clean_strings",
@@ -47,7 +50,7 @@ REMOVED_ASTRAL = "\U0001d173-\U0001d17a\U000e0000-\U000e007f" + "".join(  # musi
 )
 """Removed code points above U+FFFF. They are handled separately because they are rare and slow to match."""
 JOINERS = "\u200c-\u200f\u180b-\u180d\u180f\ufe00-\ufe0f\U000e0100-\U000e01ef"
-_INVISIBLE = JOINERS + "\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0"
+INVISIBLE = JOINERS + "\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0"
 """Invisible characters. They are ignored in tag names, because a reader would not notice them there."""
 
 _PLAIN = bytes(set(b"\t\n") | set(range(0x20, 0x7F)) - set(b"<&["))
@@ -61,7 +64,7 @@ _joiner_run = re.compile(f"([{JOINERS}]{{2}})[{JOINERS}]+")
 _instruction_mark = re.compile(r"([\[［])(?=\s{0,4}[/／]?\s{0,4}INST\s{0,4}[\]］])")
 _unprintable = re.compile(rb"[^\t\n -\[\]-~]|\n\Z")
 _dashes = re.compile("[_‐-―−]")
-_invisible = re.compile(f"[{_INVISIBLE}]")
+_invisible = re.compile(f"[{INVISIBLE}]")
 _bracket = re.compile(r"[\[［]")
 _own_notice = re.compile(r"(fleettrio)(: message\b)", re.IGNORECASE)
 
@@ -69,10 +72,10 @@ _own_notice = re.compile(r"(fleettrio)(: message\b)", re.IGNORECASE)
 _TAG = (
     r"<(?:(?<=  <)|(?<=\t<))system>[\w.-]{1,20}(?: [\w.-]{1,20})?</system>|"  # Maven: <system>GitHub Issues</system>
     r"(?P<bracket>[<＜﹤‹〈〈&](?:(?<!&)|(?<=&)(?:amp;)*(?:lt|LT|#0*60|#[xX]0*3[cC]);?))"
-    rf"(?P<gap>[\s/／{_INVISIBLE}]*)"
-    rf"(?P<name>[|｜][\w▁{_INVISIBLE}]{{1,80}}[|｜](?=[>＞&])|[\w{_INVISIBLE}:.\-－‐-―−]{{1,80}})"
+    rf"(?P<gap>[\s/／{INVISIBLE}]*)"
+    rf"(?P<name>[|｜][\w▁{INVISIBLE}]{{1,80}}[|｜](?=[>＞&])|[\w{INVISIBLE}:.\-－‐-―−]{{1,80}})"
 )
-_TAG_END = rf"[\s/／{_INVISIBLE}]*(?:[>＞﹥›\u232a\u3009]|&(?:amp;)*(?:gt|GT|#))|\s+[\w-]+\s*=\s*[\"']"
+_TAG_END = rf"[\s/／{INVISIBLE}]*(?:[>＞﹥›\u232a\u3009]|&(?:amp;)*(?:gt|GT|#))|\s+[\w-]+\s*=\s*[\"']"
 _CONTROL_TAG = r"""(?x)
     # Models and chat templates
       antml:[a-z-]+ | (?:function|tool)-(?:calls?|results?|use|response|output)

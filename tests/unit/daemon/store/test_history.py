@@ -76,8 +76,21 @@ SEARCHES = {
     "Die STRAẞE ist groß, ΟΔΟΣ Привет": ["strasse", "GROSS", "οδοσ", "пРИВЕТ"],
     "明日東京で会議があります": ["京", "会議", "東京で会", "会議\u3000明日"],
     "ﾃｽﾄ ＡＢＣ cafe\u0301": ["テスト", "abc", "CAFÉ"],
-    '100% "x" a_b c++ (NEAR) -- * \'': ["%", '"x"', "_", "c++", "(near)", "--", "*", "'"],
+    '100% "x" a_b c++ (NEAR) -- * \'': ["%", "'\"x\"'", "_", "c++", "(near)", "--", "*", "* '"],
     "nul\0inside 🙂": ["inside", "🙂"],
+    "It doesn’t say “hmm”… 3–4 ½": ["doesn't", "DOESN´T", '"hmm"...', "3-4", "3\u22124", "1/2"],
+    "They won't re-run": ["won’t", "re\u2011run"],
+    "İptal edildi, ılık": ["iptal", "İPTAL", "i\u0307ptal", "I\u0307PTAL", "EDİLDİ", "ILIK"],
+    "hy\xadphen ze\u200bro ⚠\ufe0f! gem\u2060u\u200d\u0308se": ["hyphen", "zero", "⚠!", "gemüse", "ze\ufeffro"],
+    "bell\aless": ["bellless", "bell\u200bless"],
+    "Fix the flaky\r\n  login\xa0test.": [
+        '"flaky login"',
+        "“Flaky  login test” fix",
+        "'the flaky'",
+        '"flaky\n│ login"',
+    ],
+    "The login is flaky": ['"is flaky" login'],
+    "構築に失\r\n敗した": ["失敗"],
     "long " * 20_000 + "Finale": ["finale long"],
 }
 
@@ -91,7 +104,7 @@ async def test_words_are_plain_text_in_any_case_and_script(store, is_indexed):
     for text, searches in SEARCHES.items():
         for words in searches:
             assert await texts(store, words=words) == [text], words
-    for words in ("early OR 会議", "earl*", "a%b", "京東", "early finale"):
+    for words in ("early OR 会議", "earl*", "a%b", "京東", "early finale", '"login flaky"', "\u200b", "gemuse"):
         assert await texts(store, words=words) == [], words
 
 

@@ -16,10 +16,11 @@ from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.daemon.store import queries
 from fleettrio.daemon.store.history import index
 from fleettrio.daemon.store.history.conversations import ids_with_outcome, is_bulk
-from fleettrio.daemon.store.history.texts import Text, fold, read_texts
+from fleettrio.daemon.store.history.texts import Text, read_texts
 from fleettrio.daemon.store.schema import SENT_TEXT
 from fleettrio.daemon.store.tables import OUTBOX
 from fleettrio.ids import Gid, MsgId
+from fleettrio.transports.text.matching import contains_all, fold, terms_of
 
 __all__ = ("Entry", "Filter", "Page", "former_agents", "former_names", "search")
 
@@ -90,7 +91,10 @@ class Page(NamedTuple):
 
 def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
     """Return up to `limit` messages from one snapshot. Of a message's copies, the newest that matches stands for it."""
-    words = sorted(set(fold(wanted.words.encode()).split()), key=len, reverse=True)  # long words are rare
+    terms = terms_of(wanted.words)
+    if wanted.words.strip() and not terms:  # it has only invisible characters
+        return Page([], 0, [])
+    words = sorted(set(b" ".join(terms).split()), key=len, reverse=True)  # long words are rare
     found: dict[tuple[MsgId, Gid], Entry] = {}
     size, before, newest, damaged = 0, 0, 0, []
     with_outcome = ids_with_outcome(connection, wanted.outcome, wanted.host) if wanted.outcome else None
@@ -98,7 +102,7 @@ def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
     with contextlib.closing(_candidates(connection, wanted, words)) as candidates:
         for text in candidates:
             key = text.msg_id, text.sender
-            if key in found or not _is_match(text, wanted, words):
+            if key in found or not _is_match(text, wanted, terms):
                 continue
             if with_outcome is not None and text.msg_id not in with_outcome:
                 continue
@@ -106,7 +110,7 @@ def search(connection: sqlite3.Connection, wanted: Filter, limit: int) -> Page:
                 bulk_matches += 1
                 if bulk_matches > MAX_BULK_MATCHES:
                     continue
-            if any(_is_match(copy, wanted, words) for copy in _copies_from(connection, text, wanted.before)):
+            if any(_is_match(copy, wanted, terms) for copy in _copies_from(connection, text, wanted.before)):
                 continue  # it was on an earlier page
             if len(found) == limit or size >= MAX_PAGE_BYTES:
                 before = text.position + 1
@@ -164,13 +168,13 @@ def _scan(connection: sqlite3.Connection, positions: range, words: Sequence[byte
     return [position for position, body, has_files in bodies if has_files or words[0] in fold(body)]
 
 
-def _is_match(text: Text, wanted: Filter, words: Collection[bytes]) -> bool:
+def _is_match(text: Text, wanted: Filter, terms: Collection[bytes]) -> bool:
     return (
         wanted.viewer in (None, text.sender, text.gid)
         and text.ts >= wanted.since
         and wanted.trace_id in ("", text.trace_id)
         and not (wanted.agents and wanted.agents.isdisjoint((text.sender, *text.recipients.split())))
-        and (not words or all(map(text.folded().__contains__, words)))
+        and (not terms or contains_all(text.folded(), terms))
     )
 
 

@@ -9,16 +9,16 @@ from __future__ import annotations
 
 import json
 import sqlite3
-import unicodedata
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from fleettrio.daemon.store.schema import DELIVERED, SENT_TEXT
 from fleettrio.ids import Gid, MsgId
+from fleettrio.transports.text.matching import fold
 from fleettrio.wire.files import decode_files
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("Text", "fold", "read_texts")
+__all__ = ("Text", "read_texts")
 
 
 class Text(NamedTuple):
@@ -65,17 +65,3 @@ def read_texts(connection: sqlite3.Connection, positions: Iterable[int]) -> list
     asked = (json.dumps([*positions]),)
     rows = connection.execute(_RECEIVED, asked).fetchall() + connection.execute(_SENT, asked).fetchall()
     return sorted((Text(*row) for row in rows if type(row[3]) is bytes), reverse=True)
-
-
-def fold(text: bytes) -> bytes:
-    """Remove the differences that a search ignores: case, character width and Unicode composition.
-
-    Binary data, which has a NUL byte and is not UTF-8, has no words.
-    """
-    if text.isascii():
-        return text.lower()
-    try:
-        decoded = text.decode(errors="strict" if b"\0" in text else "replace")
-    except UnicodeDecodeError:
-        return b""
-    return unicodedata.normalize("NFC", unicodedata.normalize("NFKC", decoded).casefold()).encode()
