@@ -25,8 +25,12 @@ MAX_TAKE = 200
 def take_messages(
     client: Link, *, sender: str = "", limit: int | None = None, wait: float = 0.0, as_json: bool = False
 ) -> int:
-    """Fetch and print messages, acknowledging them only after the output is flushed."""
+    """Fetch and print messages, acknowledging them only after the output is flushed.
+
+    The notice of a failed send ends a wait for any message, but not one for a particular sender.
+    """
     deadline = time.monotonic() + wait
+    failures: list[str] = []
     with ProgressLine() as line:
         while True:
             remaining = max(0.0, deadline - time.monotonic())
@@ -41,12 +45,16 @@ def take_messages(
                     raise
                 reconnect(client, line, deadline)
                 continue
-            if pulled.messages or pulled.failed or remaining <= MAX_POLL_S:
+            failures += pulled.failed
+            goes_on = bool(sender and remaining) if pulled.failed else remaining > MAX_POLL_S
+            is_done = bool(pulled.messages) or not goes_on
+            if pulled.failed and not (as_json and is_done):
+                line.clear()
+                _print_failures(pulled.failed, as_json=as_json)
+            if is_done:
                 break
     if as_json:
-        print_json({"messages": with_text(pulled.messages), "cursor": pulled.cursor, "failed": pulled.failed})
-    for failed in pulled.failed if not as_json else ():
-        echo(f"not delivered: {one_line(failed, 300)}", indent="  ")
+        print_json({"messages": with_text(pulled.messages), "cursor": pulled.cursor, "failed": failures})
     for message in pulled.messages if not as_json else ():
         _print_message(message)
     flush()
@@ -64,6 +72,17 @@ def take_messages(
             else "no messages"
         )
     return WAITING if wait else 0
+
+
+def _print_failures(failures: list[str], *, as_json: bool) -> None:
+    """Print the notices at once: the daemon reports each only once, and the wait may be interrupted."""
+    for failed in failures:
+        text = f"not delivered: {one_line(failed, 300)}"
+        if as_json:
+            note(text)
+        else:
+            echo(text, indent="  ")
+    flush()
 
 
 def _print_message(message: InboxMessage) -> None:

@@ -262,6 +262,24 @@ def test_take_reports_failed_sends_when_no_message_arrives(cli: Cli, daemon: Fak
     snapshot("inbox_failed_send", f"stdout: {result.text}stderr: {result.err}")
 
 
+@pytest.mark.parametrize("options", [(), ("--json",)])
+def test_failed_send_does_not_end_the_wait_for_a_sender(cli: Cli, daemon: FakeDaemon, options) -> None:
+    failed = "9f31c2d4 to other@beta: expired"
+    daemon.answers |= {
+        "pull": [schema.Pulled([], 0, [failed]), schema.Pulled([message()], 3)],
+        "confirm": schema.Done(),
+    }
+    result = cli("inbox", "--take", "--from", "worker@beta", "--wait", "30", *options)
+    assert (result.code, result.text.count(failed)) == (0, 1)
+    assert daemon.calls[-1] == ("confirm", schema.Confirm(3))
+
+
+def test_wait_for_a_sender_still_times_out_after_a_failed_send(cli: Cli, daemon: FakeDaemon) -> None:
+    daemon.answers["pull"] = [schema.Pulled([], 0, ["9f31c2d4 to other@beta: expired"]), schema.Pulled([], 0)]
+    assert cli("inbox", "--take", "--from", "worker@beta", "--wait", "30").code == 6
+    assert len(daemon.params_of("pull")) == 2
+
+
 def test_take_prints_flushes_and_then_confirms(cli: Cli, daemon: FakeDaemon, snapshot) -> None:
     daemon.answers |= {
         "pull": schema.Pulled([message(b"line 1\nworker@beta \xc2\xb7 fake\n"), message(repeat=True, auto=True)], 9),
