@@ -103,6 +103,24 @@ def test_wrong_use_sends_nothing(job, text, options):
     assert (job.run(text, *options).code, job.sent()) == (2, [])
 
 
+def test_json_document_is_not_sent_line_by_line(job):
+    for text in ('["a", "b"]', '\n[\n  "a"\n]', '[{"text": "a"},\n{"text": "b"}]', '{\n  "text": "a"\n}'):
+        assert (job.run(text).code, job.sent()) == (2, []), text
+    piped = job.alpha.cli("send", job.name, "--each", "-", token=job.lead, given=b'[\n  "a"\n]\n')
+    assert (piped.code, job.sent()) == (2, [])
+    with job.working():
+        assert results(job.run('["a"]\n[ ] b\n{"c": 1}').out) == {1: '["A"]', 2: "[ ] B", 3: '{"C": 1}'}
+
+
+def test_json_array_is_sent_and_rerun_with_lines(job):
+    data = json.dumps([{"to": job.name, "text": text, "key": n} for n, text in enumerate("ab")], indent=2).encode()
+    with job.working() as received:
+        for options in ((), ("--rerun-failed",)):
+            done = job.alpha.ok("send", "--lines", "--wait", *options, token=job.lead, given=data)
+            assert results(done.out) == {1: "A", 2: "B"}
+    assert len(received) == 2
+
+
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGHUP])
 def test_same_command_continues_an_unfinished_batch_and_repeats_a_finished_one(job, ending):
     job.file.write_text("a\nb\n")

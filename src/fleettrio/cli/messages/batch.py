@@ -32,6 +32,7 @@ from fleettrio.cli.common.options import DURATION, json_option, not_blank
 from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, width, write_json
 from fleettrio.cli.common.wait import print_changes, print_question
 from fleettrio.cli.messages.batch_summary import Repeat, Summary, print_bad_lines, print_command
+from fleettrio.cli.messages.json_input import read_messages
 from fleettrio.cli.messages.line_input import read_batches
 from fleettrio.cli.messages.send_lines import LineResult, bad_line, parse_line
 from fleettrio.client.batch import Batch, Task, not_sent, status_request
@@ -159,7 +160,7 @@ class Runner:
         self._source = source
         self._stream = source.stream if source else None
         """The input, until it ends."""
-        self._lines = read_batches(source.stream) if source else iter(())
+        self._lines = (read_batches if source.is_text else read_messages)(source.stream) if source else iter(())
         self._last_line = 0
         self._keys: set[str] = set()
         """The keys of the lines so far, if earlier runs have open tasks."""

@@ -10,6 +10,7 @@ import contextlib
 import hashlib
 import os
 import pathlib
+import re
 import sys
 from collections.abc import Callable, Sequence
 from typing import Any, BinaryIO
@@ -22,7 +23,7 @@ from fleettrio.cli.common.output import note
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.messages.batch import Input, Runner
 from fleettrio.cli.messages.batch_summary import Repeat, print_bad_lines
-from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, scan
+from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, read_batches, scan
 from fleettrio.cli.messages.reruns import checked_rerun
 from fleettrio.client.earlier_send import adapt
 from fleettrio.client.line_keys import MAX_PREFIX, LineKeys
@@ -37,6 +38,13 @@ __all__ = ("send_each",)
 _INVISIBLE = "\ufeff\u200b\x1a"
 """A byte order mark where files were joined, a zero-width space, and the end of a DOS file."""
 _FOLDER = "batches"
+_JSON_START = re.compile(rb'\{|\[|\[\s*(?:\{|[{"].*,)')
+"""The first line of an object or array that has several."""
+_JSON_ARRAY = re.compile(rb'\[\s*(?:".*"|\{.*\})\s*\]')
+_IS_JSON = (
+    "the input of --each is a JSON document, not one task on each line; "
+    "convert a list of texts with `jq -r '.[]'`, or send a list of messages with --lines"
+)
 
 
 def send_each(
@@ -72,7 +80,7 @@ def send_each(
                 key = _own_key(saved)
                 arguments = [*arguments, "--key", key]
             if template.rerun_failed:
-                stream = files.enter_context(checked_rerun(client, stream, _parser(template, key, limit)))
+                stream = files.enter_context(checked_rerun(client, stream, read_batches, _parser(template, key, limit)))
             earlier = [] if is_earlier_daemon(welcome.version) else client.call("open_keys", OpenKeys(key)).tasks
         repeat = Repeat(arguments, " < FILE" * (path == "-"))
         source = Input(stream, _parser(template, key, limit), until, repeat, is_text=True, earlier=earlier)
@@ -86,31 +94,39 @@ def send_each(
 
 def _parser(template: Send, key: str, limit: int) -> Callable[[bytes], Send | None]:
     """Return the function that makes the requests for one pass over the lines."""
-    keys = LineKeys(key)
+    keys, is_first = LineKeys(key), True
 
     def parse(line: bytes) -> Send | None:
-        body = _task_of(line, limit)
+        nonlocal is_first
+        body = _task_of(line, limit, is_first=is_first)
+        is_first &= not body
         return msgspec.structs.replace(template, body=body, key=keys.next(body)) if body else None
 
     return parse
 
 
-def _task_of(line: bytes, limit: int) -> bytes:
+def _task_of(line: bytes, limit: int, *, is_first: bool) -> bytes:
     """Return a line without the blanks around it. Raise `ValueError` if it cannot be sent."""
-    return decode_line(line, limit).strip().strip(_INVISIBLE).strip().encode()
+    task = decode_line(line, limit).strip().strip(_INVISIBLE).strip().encode()
+    if is_first and _JSON_START.fullmatch(task):
+        raise click.UsageError(_IS_JSON)
+    return task
 
 
 def _check_file(file: BinaryIO, limit: int) -> bool:
     """Print the lines that cannot be sent, and return whether there are none."""
-    problems, has_task = list[tuple[int, str]](), False
-    for number, line in scan(file):
+    problems, count, last = list[tuple[int, str]](), 0, b""
+    for number, line in scan(file, read_batches):
         try:
-            has_task |= bool(_task_of(line, limit))
+            if task := _task_of(line, limit, is_first=not count):
+                count, last = count + 1, task
         except ValueError as problem:
             problems.append((number, str(problem)))
     if problems:
         print_bad_lines(problems, "nothing was sent; correct the file, and run the command again")
-    elif not has_task:
+    elif count == 1 and _JSON_ARRAY.fullmatch(last):
+        raise click.UsageError(_IS_JSON)
+    elif not count:
         raise click.UsageError("the file for --each has no tasks; write one on each line")
     return not problems
 

@@ -5,14 +5,17 @@ from __future__ import annotations
 import codecs
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
 from fleettrio.cli.common.body import BODY_LIMIT
 from fleettrio.client.connection import REQUEST_LIMIT
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("body_limit", "decode_line", "is_file", "read_batches", "scan")
+__all__ = ("Reader", "body_limit", "decode_line", "is_file", "read_batches", "scan")
+
+Reader = Callable[[BinaryIO], Iterator[list[tuple[int, bytes]]]]
+"""Yields the numbered items of a batch, once for each read."""
 
 _CHUNK = 256 * 1024
 _UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
@@ -78,9 +81,9 @@ def is_file(stream: BinaryIO) -> bool:
         return False
 
 
-def scan(file: BinaryIO) -> Iterator[tuple[int, bytes]]:
-    """Yield the numbered lines of a file, and then return to where it was."""
+def scan(file: BinaryIO, read: Reader) -> Iterator[tuple[int, bytes]]:
+    """Yield the numbered items of a file, and then return to where it was."""
     start = file.tell()
-    for lines in read_batches(file):
+    for lines in read(file):
         yield from lines
     file.seek(start)

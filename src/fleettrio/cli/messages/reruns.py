@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from typing import BinaryIO
 
-from fleettrio.cli.messages.line_input import is_file, scan
+from fleettrio.cli.messages.line_input import Reader, is_file, scan
 from fleettrio.client.connection import Client
 from fleettrio.client.earlier_runs import key_checks, require_known
 from fleettrio.client.earlier_send import adapt
@@ -18,11 +18,13 @@ __all__ = ("checked_rerun",)
 
 
 @contextlib.contextmanager
-def checked_rerun(client: Client, stream: BinaryIO, parse: Callable[[bytes], Send | None]) -> Iterator[BinaryIO]:
+def checked_rerun(
+    client: Client, stream: BinaryIO, read: Reader, parse: Callable[[bytes], Send | None]
+) -> Iterator[BinaryIO]:
     """Yield the input, or a copy if it cannot be read twice. Raise `CallFailed` if it is not a rerun of anything."""
 
     def items() -> Iterator[tuple[str, bytes]]:
-        for _, line in scan(stream):
+        for _, line in scan(stream, read):
             with contextlib.suppress(ValueError):  # it is reported in its turn
                 if request := parse(line):
                     adapt(request, client.welcome.version)

@@ -253,6 +253,7 @@ def _delay_s(after: Reading) -> float:
 
 def _send_lines(wait: str | None, timeout: float, *, rerun_failed: bool) -> int:
     from fleettrio.cli.messages.batch_summary import Repeat
+    from fleettrio.cli.messages.json_input import read_messages
     from fleettrio.cli.messages.send_lines import check_file, parse_line, send_lines
 
     if _explicit_params() - _LINES_PARAMS:
@@ -266,7 +267,7 @@ def _send_lines(wait: str | None, timeout: float, *, rerun_failed: bool) -> int:
                 from fleettrio.cli.messages.reruns import checked_rerun
 
                 stream = files.enter_context(
-                    checked_rerun(client, stream, lambda line: parse_line(line, rerun_failed=True))
+                    checked_rerun(client, stream, read_messages, lambda line: parse_line(line, rerun_failed=True))
                 )
             if not wait:
                 return send_lines(client, stream, repeat, rerun_failed=rerun_failed)

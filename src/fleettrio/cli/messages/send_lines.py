@@ -6,6 +6,9 @@ Available lines are sent as a batch, without waiting for more input. An invalid 
 from __future__ import annotations
 
 import base64
+import math
+import os
+import re
 from typing import Any, BinaryIO
 
 import msgspec
@@ -13,19 +16,22 @@ import msgspec
 from fleettrio.cli.common.body import warn_unless_utf8
 from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.output import write_json
+from fleettrio.cli.common.paths import expand_home, reportable_directory
 from fleettrio.cli.messages.batch_summary import Repeat, Summary, print_bad_lines
-from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, read_batches, scan
+from fleettrio.cli.messages.json_input import read_messages
+from fleettrio.cli.messages.line_input import body_limit, decode_line, is_file, scan
 from fleettrio.client.batch import MAX_BYTES, MAX_MESSAGES, not_sent
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost
 from fleettrio.client.earlier_send import adapt
 from fleettrio.client.lifetimes import outlast
 from fleettrio.config.decoding import describe_error
-from fleettrio.errors import UNKNOWN, USAGE, worst_code
+from fleettrio.errors import UNKNOWN, USAGE, FleetTrioError, worst_code
 from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentStatus
 
 __all__ = ("LineResult", "bad_line", "check_file", "parse_line", "send_lines")
 
 _EXAMPLE = '{"to": "worker@beta", "text": "please review"}'
+_OPTIONAL = frozenset(Send.__struct_fields__) - {"to", "body"}
 
 
 class LineResult(msgspec.Struct, omit_defaults=True):
@@ -52,8 +58,9 @@ def check_file(stream: BinaryIO) -> None:
     if not is_file(stream):
         return
     problems, limit = list[tuple[int, str]](), body_limit()
-    for number, line in scan(stream):
+    for number, line in scan(stream, read_messages):
         try:
+            _check_size(line)
             decode_line(line, MAX_BYTES)
             if len(line) > limit and len(parse_line(line).body) > limit:
                 problems.append((number, f"the body exceeds this host's limit of {limit} bytes"))
@@ -70,7 +77,7 @@ def send_lines(client: Client, stream: BinaryIO, repeat: Repeat, *, rerun_failed
     that batch are reported as unknown, and later lines are not sent.
     """
     summary = Summary()
-    for lines in read_batches(stream):
+    for lines in read_messages(stream):
         batch: list[tuple[int, Send]] = []
         bytes_left = 0
         for number, line in lines:
@@ -134,8 +141,7 @@ def bad_line(problem: ValueError | CallFailed, *, is_text: bool = False) -> Sent
 
 def parse_line(line: bytes, *, rerun_failed: bool = False) -> Send:
     """Parse a line into a request. Raise `ValueError` if the line is invalid."""
-    if len(line) > MAX_BYTES:
-        raise ValueError(f"the line exceeds {MAX_BYTES} bytes; send its content with `fleettrio send --attach FILE`")
+    _check_size(line)
     try:
         fields = msgspec.json.decode(line)
     except msgspec.ValidationError:  # JSON has no bounds for numbers
@@ -143,13 +149,19 @@ def parse_line(line: bytes, *, rerun_failed: bool = False) -> Send:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as problem:
         if isinstance(problem, UnicodeDecodeError) or b"\0" in line:  # NUL bytes indicate UTF-16
             raise ValueError("the line is not UTF-8; convert the input, or put exact bytes in `body`") from None
-        raise ValueError(f"invalid JSON: {str(problem).removeprefix('JSON is malformed: ')}") from None
+        raise ValueError(f"invalid JSON: {_syntax_error(line, str(problem))}") from None
     if not isinstance(fields, dict):
         raise ValueError("expected a JSON object")
     try:
-        request = msgspec.convert(_to_params(fields), Send)
+        request = msgspec.convert(_to_params(fields), Send, strict=False)  # tables export 5 as 5.0 or "5"
     except msgspec.ValidationError as problem:
         raise ValueError(describe_error(problem)) from None
+    if not math.isfinite((request.expires_s or 0) + request.after_s + request.remind_s):
+        raise ValueError("a number is out of range")
+    if request.cwd or request.paths or request.on_stale == "drop":
+        request.cwd = _absolute(request.cwd)
+    if request.directory:
+        request.directory = _absolute(request.directory)
     if request.expires_s is not None and request.expires_s <= 0:
         raise ValueError("expires_s: must be greater than 0")
     if rerun_failed and request.rerun_failed is msgspec.UNSET:
@@ -159,11 +171,47 @@ def parse_line(line: bytes, *, rerun_failed: bool = False) -> Send:
     return request
 
 
+def _check_size(line: bytes) -> None:
+    if len(line) <= MAX_BYTES:
+        return
+    if line.startswith(b"["):
+        raise ValueError(f"the array exceeds {MAX_BYTES} bytes; put each item on its own line with `jq -c '.[]'`")
+    raise ValueError(f"the line exceeds {MAX_BYTES} bytes; send its content with `fleettrio send --attach FILE`")
+
+
+def _syntax_error(value: bytes, message: str) -> str:
+    """Replace the offset in msgspec's message with the text there and, in a value of several lines, its line."""
+    message = message.removeprefix("JSON is malformed: ")
+    if not (found := re.fullmatch(r"(.*) \(byte (\d+)\)", message)):
+        return message
+    offset = int(found[2])
+    line = value.count(b"\n", 0, offset) + 1
+    text = value[offset : offset + 20].partition(b"\n")[0].decode(errors="ignore")
+    return f"{found[1]} at {text!r}" + f", on line {line} of this value" * (b"\n" in value)
+
+
+def _absolute(folder: str) -> str:
+    """Resolve a folder against this command's directory, which the daemon does not know."""
+    if os.path.isabs(folder := expand_home(folder)):
+        return folder
+    try:
+        return os.path.realpath(os.path.join(reportable_directory(required=True), folder))
+    except FleetTrioError as problem:
+        raise ValueError(f"{problem}; give an absolute `cwd`") from None
+
+
 def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
     """Convert a line's fields to `Send` parameters. Raise `ValueError` for an invalid `to`, `text` or `body`."""
+    fields = {
+        key: value for key, value in fields.items() if value is not None and (value != "" or key not in _OPTIONAL)
+    }
     if fields.keys() & {"attach", "attach_git", "files"}:
         raise ValueError("a line cannot have attachments; send them with `fleettrio send --attach FILE`")
     params = {key: value for key, value in fields.items() if key != "text"}
+    if type(number := params.get("key")) in (int, float):  # a column of ids
+        params["key"] = str(number).removesuffix(".0")
+    if isinstance(params.get("paths"), str):
+        params["paths"] = [params["paths"]]
     to = params.get("to", [])
     if not isinstance(to, str | list):
         raise ValueError("to: must be a name or a list of names")

@@ -14,6 +14,7 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.cli.messages.line_input import read_batches
+from fleettrio.cli.messages.send_lines import parse_line
 from fleettrio.client.connection import REQUEST_LIMIT
 from fleettrio.daemon.api.server.listener import CallError
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
@@ -78,9 +79,21 @@ def test_each_line_is_sent_and_gets_a_result(cli: Cli, daemon: FakeDaemon) -> No
         (b'{"to": "a", "text": "x", "when": "never"}', "when:"),
         (b'{"to": "a", "text": "x", "colour": "red"}', "colour"),
         (b'{"to": "a", "text": "\xff"}', "JSON:"),
+        (b'{"to": "a", "text": "x", "priority": 5.5}', "priority:"),
+        (b'{"to": "a", "text": "x", "priority": NaN}', "NaN"),
+        (b'{"to": "a", "text": "x", "after_s": "nan"}', "range"),
+        (b'{"to": "a", "text": "x", "any": "perhaps"}', "any:"),
+        (b'{"to": "a", "text": null}', "`text`"),
+        (b'{"to": "a", "text": "cut', "JSON:"),
+        (b'{"to": "a",', "JSON:"),
+        (b"{", "JSON:"),
+        (b"[INFO] starting", "JSON:"),
+        (b'[{"to": "a", "text": "x"},]', "JSON:"),
+        (b"[" + b'{"to": "a", "text": "x"},' * 100_000 + b"{}]", "jq"),
         (b"[" * 100_000, "JSON:"),
         (b'{"to": "a", "text": "' + b"x" * REQUEST_LIMIT + b'"}', "bytes"),
     ],
+    ids=lambda value: ascii(value[:50]),
 )
 def test_invalid_line_does_not_affect_others(cli: Cli, daemon: FakeDaemon, line: bytes, expected: str) -> None:
     daemon.answers["send_many"] = accept
@@ -93,6 +106,72 @@ def test_invalid_line_does_not_affect_others(cli: Cli, daemon: FakeDaemon, line:
     assert '"text"' in bad["error"]["hint"]
     assert (first["line"], last["line"]) == (1, 4)
     assert all(item["messages"][0]["state"] == "waiting" for item in (first, last))
+
+
+MESSAGES = [{"to": ["a"], "text": 'zwölf "{[\\'}, {"to": ["b"], "text": "]},\n{"}]
+LAYOUTS = {
+    "jq": ("".join(json.dumps(each, indent=2) + "\n" for each in MESSAGES), [1, 7]),
+    "array": (json.dumps(MESSAGES), [1, 2]),
+    "indented-array": (json.dumps(MESSAGES, indent=4, ensure_ascii=False), [1, 2]),
+    "sqlite": ("[" + ",\n".join(map(json.dumps, MESSAGES)) + "]\n", [1, 2]),
+    "several-arrays": ("[]\n" + "\n".join(json.dumps([each]) for each in MESSAGES), [2, 3]),
+}
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")])
+def test_layouts_of_common_tools_are_read(cli: Cli, daemon: FakeDaemon, layout, encoding, newline) -> None:
+    daemon.answers["send_many"] = accept
+    text, numbers = LAYOUTS[layout]
+    result = cli("send", "--lines", stdin=text.replace("\n", newline).encode(encoding))
+    assert (result.code, [each["line"] for each in parse_results(result.text)]) == (0, numbers)
+    sent = [message for params in daemon.params_of("send_many") for message in params.messages]
+    assert sent == [schema.Send(to=each["to"], body=each["text"].encode()) for each in MESSAGES]
+
+
+@pytest.mark.parametrize(("old", "new", "expected"), [('"b"', "b", "line 10 "), ("\n]", "", "truncated")])
+def test_damaged_array_is_one_error_and_sends_nothing(cli: Cli, daemon: FakeDaemon, old, new, expected) -> None:
+    result = cli("send", "--lines", stdin=LAYOUTS["indented-array"][0].replace(old, new).encode())
+    [bad] = parse_results(result.text)
+    assert (result.code, bad["error"]["reason"], daemon.params_of("send_many")) == (2, "bad-line", [])
+    assert expected in bad["error"]["message"]
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({"priority": 5.0, "attempts": 2.0, "key": 17.0}, {"priority": 5, "attempts": 2, "key": "17"}),
+        (
+            {"priority": "5", "any": "True", "live": 1, "key": "1.0"},
+            {"priority": 5, "any": True, "live": True, "key": "1.0"},
+        ),
+        (dict.fromkeys({*schema.Send.__struct_fields__} - {"to"}), {}),
+        (dict.fromkeys({*schema.Send.__struct_fields__} - {"to", "body"}, ""), {}),
+    ],
+)
+def test_cells_of_an_exported_table_are_read(given, expected) -> None:
+    line = ndjson({"to": "a", "text": "x", **given})
+    assert parse_line(line) == schema.Send(to=["a"], body=b"x", **expected)
+
+
+def test_folders_are_relative_to_the_command(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", "/home/ann")
+    here = tmp_path.resolve()
+
+    def parse(**fields):
+        return parse_line(ndjson({"to": "a", "text": "x", **fields}))
+
+    assert [parse(cwd=cwd).cwd for cwd in (".", "a/b", "~/p", "/p", "")] == [
+        str(here),
+        f"{here}/a/b",
+        "/home/ann/p",
+        "/p",
+        "",
+    ]
+    assert parse(directory="..").directory == str(here.parent)
+    assert (parse(paths="a/x").cwd, parse(paths="a/x").paths) == (str(here), ["a/x"])
+    assert parse(on_stale="drop").cwd == str(here)
 
 
 def test_exit_code_reflects_worst_outcome(cli: Cli, daemon: FakeDaemon) -> None:
@@ -126,13 +205,13 @@ def test_large_input_is_split_into_ordered_batches(cli: Cli, daemon: FakeDaemon)
     assert [m.body[:1] for p in daemon.params_of("send_many")[2:] for m in p.messages] == [b"%d" % n for n in range(6)]
 
 
-def test_byte_order_mark_is_skipped_only_at_start(cli: Cli, daemon: FakeDaemon) -> None:
+def test_byte_order_mark_is_skipped_where_files_were_joined(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["send_many"] = accept
     line = b'\xef\xbb\xbf{"to": "a", "text": "good"}'
     for stdin in (line, line + b"\n"):
         assert cli("send", "--lines", stdin=stdin).code == 0
     result = cli("send", "--lines", stdin=line + b"\n" + line)
-    assert [("error" in item) for item in parse_results(result.text)] == [False, True]
+    assert [("error" in item) for item in parse_results(result.text)] == [False, False]
 
 
 def test_retry_hint_is_printed_once(cli: Cli, daemon: FakeDaemon) -> None:
