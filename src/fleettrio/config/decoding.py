@@ -82,6 +82,8 @@ def decode_section(kind: type[_Section], name: str, table: Mapping[str, Any], pr
             if choices:
                 wanted = "one of" if get_origin(fields[key].type) is Literal else "a list with any of"
                 message = f"{place}: must be {wanted} {', '.join(choices)}"
+            elif form := _form(fields[key].type):
+                message = f"{place}: must be {form}"
             problems.append(f"{message} (got {msgspec.json.encode(value).decode()})" if _showable(value) else message)
     return kind(**valid)
 
@@ -91,6 +93,11 @@ def _choices(kind: Any) -> tuple[str, ...]:
     if get_origin(kind) is Literal:
         return get_args(kind)
     return _choices(get_args(kind)[0]) if get_origin(kind) in (tuple, list) else ()
+
+
+def _form(kind: Any) -> str:
+    """Return the description of a type's pattern, which is clearer than the regular expression."""
+    return next((meta.description or "" for meta in get_args(kind) if getattr(meta, "pattern", None)), "")
 
 
 def _chosen(value: Any, choices: tuple[str, ...]) -> Any:

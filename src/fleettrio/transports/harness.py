@@ -50,7 +50,15 @@ _BORDER_ONLY = re.compile(r"[\s\u2500-\u259f]+")
 """Matches text made only of whitespace and box-drawing characters, which is a border rather than a draft."""
 
 _Seconds = Annotated[float, msgspec.Meta(gt=0, le=120)]
-_Key = Annotated[str, msgspec.Meta(pattern=r"^(Escape|C-[a-ik-ln-z]|)\Z")]
+_Key = Annotated[
+    str,
+    msgspec.Meta(
+        pattern=r"^(Escape|C-[a-ik-ln-z]|)\Z", description="Escape, or a control key such as C-c other than C-j and C-m"
+    ),
+]
+_Command = Annotated[
+    str, msgspec.Meta(pattern=r"^[A-Za-z0-9/]{0,80}\Z", description="at most 80 ASCII letters, digits and slashes")
+]
 """`C-j` and `C-m` are Enter, which would approve a dialog."""
 
 
@@ -86,8 +94,8 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     draft_hides_busy: bool = False
     clear_key: _Key = ""
     command_running: list[str] = []
-    stop_command: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9/]{0,80}\Z")] = ""
-    new_command: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9/]{0,80}\Z")] = ""
+    stop_command: _Command = ""
+    new_command: _Command = ""
     new_screen: list[str] = []
 
 

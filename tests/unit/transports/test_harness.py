@@ -149,6 +149,8 @@ def test_unknown_harness_error_lists_the_available_ones() -> None:
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nenter = 'Return'", "enter"),
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nstream = 'json'", "lines, stream-json"),
         ("about = 'x'\ncomposer = '(?P<draft>x)'\ninterrupt_key = 'C-m'", "interrupt_key"),
+        ("about = 'x'\ncomposer = '(?P<draft>x)'\nclear_key = 'ctrl+c'", "such as C-c"),
+        ("about = 'x'\ncomposer = '(?P<draft>x)'\nnew_command = '/new chat'", "letters"),
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nclear_key = 'C-u ; kill-server'", "clear_key"),
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nstop_command = '/stop now'", "stop_command"),
         ("composer = '(?P<draft>x)'", "about"),
