@@ -9,6 +9,7 @@ import pytest
 
 from fleettrio.testing.agents.failures import LOGIN, USAGE_LIMIT, Failure
 from fleettrio.testing.agents.room import SOURCE
+from tests.e2e import tutorial
 from tests.e2e.network import two_machines
 from tests.e2e.tutorial import install_fake_harness, output_matches, parse_blocks, run_page
 from tests.support.ssh import guides
@@ -88,7 +89,9 @@ def test_recipes_do_their_jobs(desk):
     assert [agent["name"] for agent in agents] == ["human"]
 
 
-def test_batches_finish_as_the_guide_shows(desk):
+def test_batches_finish_as_the_guide_shows(desk, monkeypatch):
+    shortened = (r'"(msg_id|gid|hint)":"[^"]*"', r"\1")
+    monkeypatch.setattr(tutorial, "VOLATILE_PATTERNS", (shortened, *tutorial.VOLATILE_PATTERNS))
     enter_project(desk)
     for harness in ("claude", "codex"):
         install_fake_harness(desk, harness, SOURCE, Path(__file__).with_name("pool_member.py"))

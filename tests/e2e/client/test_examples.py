@@ -32,9 +32,9 @@ def test_example_worker_replies_and_answers_across_a_restart(host, name):
         end_process(worker)
 
 
-def test_reference_page_shows_the_example_as_shipped():
+def test_guide_shows_the_example_as_shipped():
     code = (ROOT / "examples/python/worker.py").read_text().partition('"""\n\n')[2]
-    assert f"```python\n{code}```" in (ROOT / "docs/reference/python.md").read_text()
+    assert f"```python\n{code}```" in (ROOT / "docs/how-to/script.md").read_text()
 
 
 def run_python(host, code, **env):
