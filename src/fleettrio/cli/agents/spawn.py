@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 import time
@@ -27,7 +28,7 @@ from fleettrio.cli.common.transfer import progress_bar
 from fleettrio.client.connection import CallFailed, Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import FAILED, WAITING
-from fleettrio.schema import ControlResult, Empty, Fleet, Spawn
+from fleettrio.schema import AgentView, ControlResult, Empty, Fleet, Spawn
 from fleettrio.schema.spawns import BRANCH_PREFIX
 from fleettrio.schema.steering import Decide, Peek, Peeked
 from fleettrio.schema.teams import TeamReport, TeamResult
@@ -83,7 +84,8 @@ def spawn(
     brings the work back.
 
     A client may first ask whether to trust the folder. On a terminal, this command passes the question on. Otherwise
-    the agent is blocked until `fleettrio approve`.
+    the agent is blocked until `fleettrio approve`. A caller that may not peek at the agent cannot see such a question,
+    and is told only that the agent has started.
     """
     profile_name, at, host = profile.partition("@")
     if at and not host:
@@ -106,10 +108,11 @@ def spawn(
             return exit_code(report.agents, wait=wait)
         result: ControlResult = client.call("spawn", request)
         code = report_outcome(client, result, timeout, wait=wait, as_json=as_json)
-        if wait and code == 0 and _pass_on_questions(client, result.gid, may_ask=not as_json) == "failed":
+        outcome = _pass_on_questions(client, result.gid, may_ask=not as_json) if wait and code == 0 else "pending"
+        if outcome == "failed":
             return FAILED
         if code in (0, WAITING) and not as_json:
-            _print_next_steps(client, result, is_ready=wait and code == 0)
+            _print_next_steps(client, result, outcome)
     return code
 
 
@@ -162,14 +165,20 @@ def _spawn_team(
 
 
 def _pass_on_questions(client: Client, gid: str, *, may_ask: bool) -> str:
-    """Show the operator each question at which a new agent stops. Return `ready`, `blocked` or `failed`."""
-    while client.welcome.is_person and (peeked := _peek(client, gid)) and not peeked.task:
+    """Show the operator each question at which a new agent stops. Return `ready`, `blocked` or `failed`.
+
+    Return `started` for a program that may be at a question which the caller cannot see.
+    """
+    listed = _announced(client, gid)
+    while peeked := _peek(client, gid):
         agent, dialog = peeked.agent, peeked.dialog
+        if peeked.task:
+            return "ready"
         if peeked.status == "away":
             warn(f"{agent} has exited; `{command_line('stop', agent)}` removes it")
             return "failed"
         if dialog is None:
-            break
+            return "ready"
         if not dialog.request:
             command = command_line("peek", agent, "--terminal")
             warn(f"{agent} has stopped at a question, such as a login; answer it: {command}")
@@ -179,35 +188,37 @@ def _pass_on_questions(client: Client, gid: str, *, may_ask: bool) -> str:
             warn(f"{agent} takes no task until you approve or deny this: {decision_command('approve', agent, dialog)}")
             return "blocked"
         client.call("approve" if click.confirm("Approve this?", err=True) else "deny", Decide(agent, dialog.request))
-    return "ready"
+    if listed and listed.harness in ("", "acp"):  # no screen is read
+        return "ready"
+    warn(
+        f"{one_line(listed.address, 140) if listed else 'the agent'} has started, but you cannot peek at it to see "
+        "whether it has stopped at a question, such as a login; if so, `fleettrio list` shows it as blocked"
+    )
+    return "started"
+
+
+def _announced(client: Client, gid: str) -> AgentView | None:
+    """Return a new agent's roster entry, which may trail its receipt."""
+    deadline = time.monotonic() + _ANNOUNCE_S
+    while True:
+        fleet: Fleet = client.call("list", Empty())
+        if (agent := next((each for each in fleet.agents if each.gid == gid), None)) or time.monotonic() > deadline:
+            return agent
+        time.sleep(0.1)
 
 
 def _peek(client: Client, gid: str) -> Peeked | None:
-    """Peek at a new agent, whose announcement may trail its receipt. Return None if this host may not."""
-    deadline = time.monotonic() + _ANNOUNCE_S
-    while True:
-        try:
-            peeked: Peeked = client.call("peek", Peek(gid, lines=0))
-        except CallFailed as error:
-            if error.reason != "no-such-agent" or time.monotonic() > deadline:
-                return None
-            time.sleep(0.1)
-        else:
-            return peeked
+    """Return None if the caller may not peek at the agent, or its host does not answer."""
+    with contextlib.suppress(CallFailed):
+        return client.call("peek", Peek(gid, lines=0)) if client.welcome.is_person else None
+    return None
 
 
-def _print_next_steps(client: Client, result: ControlResult, *, is_ready: bool) -> None:
+def _print_next_steps(client: Client, result: ControlResult, outcome: str) -> None:
     """Print the status of the initial prompt and the command that opens the agent's pane."""
     if result.brief:
-        short = result.brief[-8:]
-        when = (
-            "is being delivered"
-            if is_ready
-            else "will be sent when the agent is ready, if this daemon is still running"
-        )
-        note(f"the prompt {when}: fleettrio show {short}")
-    if is_ready:
-        fleet: Fleet = client.call("list", Empty())
-        for agent in fleet.agents:
-            if agent.gid == result.gid and agent.attach:
-                note(f"to view the agent: {agent.attach}")
+        later = "will be sent when the agent is ready, if this daemon is still running"
+        when = {"ready": "is being delivered", "pending": later}.get(outcome, "waits until the agent can take it")
+        note(f"the prompt {when}: fleettrio show {result.brief[-8:]}")
+    if outcome != "pending" and (agent := _announced(client, result.gid)) and agent.attach:
+        note(f"to view the agent: {agent.attach}")
