@@ -6,13 +6,15 @@ import contextlib
 import os
 import shlex
 import shutil
+import sys
 from pathlib import Path
 
 import click
+import trio
 
 from fleettrio._util.files import list_messages, list_names
-from fleettrio._util.own_copy import own_copy, removable_paths
 from fleettrio.bridge.amq.root import Root
+from fleettrio.cli.admin.leftovers import find_programs, print_installation
 from fleettrio.cli.admin.lifecycle import keep_down, stop_daemon, stop_managed_broker
 from fleettrio.cli.admin.service import remove_services
 from fleettrio.cli.admin.setup import confirm, display_path, undo_setup
@@ -25,6 +27,9 @@ from fleettrio.daemon.store.snapshot import pending_work
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.deploy.services.catalogue import log_file
 from fleettrio.errors import FAILED, ConfigError, StoreError
+from fleettrio.identity.host import load_fleet
+from fleettrio.identity.keys import read_host_key
+from fleettrio.integrations import reply_spool
 from fleettrio.integrations.setup.changes import Setup, harnesses_with_setup
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.ssh.links import read_links
@@ -33,18 +38,25 @@ from fleettrio.ssh.shell import Login
 __all__ = ("uninstall",)
 
 
-@click.command(epilog="\b\nExamples:\n  fleettrio uninstall\n  fleettrio uninstall --purge")
+@click.command(
+    epilog="\b\nExamples:\n  fleettrio uninstall\n  fleettrio uninstall --purge\n"
+    "  fleettrio uninstall --purge --end-programs --yes"
+)
 @click.option(
     "--purge",
     is_flag=True,
     help="Also delete keys, messages, settings and logs, after showing what would be lost.",
 )
+@click.option("--end-programs", is_flag=True, help="Also end the agents' programs that fleettrio started.")
 @click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
-def uninstall(purge: bool, yes: bool) -> int:
+def uninstall(purge: bool, end_programs: bool, yes: bool) -> int:
     """Undo all harness setups, stop the daemon and remove its services.
 
-    Also stops the managed broker and closes the ssh logins. Lists the files that remain. Running agents are not
-    stopped. To remove the package itself, use the tool that installed it.
+    Also stops the managed broker and closes the ssh logins. Lists the files that remain and the steps that are left,
+    such as the command that removes the package.
+
+    Agents keep running. With --purge, you are asked whether to end those that fleettrio started, in the background or
+    on its tmux server. --yes alone leaves them running. Your own programs, and agents in herdr, are never ended.
     """
     paths = resolve_paths(os.environ)
     require_operator(paths)
@@ -62,15 +74,49 @@ def uninstall(purge: bool, yes: bool) -> int:
     if problems:
         note("nothing else was removed, because the setup records are needed to try again")
         return FAILED
+    if doomed := _owned_paths(paths) if purge else []:
+        echo(f"will delete: {', '.join(display_path(path) for path in doomed)}", indent="  ")
+        confirm("Delete these permanently?", yes=yes)
+    if purge or end_programs:  # before the purge, which deletes their records
+        _offer_to_end(paths, ends=end_programs, may_ask=not yes)
+    steps = _fleet_steps(paths) if purge else []
     if purge:
-        if remaining := _owned_paths(paths):
-            echo(f"will delete: {', '.join(display_path(path) for path in remaining)}", indent="  ")
-            confirm("Delete these permanently?", yes=yes)
         _purge(paths)
-        if remaining:
-            echo("deleted")
+    if doomed:
+        echo("deleted")
     _print_remaining(paths)
+    for step in steps:
+        print(step)
+    print_installation(Path(sys.prefix))
     return 0
+
+
+def _offer_to_end(paths: Paths, *, ends: bool, may_ask: bool) -> None:
+    """End the programs that fleettrio started if the operator agrees, and say how to end whatever still runs."""
+    programs = trio.run(find_programs, paths)
+    if names := programs.names:
+        echo(f"fleettrio started these programs, which are still running: {', '.join(names)}", indent="  ")
+        if ends or (may_ask and click.confirm("End them? They lose any work in progress.")):
+            trio.run(programs.end)
+            echo("ended them")
+            programs = trio.run(find_programs, paths)
+    programs.print_commands()
+
+
+def _fleet_steps(paths: Paths) -> list[str]:
+    """Return the lines that say what is left to do on other hosts."""
+    try:
+        key, fleet = read_host_key(paths), load_fleet(paths)
+    except ConfigError:
+        return ["if this host was in a fleet, run `fleettrio host remove` on its owner's host"]
+    if key is None or fleet is None:
+        return []
+    if not paths.owner_key_file.exists():
+        heading = "the fleet trusts this host until you run this on its owner's host:"
+        return [heading, f"  fleettrio host remove {key.host}"] * fleet.trusts(key.host)
+    others = [host for host in fleet.hosts if host != key.host and fleet.trusts(host)]
+    heading = f"the fleet has lost its owner; to remove fleettrio from {', '.join(others)}, run there:"
+    return [heading, "  fleettrio uninstall --purge"] * bool(others)
 
 
 def _close_logins(paths: Paths) -> None:
@@ -156,6 +202,8 @@ def _owned_paths(paths: Paths) -> list[Path]:
         state / "streams",
         state / "environments",
         state / "launches",
+        state / "batches",
+        state / reply_spool.FOLDER,
         paths.run_dir,
     ]
     return list(dict.fromkeys(path for path in candidates if os.path.lexists(path)))
@@ -187,8 +235,3 @@ def _print_remaining(paths: Paths) -> None:
     elif remaining:
         echo("  contains unrelated files; review them, then run:", indent="  ")
         echo(f"  rm -r {shlex.quote(str(remaining[0]))}", indent="  ")
-    if own_copy():
-        echo("`fleettrio connect` installed this copy; to remove it, run `fleettrio host remove` where that ran, then:")
-        print(f"  rm -r {shlex.join(removable_paths())}")
-    else:
-        echo("to remove the package: uv tool uninstall fleettrio (or pipx or pip uninstall)")
