@@ -15,8 +15,8 @@ from tests.support.ssh import guides
 
 ROOT = Path(__file__).resolve().parents[2]
 README, TUTORIAL = ((ROOT / name).read_text("utf-8") for name in ("README.md", "docs/tutorial.md"))
-RECIPES, DELEGATE, POOLS, CONNECT = (
-    (ROOT / f"docs/how-to/{name}.md").read_text("utf-8") for name in ("recipes", "delegate", "pools", "connect")
+DELEGATE, POOLS, CONNECT = (
+    (ROOT / f"docs/how-to/{name}.md").read_text("utf-8") for name in ("delegate", "pools", "connect")
 )
 
 
@@ -75,19 +75,6 @@ def enter_project(desk):
     desk.env["START"] = "project"
 
 
-def test_recipes_do_their_jobs(desk):
-    install_reviewers(desk)
-    enter_project(desk)
-
-    _, paused, *_ = run_page(RECIPES, {"desk": desk})
-
-    assert "│ nothing found" in paused
-    sent = json.loads(desk.run("fleettrio inbox --sent --json"))["messages"]
-    assert [message["state"] for message in sent if "Rust" in message["preview"]] == ["recalled"]
-    agents = json.loads(desk.run("fleettrio list --json"))["agents"]
-    assert [agent["name"] for agent in agents] == ["human"]
-
-
 def test_batches_finish_as_the_guide_shows(desk):
     enter_project(desk)
     for harness in ("claude", "codex"):
@@ -140,13 +127,12 @@ def test_agents_delegate_as_the_guide_shows(desk):
     [
         (README, ["uv", "python3", "make"]),
         (TUTORIAL, ["python3"]),
-        (RECIPES, []),
         (DELEGATE, []),
         (POOLS, []),
         (CONNECT, []),
         (guides.TEAM, []),
     ],
-    ids=range(7),
+    ids=range(6),
 )
 def test_every_block_is_run_except_for_the_installation_and_make(page, expected):
     assert re.findall(r"(?<!-->\n)```(?:sh|console)\n(\S+)", page) == expected
