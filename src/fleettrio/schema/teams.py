@@ -115,7 +115,7 @@ class TeamResult(msgspec.Struct, kw_only=True):
 
     agent: str
     outcome: str
-    """`ready`, `blocked`, `stopped`, `kept`, `skipped`, `pending` or `failed`."""
+    """`ready`, `blocked`, `started` (if it cannot be seen), `stopped`, `kept`, `skipped`, `pending` or `failed`."""
     reason: str = ""
     detail: str = ""
     id: str = ""

@@ -56,10 +56,10 @@ _Key = Annotated[
         pattern=r"^(Escape|C-[a-ik-ln-z]|)\Z", description="Escape, or a control key such as C-c other than C-j and C-m"
     ),
 ]
+"""`C-j` and `C-m` are Enter, which would approve a dialog."""
 _Command = Annotated[
     str, msgspec.Meta(pattern=r"^[A-Za-z0-9/]{0,80}\Z", description="at most 80 ASCII letters, digits and slashes")
 ]
-"""`C-j` and `C-m` are Enter, which would approve a dialog."""
 
 
 class _File(msgspec.Struct, frozen=True, kw_only=True):
