@@ -5,7 +5,7 @@ import pytest
 from fleettrio import __version__
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.calls import attach, send, take_texts, wait_state
-from tests.support.e2e.machines import free_port, invite, machine, stopped
+from tests.support.e2e.machines import free_port, invite, machine, move_home, stopped
 
 pytestmark = pytest.mark.slow
 
@@ -64,4 +64,24 @@ def test_a_released_broker_folder_is_rebuilt_with_its_logins(release_0_2):
             desk.ok("broker", "rebuild")
         wait_until("the member is back", lambda: old.status().broker == "connected")
         sent = send(old, "reader@desk").msg_id
+        assert take_texts(desk, reader) == {"hello": sent}
+
+
+@pytest.mark.parametrize("released", ["0.2", "0.3"], indirect=True)
+def test_released_homes_work_after_a_move(released, tmp_path):
+    with machine("desk") as desk, machine("box") as box:
+        current = desk.env["PYTHONPATH"]
+        for host in (desk, box):
+            host.env["PYTHONPATH"] = str(released)
+        desk.ok("init", "--host", "desk")
+        desk.ok("up", "--with-broker", "--advertise", "127.0.0.1", "--port", str(free_port()))
+        box.ok("join", invite(desk, "box"))
+        reader = attach(desk, "reader", seen_from=box)
+        for host in (box, desk):
+            host.ok("down")
+            move_home(host, tmp_path / host.name)
+            host.env["PYTHONPATH"] = current
+        for host in (desk, box):
+            host.ok("up", "--wait-ready")
+        sent = send(box, "reader@desk").msg_id
         assert take_texts(desk, reader) == {"hello": sent}

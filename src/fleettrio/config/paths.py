@@ -111,6 +111,11 @@ class Paths(msgspec.Struct, frozen=True):
         return self.keys_dir / "operator.token"
 
     @property
+    def location_file(self) -> Path:
+        """Where the home was when its daemon last started. A backup leaves out hidden files."""
+        return self.keys_dir / ".location"
+
+    @property
     def owner_pin_file(self) -> Path:
         return self.keys_dir / "owner.pin"
 

@@ -1,6 +1,7 @@
 """Hosts with an empty home, for tests that build a fleet with `up --with-broker`, `invite` and `join`."""
 
 import contextlib
+import shutil
 import signal
 import socket
 import tempfile
@@ -9,6 +10,7 @@ from pathlib import Path
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.processes import descendants_of
 from fleettrio.cli.admin.managed_broker import broker_pid
+from fleettrio.config.paths import resolve_paths
 from fleettrio.testing.hosts import Host
 from tests.support.service_manager import end_processes
 
@@ -35,6 +37,13 @@ def kill_services(host):
     """Kill the daemon and the managed broker that commands started for `host`. `fleettrio down` takes seconds."""
     mains = filter(None, (lock_holder(host.paths.store), broker_pid(host.paths)))
     end_processes([pid for main in mains for pid in (main, *descendants_of(main))], signal.SIGKILL)
+
+
+def move_home(host, folder):
+    """Move a stopped host's home to `folder`, and select it for the host's commands."""
+    shutil.move(host.paths.config_dir, folder)
+    host.env["FLEETTRIO_HOME"] = str(folder)
+    host.paths = resolve_paths(host.env)
 
 
 def free_port():

@@ -18,6 +18,7 @@ from fleettrio.cli.admin.lifecycle import (
     stop_daemon,
     stop_managed_broker,
 )
+from fleettrio.cli.admin.moved_home import follow_move, record_location
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.fleet_view import format_broker
 from fleettrio.cli.common.operator import require_operator
@@ -92,6 +93,8 @@ def up(
         return _up_with_broker(paths, advertise or None, port, host_id, keep_env=keep_env)
     if not foreground:
         return start_host(paths, wait_ready=wait_ready, keep_env=keep_env)
+    follow_move(paths)
+    record_location(paths)
     if login_env:
         os.environ.update(login_environment(os.environ))
     # Imported lazily: only foreground mode needs Trio and the rest of the daemon.
@@ -113,6 +116,7 @@ def _up_with_broker(
     from fleettrio.cli.admin.managed_broker import set_up_broker
 
     require_operator(paths)
+    follow_move(paths)
     set_up_broker(advertise, port, host_id, stop_daemon)
     start_managed_broker(paths)
     if client := try_connect():
@@ -136,6 +140,7 @@ def start_host(paths: Paths, *, wait_ready: bool, keep_env: bool = False) -> int
 
     The daemon starts even if the broker fails, because agents on this host can work without it.
     """
+    follow_move(paths)
     try:
         start_managed_broker(paths)
     except FleetTrioError as error:

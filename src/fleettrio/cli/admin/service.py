@@ -15,6 +15,7 @@ from fleettrio.bridge.amq.root import Root
 from fleettrio.cli.admin.daemon import start_host
 from fleettrio.cli.admin.lifecycle import keep_down, stop_daemon, stop_managed_broker, wait_for_stop
 from fleettrio.cli.admin.managed_broker import broker_pid
+from fleettrio.cli.admin.moved_home import follow_move
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
@@ -66,9 +67,11 @@ def install(yes: bool) -> int:
     changing FLEETTRIO_ or proxy variables, or configuring a rendezvous. Exits with 8 if a host that was connected to
     its broker does not connect again.
     """
-    config = load_config(os.environ)
-    paths, root = config.paths, Root(config.bridge_root)
+    paths = resolve_paths(os.environ)
     require_operator(paths)
+    follow_move(paths)
+    config = load_config(os.environ)
+    root = Root(config.bridge_root)
     manager = platform_manager(paths, os.environ)
     if problem := manager.problem():
         raise ManagerError(
@@ -156,6 +159,7 @@ def uninstall() -> None:
     """
     paths = resolve_paths(os.environ)
     require_operator(paths)
+    follow_move(paths)
     if remove_services(paths):
         note("to run fleettrio without services, use `fleettrio up`")
     else:

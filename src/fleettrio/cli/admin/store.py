@@ -15,6 +15,7 @@ from fleettrio._util.files import flush_to_disk
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.lifecycle import keep_down
+from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, warn
 from fleettrio.cli.common.pipes import input_pipe, output_pipe
@@ -29,7 +30,7 @@ from fleettrio.deploy.backup.restoring import Restorer
 from fleettrio.deploy.backup.saving import Collector
 from fleettrio.deploy.broker.admin import find_broker
 from fleettrio.deploy.broker.settings import files_of
-from fleettrio.errors import FleetTrioError, StoreError
+from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import HostKeyFile, read_host_key
 from fleettrio.ids import short_id
@@ -37,6 +38,10 @@ from fleettrio.ids import short_id
 __all__ = ("backup", "fix_store", "restore")
 
 _IN_DOUBT = "older messages to agents may have been delivered already, so they end as unconfirmed instead"
+_SCHEDULING_HINT = (
+    "use the operator's terminal; in a job for cron or a timer, first run "
+    '`export FLEETTRIO_TOKEN="$(cat "$(fleettrio config path keys)/operator.token")"`'
+)
 
 
 @click.command(
@@ -55,6 +60,9 @@ def backup(file: str, force: bool, store_only: bool) -> int:
     The daemon can keep running. `fleettrio restore` rebuilds the host from FILE on any machine, including its managed
     broker. Attached files are left out. FILE is not encrypted, and anyone who can read it can act as this host, so
     keep it private. If FILE is -, the backup goes to standard output and all messages go to standard error.
+
+    Without a terminal, as from cron or a timer, set FLEETTRIO_TOKEN to the contents of operator.token in the folder
+    that `fleettrio config path keys` prints.
     """
     with output_pipe(file, is_binary=True) as pipe:
         _back_up(pipe or pathlib.Path(file), force=force, store_only=store_only)
@@ -62,7 +70,12 @@ def backup(file: str, force: bool, store_only: bool) -> int:
 
 
 def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) -> None:
-    paths, key = _this_host()
+    try:
+        paths, key = _this_host()
+    except ConfigError as error:
+        if _is_unidentified():
+            raise ConfigError(error.problems, hint=_SCHEDULING_HINT) from None
+        raise
     if not paths.store.exists():
         raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
     collected = None if store_only else Collector(paths)
@@ -94,6 +107,14 @@ def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) ->
             warn(warning)
     if is_file and found.st_mode & 0o077:
         warn(f"other users can access {place}, because it could not be given mode 0600")
+
+
+def _is_unidentified() -> bool:
+    """Return whether a running daemon finds neither a terminal, a token nor any sign of an agent in the caller."""
+    if (client := try_connect(warns=False)) is None:
+        return False
+    with client:
+        return client.welcome.is_nobody
 
 
 def _write_stream(source: BinaryIO, stream: BinaryIO) -> None:
@@ -161,7 +182,7 @@ def _restore(paths: Paths, source: pathlib.Path, name: pathlib.Path) -> None:
     else:
         raise FleetTrioError(
             f"{name} holds only a store, and there is no host key in {paths.keys_dir}",
-            hint="first restore a backup that has the keys, or copy the keys folder back (docs/reference/backup.md)",
+            hint="first restore a backup that has the keys, or copy the keys folder back (docs/how-to/backup.md)",
         )
     _print_outcome(paths, kept, is_in_doubt=True)
 

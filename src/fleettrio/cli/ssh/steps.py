@@ -77,7 +77,8 @@ class _Steps:
             me = self._here.describe()
         else:
             self._here.run("restart" if me.daemon == "outdated" else "up", shows_progress=True)
-        if not plan.is_owner:
+        # A moved member learns its socket's new path when it starts, and the link needs that path.
+        if not plan.is_owner or (not plan.joins and peer.daemon == "stopped"):
             self._there.run("restart" if peer.daemon == "outdated" else "up")
         self._link_and_join(plan, me, peer, reopen=installs or peer.daemon == "outdated")
         me, peer = self._here.describe(), self._there.describe()

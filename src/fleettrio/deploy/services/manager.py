@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import abc
+import copy
 import hashlib
 import os
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import ClassVar, Literal, TypeAlias, get_args
+from typing import ClassVar, Literal, Self, TypeAlias, get_args
 
 import msgspec
 
@@ -54,11 +55,17 @@ class Manager(abc.ABC):
     def __init__(self, paths: Paths, env: Mapping[str, str]) -> None:
         self._env = dict(env)
         self._user_home = Path(env.get("HOME") or os.path.expanduser("~"))
-        self._home_id = hashlib.sha256(os.fsencode(os.path.realpath(paths.state_dir))).hexdigest()[:8]
+        self._state_folder = os.path.realpath(paths.state_dir)
+
+    def for_state_folder(self, folder: Path) -> Self:
+        """Return the manager for the home whose state folder had this real path."""
+        other = copy.copy(self)
+        other._state_folder = str(folder)
+        return other
 
     def name(self, role: Role) -> str:
         """Return the service's name, which differs for each home."""
-        return f"fleettrio-{role}-{self._home_id}"
+        return f"fleettrio-{role}-{hashlib.sha256(os.fsencode(self._state_folder)).hexdigest()[:8]}"
 
     def installed(self) -> list[Role]:
         """Return the roles that have a service file, in start order. The manager is not contacted."""
