@@ -1,4 +1,4 @@
-"""Follow the operations page as printed, as an unprivileged user on two simulated machines."""
+"""Follow the backup guide as printed, as an unprivileged user on two simulated machines."""
 
 import copy
 import json
@@ -9,7 +9,7 @@ from tests.architecture.sources import ROOT
 from tests.e2e.network import two_machines
 from tests.e2e.tutorial import INVITATION, parse_blocks, run_page
 
-PAGE = (ROOT / "docs/operations.md").read_text("utf-8")
+PAGE = (ROOT / "docs/how-to/backup.md").read_text("utf-8")
 ECHO = """sh -c 'fleettrio reply $FLEETTRIO_MSG_ID "got $(cat | grep -o "from-[a-z]*")"'"""
 
 
@@ -40,7 +40,7 @@ def problems(machine):
 
 
 def test_owner_is_rebuilt_elsewhere_from_a_backup_that_predates_a_removal_and_a_join():
-    backing_up, rest = PAGE.split("### Rebuild a lost machine")
+    backing_up, rest = PAGE.split("## Rebuild a lost machine")
     rebuilding, separator, inviting = rest.partition("<!-- run: prompts, paste")
     assert all(map(parse_blocks, (backing_up, rebuilding, separator + inviting)))
     with two_machines() as machines:
