@@ -75,8 +75,8 @@ def test_the_timer_saves_a_running_host(desk, home):
 def test_a_job_can_follow_its_hint_but_an_agent_does_not_get_it(desk, home):
     refused = by_hand(home, "fleettrio backup saved.db")
     assert (refused.returncode != 0, (home / "saved.db").exists()) == (True, False)
-    [advice] = re.findall(r"`(export .*)`", refused.stderr)
-    assert by_hand(home, f"{advice}; fleettrio backup saved.db").returncode == 0
+    [file] = re.findall(r"/\S+/operator.token", refused.stderr)
+    assert by_hand(home, f"FLEETTRIO_TOKEN=$(cat {file}) fleettrio backup saved.db").returncode == 0
 
     refused = desk.cli("backup", str(home / "other.db"), token=attach(desk, "agent"))
     assert (refused.code != 0, "operator.token" in refused.err) == (True, False)

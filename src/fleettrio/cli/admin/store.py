@@ -38,10 +38,6 @@ from fleettrio.ids import short_id
 __all__ = ("backup", "fix_store", "restore")
 
 _IN_DOUBT = "older messages to agents may have been delivered already, so they end as unconfirmed instead"
-_SCHEDULING_HINT = (
-    "use the operator's terminal; in a job for cron or a timer, first run "
-    '`export FLEETTRIO_TOKEN="$(cat "$(fleettrio config path keys)/operator.token")"`'
-)
 
 
 @click.command(
@@ -74,7 +70,11 @@ def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) ->
         paths, key = _this_host()
     except ConfigError as error:
         if _is_unidentified():
-            raise ConfigError(error.problems, hint=_SCHEDULING_HINT) from None
+            hint = (
+                "use the operator's terminal; for cron or a timer, set FLEETTRIO_TOKEN to the contents of "
+                f"{resolve_paths(os.environ).token_file} (docs/how-to/backup.md has a script)"
+            )
+            raise ConfigError(error.problems, hint=hint) from None
         raise
     if not paths.store.exists():
         raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
