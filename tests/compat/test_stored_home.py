@@ -107,7 +107,7 @@ def test_agents_are_relaunched_with_their_sessions_and_settings(home):
 
 def test_full_backup_rebuilds_the_host(home, current):
     def keys(host):
-        return {file.name: file.read_bytes() for file in host.paths.keys_dir.iterdir() if file.is_file()}
+        return {file.name: file.read_bytes() for file in host.paths.keys_dir.glob("[!.]*") if file.is_file()}
 
     with machine("alpha") as new:
         new.env["PYTHONPATH"] = str(current)
