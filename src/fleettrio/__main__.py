@@ -43,7 +43,7 @@ def _run() -> None:
         from fleettrio.cli.quick import exit_if_handled
 
         exit_if_handled(sys.argv[1], sys.argv[2:])
-    if sys.argv[1:] in (["--help"], ["-h"]):
+    if sys.argv[1:] in (["--help"], ["-h"], ["help"]):
         from fleettrio.cli.usage import print_help
 
         print_help()

@@ -83,7 +83,12 @@ class _LazyGroup(Group):
     def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:
         from fleettrio.cli.usage import HELP_SECTIONS
 
-        return {heading: list(summaries) for heading, summaries in HELP_SECTIONS.items()}
+        return {heading: names.split() for heading, names in HELP_SECTIONS.items()}
+
+    def get_help(self, ctx: click.Context) -> str:
+        from fleettrio.cli.usage import help_text
+
+        return help_text().rstrip("\n")
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         from fleettrio.integrations.harnesses import HARNESSES
@@ -118,16 +123,16 @@ class _LazyGroup(Group):
     cls=_LazyGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 80},
-    epilog="\b\nExamples:\n  fleettrio claude --name lead\n  fleettrio send worker@beta 'please review' --wait\n\n"
-    "Run `fleettrio COMMAND --help` for details of a command.",
 )
+@click.option("--commands", is_flag=True, help="List every command with its summary, and exit.")
 @click.version_option(__version__, prog_name="fleettrio", message="%(prog)s %(version)s")
 @click.pass_context
-def cli(ctx: click.Context) -> int | None:
-    """Send messages between AI coding agents, on one host or many.
-
-    Run without a command for an overview of agents, messages and problems.
-    """
+def cli(ctx: click.Context, commands: bool) -> int | None:
+    """Send messages between AI coding agents, on one host or many."""
+    if commands:
+        cli.format_commands(ctx, formatter := ctx.make_formatter())
+        click.echo(formatter.getvalue(), nl=False)
+        ctx.exit()
     if ctx.invoked_subcommand is not None:
         return None
     from fleettrio.cli.common.fleet_view import show_fleet

@@ -89,7 +89,7 @@ def test_registered_harness_can_be_launched_hooked_set_up_and_diagnosed(station)
 
     through_click = [sys.executable, "-c", "from fleettrio.cli.main import main; main()", "--help"]
     listed = host.ok("--help").out
-    assert b"\n  murmur " in listed
+    assert b" murmur," in listed
     assert listed == subprocess.run(through_click, env=host.env, capture_output=True, check=True).stdout
 
 

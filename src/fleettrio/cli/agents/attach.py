@@ -12,7 +12,7 @@ import msgspec
 
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect
 from fleettrio.cli.common.current_pane import qualify_pane
-from fleettrio.cli.common.group import Group
+from fleettrio.cli.common.group import Group, SectionedCommand
 from fleettrio.cli.common.options import json_option, not_blank
 from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.cli.common.paths import expand_home, reportable_directory
@@ -36,6 +36,12 @@ def fresh_setting(fresh: bool | None) -> bool | msgspec.UnsetType:
 
 
 @click.command(
+    cls=SectionedCommand,
+    sections={
+        "Name and membership": "--name --take --role --group --no-group",
+        "What to attach": "--here --pane --herdr --command --stream --transport --target --pid",
+        "Delivery": "--takes --harness --reply --fresh",
+    },
     epilog="\b\nExamples:\n"
     '  eval "$(fleettrio attach --name lead)"\n'
     "  fleettrio attach --name worker --here\n"

@@ -16,6 +16,7 @@ from click.core import ParameterSource
 
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect, try_connect
+from fleettrio.cli.common.group import SectionedCommand
 from fleettrio.cli.common.ignored import given_options
 from fleettrio.cli.common.options import (
     DUE,
@@ -51,6 +52,16 @@ _INPUT_WAIT_S = 3.0
 
 
 @click.command(
+    cls=SectionedCommand,
+    sections={
+        "Content": "--file --attach --attach-git --base --intent",
+        "Replies": "--wait --timeout --no-reply --remind --budget",
+        "Delivery": "--when --priority --after --expires --fresh --queue --live",
+        "Choosing the recipient": "--any --attempts --same-project --claim --coord",
+        "Batches": "--each --lines --rerun-failed",
+        "Sending again": "--key --retry --supersedes",
+        "Stale messages": "--path --on-stale --no-causal",
+    },
     epilog="\b\nExamples:\n"
     "  fleettrio send worker@beta 'please review src/core' --wait\n"
     "  git diff | fleettrio send reviewer@beta -\n"
