@@ -1,4 +1,4 @@
-"""Check that the files, links, names and commands mentioned in the documentation and in `--help` exist.
+"""Check that the files, links, names, commands and options mentioned in the documentation and in `--help` exist.
 
 Also compares the pages of `reference.py` and docs/reference/wire.md with the code, and requirements.lock with
 pyproject.toml, and checks the commits of the recorded benchmark results. Run by `make check`.
@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import click
+from mentions import command_problems
 from reference import PROGRAMS, anchor, render_pages, walk_commands
 
 from fleettrio.bench.reporting.recorded import unknown_commits
@@ -26,21 +27,12 @@ from fleettrio.wire.signing import REFUSAL_REASONS
 
 ROOT = Path(__file__).resolve().parent.parent
 FENCED = re.compile(r"^ *```\w*\n.*?^ *```$", re.MULTILINE | re.DOTALL)
-CODE = re.compile(r"^```\w*\n.*?^```$|`[^`\n]+`", re.MULTILINE | re.DOTALL)
-COMMAND = r"(fleettrio|fleettrio-bridge) ([a-z][a-z-]*)(?: ([a-z]+))?"
+CODE = re.compile(r"^ *```\w*\n.*?^ *```$|`[^`\n]+`", re.MULTILINE | re.DOTALL)
 SAMPLE_OUTPUT = re.compile(r"^<!-- prints -->\n```\w*\n.*?^```$", re.MULTILINE | re.DOTALL)
 
 
 def read(path: str | Path) -> str:
     return (ROOT / path).read_text(encoding="utf-8")
-
-
-def command_exists(program: str, name: str, subcommand: str) -> bool:
-    cli = PROGRAMS[program]
-    command = cli.get_command(click.Context(cli), name)
-    if isinstance(command, click.Group) and subcommand:
-        command = command.get_command(click.Context(command), subcommand)
-    return command is not None
 
 
 @functools.cache
@@ -87,9 +79,7 @@ def check_links(page: Path) -> Iterator[str]:
 
 def check_commands(page: Path) -> Iterator[str]:
     code = "\n".join(CODE.findall(SAMPLE_OUTPUT.sub("", read(page))))
-    for words in re.findall(rf"(?:^`*|\$ |\(){COMMAND}", code, re.MULTILINE):
-        if not command_exists(*words):
-            yield f"no such command: {' '.join(words)}"
+    yield from command_problems(code)
     targets = re.findall(r"^([a-z-]+):", read("Makefile"), re.MULTILINE)
     for target in re.findall(r"^`?make ([a-z-]+)", code, re.MULTILINE):
         if target not in targets:
@@ -104,9 +94,7 @@ def check_help() -> Iterator[str]:
             examples = command.epilog or ""
             if not command.hidden and not (command.help and f"{program} " in examples):
                 yield f"{name} --help: needs a description and an example"
-            for words in re.findall(rf"\b{COMMAND}", examples):
-                if not command_exists(*words):
-                    yield f"{name} --help: no such command: {' '.join(words)}"
+            yield from (f"{name} --help: {problem}" for problem in command_problems(examples))
 
 
 def check_generated_pages() -> Iterator[str]:
