@@ -1,4 +1,4 @@
-"""The exception hierarchy and the exit codes.
+"""The exception hierarchy, the exit codes, and the rule for hints that an agent reads.
 
 FleetTrioError
 ├── ConfigError            invalid local configuration; lists every problem
@@ -34,6 +34,7 @@ __all__ = (
     "NODE_DOWN_FIX",
     "NO_BROKER",
     "NO_DAEMON",
+    "OPERATOR_COMMANDS",
     "PERMISSIONS_FIX",
     "STOPPED",
     "TOPOLOGY_FIX",
@@ -62,6 +63,7 @@ __all__ = (
     "VirtualHostRefused",
     "WireError",
     "first_of",
+    "for_agent",
     "is_failure",
     "worst_code",
 )
@@ -74,6 +76,15 @@ STOPPED = 130
 NODE_DOWN_FIX = "start the broker nodes that `rabbitmqctl cluster_status` does not list as running"
 PERMISSIONS_FIX = "as the broker's administrator, run the commands that `fleettrio broker permissions HOST` prints"
 TOPOLOGY_FIX = "create the shared exchanges and queues as an administrator: `fleettrio broker plan --apply --user NAME`"
+
+OPERATOR_COMMANDS = (
+    "acp,approve,backup,broker rebuild,connect,dashboard,deny,detach,disconnect,dlq,doctor --fix,down,host add,"
+    "host forget,host grant,host import,host remove,host revoke,host rotate,init,invite,join,notify --test,pause --all,"
+    "peek,prune,regions reload,relaunch,restart,restore,resume,service install,service uninstall,setup,"
+    "status --dismiss,status --since,token,uninstall,up --with-broker"
+)
+"""The beginnings of the commands that only the operator can run, separated by commas."""
+_LEAD_INS = ("run ", "Run ", "run: ", "see ")
 
 
 class FleetTrioError(Exception):
@@ -207,6 +218,32 @@ class CallTimedOut(SessionLost):
 
 class ProtocolMisuse(FleetTrioError):
     """The I/O layer passed the core an event that its state does not allow. The state is unchanged."""
+
+
+def for_agent(text: str) -> str:
+    """Reword advice for an agent, so that it asks the operator for each command that it cannot run itself.
+
+    Advice is written for the operator, and passes through here on its way to any other reader. Text that already
+    mentions the operator is unchanged. Never pass a message body.
+    """
+    if "fleettrio " not in text or "operator" in text:
+        return text
+    return "; ".join(map(_clause_for_agent, text.split("; ")))
+
+
+def _clause_for_agent(clause: str) -> str:
+    at = -1
+    while (at := clause.find("fleettrio ", at + 1)) >= 0:
+        words = clause[at + len("fleettrio ") :].replace("`", " ").replace(",", " ").replace(")", " ") + " "
+        if not any(words.startswith(f"{command} ") for command in OPERATOR_COMMANDS.split(",")):
+            continue
+        before = clause[:at].removesuffix("`")
+        lead_in = next((each for each in _LEAD_INS if before.endswith(each)), "")
+        if lead_in or not at or before.endswith((": ", "→ ", "then ")):
+            ask = "Ask" if lead_in.istitle() else "ask"
+            return f"{before.removesuffix(lead_in)}{ask} the operator to run {clause[len(before) :]}"
+        return f"{clause} (only the operator can run that)"
+    return clause
 
 
 def is_failure(exit_code: int) -> bool:

@@ -13,6 +13,7 @@ import importlib
 import os
 import sys
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 
 import click
 
@@ -20,7 +21,7 @@ from fleettrio import __version__
 from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.cli.common.arguments import takes_body
 from fleettrio.cli.common.group import Group
-from fleettrio.cli.common.output import print_error
+from fleettrio.cli.common.output import print_error, set_reader
 from fleettrio.cli.common.paths import DirectoryDeleted, working_directory
 from fleettrio.cli.common.streams import flush_or_drop, prepare_streams
 from fleettrio.client.errors import CallFailed
@@ -79,6 +80,19 @@ _ATTRIBUTES = {"list": "list_agents"}
 
 class _LazyGroup(Group):
     """A group that imports each command on first use."""
+
+    synonyms = MappingProxyType(
+        {
+            "start": "up",
+            "agents": "list",
+            "ps": "list",
+            "read": "inbox",
+            "kill": "stop",
+            "rm": "stop",
+            "add": "connect",
+            "version": "--version",
+        }
+    )
 
     def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:
         from fleettrio.cli.usage import HELP_SECTIONS
@@ -160,7 +174,7 @@ def run(arguments: list[str], group: click.Command = cli, program: str = "fleett
         return USAGE
     except click.UsageError as problem:
         message = " ".join(problem.format_message().split())  # click puts each choice on its own line
-        return _fail(message, _usage_hint(problem, program), USAGE)
+        return _fail(message, _usage_hint(problem, problem.ctx or _context_of(group, program, arguments)), USAGE)
     except click.ClickException as problem:
         return _fail(problem.format_message(), "", USAGE)
     except FleetTrioError as problem:
@@ -175,6 +189,8 @@ def run(arguments: list[str], group: click.Command = cli, program: str = "fleett
         if not isinstance(cause := first_of(problem), OSError):
             raise
         return report_os_error(cause)
+    finally:
+        set_reader(is_operator=True)  # a program may run further commands as another caller
     return code if isinstance(code, int) else 0
 
 
@@ -196,13 +212,23 @@ def _error_hint(problem: FleetTrioError) -> str:
     return hint_for(problem)
 
 
-def _usage_hint(problem: click.UsageError, program: str) -> str:
-    if problem.ctx is None:
-        return f"{program} --help"
-    hint, command = f"{problem.ctx.command_path} --help", problem.ctx.command
+def _context_of(group: click.Command, program: str, arguments: list[str]) -> click.Context:
+    """Return a context for the command that `arguments` name. Click reports a missing value without one."""
+    ctx = click.Context(group, info_name=program)
+    for word in arguments:
+        if not isinstance(ctx.command, click.Group) or not (command := ctx.command.get_command(ctx, word)):
+            break
+        ctx = click.Context(command, ctx, word)
+    return ctx
+
+
+def _usage_hint(problem: click.UsageError, ctx: click.Context) -> str:
+    hint, command = f"{ctx.command_path} --help", ctx.command
+    if isinstance(problem, click.NoSuchOption) and isinstance(command, click.Group):
+        return f"{hint}; a command's options go after its name"
     if isinstance(problem, click.NoSuchOption) and problem.option_name.startswith("--attach") and takes_body(command):
         return "to attach files, use `fleettrio send NAME... --attach FILE` or `fleettrio reply ID --attach FILE`"
-    if isinstance(problem, click.NoSuchOption | click.BadOptionUsage):
+    if isinstance(problem, click.NoSuchOption) or (isinstance(problem, click.BadOptionUsage) and problem.ctx):
         if takes_body(command):
             return f"{hint}; to send text that starts with a dash, put -- before it"
         if any(param.type is click.UNPROCESSED for param in command.params):

@@ -49,7 +49,9 @@ class Selector(NamedTuple):
         text = f"no agent{where} {'has' if self.kind == 'role' else 'is in'} the {self.kind} {self.name!r}"
         if self.project and self.name in known:
             return text, "start one here, or send with --no-same-project"
-        return text, f"known {self.kind}s: {', '.join(known[:20])}" if known else f"attach an agent with --{self.kind}"
+        if known:
+            return text, f"known {self.kind}s: {', '.join(known[:20])}"
+        return text, f"no agent has a {self.kind} yet; it is set when the agent is started or attached"
 
     def _labels(self, agent: _Agent) -> Sequence[str]:
         return (agent.role,) if self.kind == "role" else agent.groups

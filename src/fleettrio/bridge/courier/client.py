@@ -49,7 +49,8 @@ _HINTS = {
     "rejected": "check the limits of the rendezvous and of any proxy in front of it",
     "unsupported": "upgrade the rendezvous, and check that any proxy in front of it allows the request's method",
     "busy": "try again later; if it persists, check the rendezvous and any proxy in front of it",
-    "store-full": "free disk space on the rendezvous, let the destinations poll, or run `fleettrio-bridge purge`",
+    "store-full": "free disk space on the rendezvous, let the destinations poll, "
+    "or run `fleettrio-bridge purge HOST/HANDLE`",
     "quota": HINTS["quota"],
     "status": "check the log of the rendezvous",
     "bad-response": "check that `rendezvous` in bridge.toml is the URL of a rendezvous",

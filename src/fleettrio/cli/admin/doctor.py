@@ -15,7 +15,7 @@ from fleettrio.cli.common.connect import connect, try_connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import DURATION, json_option
 from fleettrio.cli.common.outdated import build_problem
-from fleettrio.cli.common.output import echo, print_json
+from fleettrio.cli.common.output import advise, echo, print_json
 from fleettrio.client.connection import CallFailed, ConnectionLost
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import FAILED
@@ -132,7 +132,7 @@ def _print_checks(checks: list[Check]) -> None:
         mark = "problem" if not check.ok else "warning" if check.warning else "ok"
         echo(f"{name:<{width}}  {mark:<7}  {one_line(check.detail, 400)}", indent=" " * (width + 11))
         if mark != "ok" and check.fix:
-            echo(f"{'':<{width}}  → {one_line(check.fix, 400)}", indent=" " * (width + 4))
+            advise(f"{'':<{width}}  → {one_line(check.fix, 400)}", indent=" " * (width + 4))
     failures, warnings = sum(not check.ok for check in checks), sum(check.warning for check in checks)
     summary = [f"{failures} of {len(checks)} checks failed"] * bool(failures)
     summary += [f"{warnings} warning{'s' * (warnings != 1)}"] * bool(warnings)

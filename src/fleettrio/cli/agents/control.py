@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fleettrio.cli.common.display import one_line
-from fleettrio.cli.common.output import echo, note, print_error, print_json
+from fleettrio.cli.common.output import advise, echo, note, print_error, print_json
 from fleettrio.cli.common.wait import Waiter, describe, wait_for, worst_exit
 from fleettrio.client.connection import Client
 from fleettrio.errors import FAILED, WAITING, is_failure
@@ -61,7 +61,7 @@ def print_result(result: TeamResult) -> None:
     line = one_line(f"{result.agent}: {result.outcome}" + f": {result.detail}" * bool(result.detail), 1_200)
     if result.outcome == "failed":
         return print_error(line, f"fleettrio show {result.id[-8:]}" if result.id else "")
-    return echo(line + f", on the branch {result.branch}" * bool(result.branch), indent="  ")
+    return advise(line + f", on the branch {result.branch}" * bool(result.branch), indent="  ")
 
 
 def exit_code(results: Sequence[TeamResult], *, wait: bool) -> int:

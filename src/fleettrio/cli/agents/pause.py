@@ -7,7 +7,7 @@ import msgspec
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import echo, print_json
+from fleettrio.cli.common.output import advise, echo, print_json
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.limits import MAX_BUDGET
 from fleettrio.schema.pauses import Pause, Paused
@@ -77,7 +77,7 @@ def _request(method: str, params: Pause, *, as_json: bool) -> int:
     else:
         echo(f"{method}: {one_line(result.target, 200)}")
         for host in result.hosts:
-            echo(f"  {host.host}: {one_line(host.sentence, 300)}", indent="    ")
+            advise(f"  {host.host}: {one_line(host.sentence, 300)}", indent="    ")
     states = {host.state for host in result.hosts}
     if result.resumed and not params.all:
         states.discard("refused")  # a refusing host that is known to hold a message is listed as failed

@@ -146,7 +146,9 @@ def ping(target: str, as_json: bool) -> int:
     if as_json:
         print_json(pong)
         return 0
-    trust = "trusts this host" if pong.trusts_us else "does not trust this host (run `fleettrio host import` there)"
+    trust = (
+        "trusts this host" if pong.trusts_us else "does not trust this host (run `fleettrio host import FILE` there)"
+    )
     parts = [f"{pong.rtt_ms:.1f} ms", f"version {pong.version}", f"clock {pong.offset_ms / 1000:+z.1f} s", trust]
     echo(one_line(f"{pong.host}: {', '.join(parts)}", 200), indent="  ")
     if pong.agent:

@@ -8,6 +8,7 @@ import time
 
 from fleettrio import __version__
 from fleettrio._util.locations import SOCKET_VARIABLE
+from fleettrio.cli.common.output import for_reader, set_reader
 from fleettrio.client.errors import CallFailed, ConnectionLost, DaemonEnded, DaemonMissing
 from fleettrio.client.link import RECONNECT_S
 
@@ -57,12 +58,11 @@ def connect_as(kind: type[_L], path: str | os.PathLike[str], *, warns: bool = Tr
             if time.monotonic() >= deadline:
                 raise
         time.sleep(0.1)
+    set_reader(is_operator=client.welcome.is_person)
     if warns and client.welcome.version != __version__:
         advice = "install the same version here" if os.environ.get(SOCKET_VARIABLE) else "run `fleettrio restart`"
-        print(
-            f"note: the daemon is version {client.welcome.version} but this command is {__version__}; {advice}",
-            file=sys.stderr,
-        )
+        text = f"note: the daemon is version {client.welcome.version} but this command is {__version__}; {advice}"
+        print(for_reader(text), file=sys.stderr)
     return client
 
 

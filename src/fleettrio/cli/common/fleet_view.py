@@ -9,7 +9,7 @@ from fleettrio._util.sizes import format_size
 from fleettrio.cli.common.attention_view import fetch_attention, print_attention
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.outdated import fetch_status
-from fleettrio.cli.common.output import echo, format_time, print_table
+from fleettrio.cli.common.output import advise, echo, format_time, print_table
 from fleettrio.schema import CLOCK_WARN_MS, AgentView, Empty, Fleet, HostView, LeadView, Status, Unavailable
 from fleettrio.schema.attention import AttentionItem
 from fleettrio.schema.operator import ActivitySummary
@@ -222,7 +222,7 @@ def print_link_hints(hosts: list[HostView], status: Status | None = None) -> Non
 def _print_hint(why: str, advice: str) -> None:
     print()
     echo(why, indent="  ")
-    echo(f"  {advice}", indent="  ")
+    advise(f"  {advice}", indent="  ")
 
 
 def _print_peek_hints(agents: list[AgentView]) -> None:
@@ -235,7 +235,7 @@ def _print_peek_hints(agents: list[AgentView]) -> None:
     for agent in blocked or sorted(found, key=lambda agent: agent.since)[:1]:
         what = "why it is blocked" if blocked else "what it is doing"
         inbox = ", or as its approver: fleettrio inbox" if blocked and agent.harness == "acp" else ""
-        echo(f"{agent.name}: to see {what}: fleettrio peek {agent.address}{inbox}", indent="  ")
+        advise(f"{agent.name}: to see {what}: fleettrio peek {agent.address}{inbox}", indent="  ")
 
 
 def print_problems(status: Status, items: Iterable[AttentionItem] = ()) -> None:
@@ -247,9 +247,9 @@ def print_problems(status: Status, items: Iterable[AttentionItem] = ()) -> None:
     if problems or next_step:
         print()
     for problem in problems:
-        echo(f"problem: {one_line(problem, 500)}", indent="         ")
+        advise(f"problem: {one_line(problem, 500)}", indent="         ")
     if next_step:
-        echo(f"next: {one_line(next_step, 500)}", indent="      ")
+        advise(f"next: {one_line(next_step, 500)}", indent="      ")
 
 
 def format_place(project: str, branch: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import Any
 
 import click
@@ -36,6 +37,9 @@ class Group(click.Group):
     It accepts `help COMMAND` for `COMMAND --help`, and `ls` for `list`. It also normalises the arguments of its
     commands, and warns about options that have no effect.
     """
+
+    synonyms: Mapping[str, str] = MappingProxyType({})
+    """What to suggest for a name that other programs use, where the closest spelling would mislead."""
 
     def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:
         """Return the command names to list under each help heading."""
@@ -73,8 +77,9 @@ class Group(click.Group):
         if args and not args[0].startswith("-") and self.get_command(ctx, args[0]) is None:
             import difflib
 
-            matches = difflib.get_close_matches(args[0], self.list_commands(ctx), n=1)
-            ctx.fail(f"unknown command {args[0]!r}" + (f"; did you mean {matches[0]!r}?" if matches else ""))
+            closest = "".join(difflib.get_close_matches(args[0], self.list_commands(ctx), n=1))
+            meant = self.synonyms.get(args[0], closest)
+            ctx.fail(f"unknown command {args[0]!r}" + (f"; did you mean {meant!r}?" if meant else ""))
         name, command, args = super().resolve_command(ctx, args)
         if command is None or isinstance(command, click.Group) or ctx.resilient_parsing:
             return name, command, args

@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 
 from fleettrio.cli.common.body import describe_files
-from fleettrio.cli.common.output import echo, format_time, note, print_json, print_table
+from fleettrio.cli.common.output import advise, echo, for_reader, format_time, note, print_json, print_table
 from fleettrio.daemon.api.views.times import via_label
 from fleettrio.schema import JournalLine, MessageView, Shown
 from fleettrio.schema.erasures import HostErasure
@@ -38,7 +38,7 @@ def print_details(shown: Shown, *, as_json: bool) -> int:
                     m.recipient,
                     state_word(m.state, m.reason),
                     format_time(m.at),
-                    m.sentence + " (reported later)" * m.late,
+                    for_reader(m.sentence) + " (reported later)" * m.late,
                 )
                 for m in members
             ],
@@ -95,7 +95,7 @@ def _side(message: MessageView) -> str:
 def _print_view(message: MessageView, side: str, first: MessageView, latest: MessageView) -> None:
     """Print one record of a message. For a second record, print only the fields that differ from `first`."""
     prefix = f"{side}: " if side else ""
-    echo(f"{message.short}  {prefix}{one_line(message.sentence, 500)}", indent="          ")
+    advise(f"{message.short}  {prefix}{one_line(message.sentence, 500)}", indent="          ")
     printed = () if message is first else _fields(first, latest)
     for name, value in _fields(message, latest):
         if value and (name, value) not in printed:

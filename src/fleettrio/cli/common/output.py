@@ -13,24 +13,28 @@ import time
 
 from fleettrio.cli.common.display import clean_unframed, one_line
 from fleettrio.client.light import Record, encode
+from fleettrio.errors import for_agent
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
     from types import TracebackType
-    from typing import Any, Self
+    from typing import Any, Self, TextIO
 
     import msgspec
 
 __all__ = (
     "WIDTH",
     "ProgressLine",
+    "advise",
     "echo",
+    "for_reader",
     "format_time",
     "note",
     "print_error",
     "print_json",
     "print_table",
+    "set_reader",
     "warn",
     "warn_ignored",
     "width",
@@ -44,6 +48,18 @@ _MIN_LAST_WIDTH = 16
 """Width reserved for the last column, if its content needs that much."""
 _MIN_WIDTH = 5
 """Minimum width of a column that may be truncated."""
+_is_operator = True
+"""Whether the operator reads this process's output. That is assumed until a daemon has identified the caller."""
+
+
+def set_reader(*, is_operator: bool) -> None:
+    global _is_operator  # noqa: PLW0603 - it describes the standard streams, which are global too
+    _is_operator = is_operator
+
+
+def for_reader(advice: str) -> str:
+    """Return a hint or a status text in the form that the caller can follow."""
+    return advice if _is_operator else for_agent(advice)
 
 
 def width() -> int:
@@ -59,9 +75,19 @@ def echo(text: str = "", *, indent: str = "") -> None:
     print(_wrap(text, indent))
 
 
+def advise(text: str, *, indent: str = "", file: TextIO | None = None) -> None:
+    """Like `echo`, for text that may suggest a command. Print it in the form that the caller can follow."""
+    print(_wrap(for_reader(text), indent), file=file)
+    if _is_operator and "fleettrio" in text and (" on " in f" {text}" or "` there" in text):
+        from fleettrio.cli.common.elsewhere import ssh_commands
+
+        for command in ssh_commands(text):
+            print(f"{indent}from here: {command}", file=file)  # not wrapped, so that it can be copied
+
+
 def note(text: str) -> None:
     """Print a wrapped paragraph to standard error."""
-    print(_wrap(text, "  "), file=sys.stderr)
+    advise(text, indent="  ", file=sys.stderr)
 
 
 def warn(text: str) -> None:
@@ -77,9 +103,9 @@ def warn_ignored(options: str, condition: str) -> None:
 def print_error(message: str, hint: str = "") -> None:
     """Print each line of `message` with an `error:` prefix, then the hint, to standard error."""
     for line in message.splitlines() or ["failed"]:
-        print(_wrap(f"error: {line}", "       "), file=sys.stderr)
+        advise(f"error: {line}", indent="       ", file=sys.stderr)
     if hint:
-        print(_wrap(f"hint: {hint}", "      "), file=sys.stderr)
+        advise(f"hint: {hint}", indent="      ", file=sys.stderr)
 
 
 def print_json(result: msgspec.Struct | Record | dict[str, Any]) -> None:
@@ -266,7 +292,7 @@ class ProgressLine:
         """Replace the text of the line."""
         if self.is_enabled and text != self._shown:
             self._shown = text
-            print(f"\r\x1b[2K{one_line(text, width() - 1)}", end="", file=sys.stderr, flush=True)
+            print(f"\r\x1b[2K{one_line(for_reader(text), width() - 1)}", end="", file=sys.stderr, flush=True)
 
     def clear(self) -> None:
         """Erase the line. Call this before printing anything else."""

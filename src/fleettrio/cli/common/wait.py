@@ -23,7 +23,7 @@ from fleettrio.cli.common.body import (
     write_body,
 )
 from fleettrio.cli.common.display import one_line
-from fleettrio.cli.common.output import ProgressLine, echo, format_time, note, print_error, print_json, warn
+from fleettrio.cli.common.output import ProgressLine, echo, for_reader, format_time, note, print_error, print_json, warn
 from fleettrio.client.errors import ConnectionLost, DaemonEnded
 from fleettrio.client.tracker import Tracker, is_earlier_daemon, is_queued, view_key
 from fleettrio.errors import worst_code
@@ -68,13 +68,13 @@ def describe(message: MessageView) -> str:
     """Format a message's recipient and state. Broadcasts and control requests show their status text instead."""
     if message.is_head or message.kind in _CONTROL_KINDS:
         limit = 300 if message.is_head else 1_200  # a stop lists the work that it kept
-        return f"{one_line(message.recipient, 40)}: {one_line(message.sentence, limit)}"
+        return f"{one_line(message.recipient, 40)}: {one_line(for_reader(message.sentence), limit)}"
     if message.state == "scheduled":
         due = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(message.at / 1000))
         delay = _duration((message.at - message.ts) / 1000)
         return f"{one_line(message.recipient, 40)}  scheduled for {due} (in {delay})"
     if message.state == "queued":  # it has not left this host, and the status text says why, and for whom
-        return one_line(message.sentence, 300)
+        return one_line(for_reader(message.sentence), 300)
     return f"{one_line(message.recipient, 40)}  {one_line(state_label(message.state, message.reason), 28)}"
 
 

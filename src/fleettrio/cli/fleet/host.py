@@ -20,7 +20,7 @@ from fleettrio.cli.common.grants import describe_own, own_hosts, own_option, par
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import echo, warn
+from fleettrio.cli.common.output import advise, echo, warn
 from fleettrio.cli.fleet.host_logins import (
     reconcile_logins,
     remove_login,
@@ -110,7 +110,7 @@ def list_hosts(as_json: bool) -> None:
         return
     if me.is_solo:
         click.echo(f"host {me.host} is not in a fleet and can reach only local agents")
-        echo(
+        advise(
             "next: create one with `fleettrio init --new-fleet NAME`, or join with `fleettrio host import FILE`",
             indent=_NEXT_INDENT,
         )

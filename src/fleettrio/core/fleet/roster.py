@@ -381,9 +381,7 @@ class Roster:
             return UnknownRecipient(text, "check its state with `fleettrio list`", "check its state with fleet_list")
         if len(found) > 1:
             choices = ", ".join(sorted(f"{t.name}@{t.host}" for t in found))
-            hint = "choose one as NAME@HOST, or send with {} for the first that is free"
-            text = f"{address!r} matches more than one agent: {choices}"
-            return UnknownRecipient(text, hint.format("--any"), hint.format("any=true"))
+            return UnknownRecipient(f"{address!r} matches more than one agent: {choices}", "choose one as NAME@HOST")
         hosts = {host} if host else {remote_entity.host for remote_entity in self.remote_entities.named(name)}
         if revoked := sorted(self.revoked_hosts.intersection(hosts)):
             text = f"cannot reach {address}: the fleet's owner revoked its host, {revoked[0]}"

@@ -132,7 +132,7 @@ class Broadcasts:
         ]
         if parent.state is SentState.DONE and not missing:
             text = "nothing to retry: every known member has received the broadcast or can no longer receive it"
-            hint = "run `fleettrio show` to see each member's status"
+            hint = "run `fleettrio show ID` to see each member's status"
             tool_hint = "call fleet_trace to see each member's status"
             return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
         reopened = [self._outbox.reopen(row, now) for row in (parent, *missing)]

@@ -68,7 +68,7 @@ def _recipient_gone(call: int, text: str) -> Fail:
 def not_resent(call: int, reason: str, text: str) -> Fail:
     """Return the error for a retry that cannot be sent, of a message that may be delivered all the same."""
     text = f"not resent: {text}; an earlier attempt may have arrived"
-    hint = "run `fleettrio show` to see its status before you send a new message"
+    hint = "run `fleettrio show ID` to see its status before you send a new message"
     return Fail(call, UNKNOWN, reason, text, hint, tool_hint="call fleet_trace to see its status")
 
 
@@ -92,7 +92,11 @@ class Recipients:
         for address in event.to:
             target = self._roster.resolve(address)
             if isinstance(target, UnknownRecipient):
-                return Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint, target.tool_hint)
+                hint, tool_hint = target.hint, target.tool_hint
+                if len(self._roster.matching(address)) > 1:
+                    pool = ", or send with {} for the first that is free"
+                    hint, tool_hint = hint + pool.format("--any"), hint + pool.format("any=true")
+                return Fail(event.call, FAILED, "no-such-recipient", target.message, hint, tool_hint)
             if error := self.check_host(event, target.host):
                 return error
             if event.fresh and (error := self.check_fresh(event.call, target)):
@@ -373,13 +377,13 @@ class Sender:
             return [Fail(event.call, EXPIRED, "expired", "the message has expired", "send a new message")]
         if row.kind in LIVE_KINDS:
             text = "questions and answers cannot be retried"
-            hint = "run `fleettrio ask` or `fleettrio answer` again"
+            hint = "repeat your `fleettrio ask` or `fleettrio answer` command"
             tool_hint = "call fleet_ask or fleet_answer again"
             return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
         is_settled = row.said_by is Source.PEER and not row.reason.startswith(REFUSED)
         if is_settled or (row.state in _IN_PROGRESS and not self._outbox.is_absent(row)):
             text = f"the message is {row.state}; it can be retried only if it failed, is absent or has no known outcome"
-            hint = "run `fleettrio show` to see its status"
+            hint = "run `fleettrio show ID` to see its status"
             tool_hint = "call fleet_trace to see its status"
             return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
         if row.to_host == self._me.host:

@@ -82,7 +82,7 @@ def _link_check(link: RegionLink, own_region: str) -> Check:
     fix += ", and this link's uris and login" if link.dials else " with uris"
     if link.reason:
         fix = (
-            "compare `fleettrio host list` on both relays, and run `fleettrio host import` on one that is behind; "
+            "compare `fleettrio host list` on both relays, and run `fleettrio host import FILE` on one that is behind; "
             "replace a revoked relay in [[regions.link]]"
         )
     return Check(name, False, f"the link to region {link.region} is down ({link.detail})", fix, link.reason)

@@ -348,7 +348,7 @@ class StatusMethods:
         if self._diagnostics.own_key_is_revoked:
             raise CallError(FAILED, "revoked", "this host is revoked, so other hosts will not respond", REVOKED)
         if down := self._gateway.ssh.failure(NEW_CALL, host, self._executor.clock.now()):
-            raise CallError(down.code, down.reason, down.message, down.hint)
+            raise CallError(down.code, down.reason, down.message, down.hint, down.tool_hint)
         if why := self._gateway.links.link_for(host, Kind.PING).send_error():
             raise CallError(NO_BROKER, *why, NOT_LIVE_HINT if why[0] == NOT_LIVE else self._diagnostics.link_fix())
 

@@ -54,7 +54,7 @@ class RelaunchMethods:
             return Relaunched(entity.name, "resumed" if session else "fresh")
         if entity is None or not is_spawned(entity, self._gateway):
             text = f"there is no spawned agent {params.name!r} in a terminal on this host"
-            raise CallError(FAILED, "no-such-agent", text, "`fleettrio list` shows the agents")
+            raise CallError(FAILED, "no-such-agent", text, "`fleettrio list` shows the agents", "call fleet_list")
         if self._state(entity) in ("running", "starting"):
             return Relaunched(entity.name, "running")
         try:

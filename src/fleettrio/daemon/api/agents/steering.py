@@ -191,7 +191,9 @@ class SteeringMethods:
         if not isinstance(found, Target):
             raise CallError(FAILED, "no-such-agent", found.message, found.hint, found.tool_hint)
         if found.name == "human":
-            raise CallError(FAILED, "not-an-agent", f"{address} is an operator, not an agent", "fleettrio list")
+            raise CallError(
+                FAILED, "not-an-agent", f"{address} is an operator, not an agent", "fleettrio list", "call fleet_list"
+            )
         return found.gid, found.host
 
     async def _ask(self, host: HostId, body: SteerBody, result_type: type[R], **known: object) -> R:

@@ -81,7 +81,13 @@ class ManagedHosts:
         """Return the error of a call to `host`, if that is known without asking."""
         me, now = self._me.host, self._executor.clock.now()
         if host not in self._gateway.fleet.hosts and host != me:
-            return CallError(FAILED, "no-such-target", f"unknown host {host!r}", "`fleettrio list` shows the hosts")
+            return CallError(
+                FAILED,
+                "no-such-target",
+                f"unknown host {host!r}",
+                "`fleettrio list` shows the hosts",
+                "call fleet_list",
+            )
         if not self._gateway.fleet.manages(me, host):
             hint = f"on the fleet owner's host: fleettrio host grant {me} manage:{host}"
             return CallError(FAILED, "not-granted", f"{me} does not have the `manage:{host}` grant", hint)

@@ -16,7 +16,7 @@ from fleettrio.daemon.api.server.service import Connection, Handler
 from fleettrio.daemon.api.server.sessions import Sessions
 from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.daemon.runtime.executor import Executor
-from fleettrio.errors import FleetTrioError, ProtocolMisuse
+from fleettrio.errors import FleetTrioError, ProtocolMisuse, for_agent
 from fleettrio.schema import METHODS
 from fleettrio.transports.tools import Interface
 
@@ -59,7 +59,7 @@ class Refusal(FleetTrioError):
         self.reason = reason
 
     def to_result(self, interface: Interface) -> ToolResult:
-        error, hint = interface.qualify(str(self)), interface.qualify(self.hint)
+        error, hint = (interface.qualify(for_agent(text)) for text in (str(self), self.hint))
         data = {"error": error, "reason": self.reason, **({"hint": hint} if hint else {})}
         return ToolResult(data, f"{error}\n{hint}" if hint else error, is_error=True)
 

@@ -12,7 +12,7 @@ from fleettrio.core.model.rows import InboxRow
 from fleettrio.daemon.api.mcp.context import Call, ToolResult
 from fleettrio.daemon.api.views.holds import NEEDS_OPERATOR
 from fleettrio.daemon.runtime.tasks.framing import frame_metadata
-from fleettrio.errors import is_failure
+from fleettrio.errors import for_agent, is_failure
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.integrations.harnesses import find_integration
 from fleettrio.schema import InboxMessage, MessageView
@@ -148,7 +148,7 @@ def sent_entries(call: Call, views: Sequence[MessageView]) -> list[dict[str, Any
             "id": view.short,
             "to": view.recipient,
             "state": "queued" if view.state == "held" and not needs_operator(view) else view.state,
-            "says": call.interface.qualify(one_line(view.sentence, 400)),
+            "says": call.interface.qualify(one_line(for_agent(view.sentence), 400)),
             **({"reply": short_id(MsgId(view.answered_by))} if view.answered_by else {}),
             **({"encrypted": False} if view.encrypted is False else {}),
             **{name: value for name in ("wait_reason", "waits_for") if (value := getattr(view, name))},

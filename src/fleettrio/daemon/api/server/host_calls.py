@@ -119,7 +119,7 @@ class HostCalls:
         if "error" in fields:
             failure = _decode(host, fields["error"], _Failure)
             code = failure.exit_code if failure.exit_code == USAGE else FAILED
-            raise CallError(code, failure.reason, failure.message, failure.hint)
+            raise CallError(code, failure.reason, failure.message, failure.hint, tool_hint="")
         return _decode(host, fields.get("value"), result)
 
     async def _perform(self, action: Steer) -> Mapping[str, bytes]:

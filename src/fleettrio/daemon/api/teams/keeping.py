@@ -48,7 +48,7 @@ class KeepMethods:
         if params.as_member and (why := self._gateway.why_skipped(gid, origin.host, origin.by, params.project)):
             raise CallError(FAILED, *why)
         if entity is None or entity.status == "stopping":
-            raise CallError(FAILED, "recipient-gone", "there is no such agent", "fleettrio list")
+            raise CallError(FAILED, "recipient-gone", "there is no such agent", "fleettrio list", "call fleet_list")
         if self._gateway.spawns.active_row(gid) is None or entity.program:
             text = "fleettrio did not start its program, and so does not end it"
             raise CallError(FAILED, "not-spawned", text, "quit it in its terminal, which also keeps it")

@@ -16,6 +16,7 @@ from fleettrio.daemon.api.views.status_text import sent_status_text
 from fleettrio.daemon.api.views.times import ago
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.tasks.framing import interface_of
+from fleettrio.errors import for_agent
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.transports.text.digest import DigestInfo, digest, failures
 from fleettrio.transports.text.sanitise import one_line
@@ -113,6 +114,8 @@ class Digests:
         for row in rows:
             recipient = self._gateway.leads.correspondent(row)
             sentence = sent_status_text(row, recipient, self._gateway, now, tools=interface.tools)
+            if row.sender != self._gateway.settings.me.human:
+                sentence = for_agent(sentence)
             if interface.tools:
                 sentence = interface.qualify(sentence)
             lines.append(one_line(f"{short_id(row.msg_id)} to {recipient}: {sentence}", _MAX_LINE))

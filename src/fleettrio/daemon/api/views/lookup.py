@@ -46,7 +46,8 @@ class Lookup:
                 raise CallError(FAILED, "no-such-message", "you have not sent or received a message", *FIND_RECEIVED_ID)
             message_id = newest.msg_id
         if len(message_id) < MIN_ID_CHARS:
-            raise CallError(USAGE, "usage", f"{message_id!r} is too short for an id", "give at least its last 4 digits")
+            text = f"{message_id!r} is too short for a message id, which needs at least its last {MIN_ID_CHARS} digits"
+            raise CallError(USAGE, "usage", text, *FIND_ID)
         inbox, sent_rows = await self._store.find(message_id, allow_stale=or_older)
         if not inbox and not sent_rows:  # the message may be accepted but not yet committed
             sent_rows = [row for row in self._gateway.outbox.rows.values() if row.msg_id.endswith(message_id)]
