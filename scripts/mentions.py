@@ -23,8 +23,8 @@ _MENTION = re.compile(
 _SHORT_MENTION = re.compile(r"(?:^|(?<=`))(?=[a-z][a-z-]*(?: [a-z]+)? --)[^`'\"\n;,|&()#]*")
 """A command without its program, such as `send --retry`."""
 _COMMAND_POSITION = re.compile(r"(?:^ *|[`(]|(?:[$|&:]|\brun|\bthen) )\Z", re.MULTILINE)
-_PROSE = re.compile(r"on|in|at|as|to|and|with(out)?|again(st)?|t?here|itself|is|was|has|did|does|can(not)?|keeps|runs")
-"""Words that follow the program's name in a sentence."""
+_PROSE = re.compile(r"(on|in|at|as|to|and|with(out)?|again(st)?|t?here|itself|did|can(not)?|will)( |$)|\w+(s|ed) [^-]")
+"""What follows the program's name in a sentence: a small word, or a verb that is not the last word."""
 _INTERNAL = {"hook", "remote"}
 """Commands that `__main__` runs without click."""
 
@@ -84,7 +84,7 @@ def command_problems(text: str) -> Iterator[str]:
     for mention in mentions(text):
         word, before = "".join(mention.words[:1]), text[: mention.start]
         if isinstance(commands()[mention.path].command, click.Group) and not word.startswith("-"):
-            is_prose = _PROSE.fullmatch(word) and not before.endswith("`")
+            is_prose = _PROSE.match(" ".join(mention.words)) and not before.endswith("`")
             is_name = re.fullmatch(r"[a-z][a-z-]*", word) and word not in _INTERNAL
             if is_name and not is_prose and _COMMAND_POSITION.search(before[-80:]):
                 yield f"no such command: {mention.path} {word}"
