@@ -13,6 +13,7 @@ import importlib
 import os
 import sys
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 
 import click
 
@@ -20,7 +21,7 @@ from fleettrio import __version__
 from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.cli.common.arguments import takes_body
 from fleettrio.cli.common.group import Group
-from fleettrio.cli.common.output import print_error
+from fleettrio.cli.common.output import print_error, set_reader
 from fleettrio.cli.common.paths import DirectoryDeleted, working_directory
 from fleettrio.cli.common.streams import flush_or_drop, prepare_streams
 from fleettrio.client.errors import CallFailed
@@ -80,10 +81,28 @@ _ATTRIBUTES = {"list": "list_agents"}
 class _LazyGroup(Group):
     """A group that imports each command on first use."""
 
+    synonyms = MappingProxyType(
+        {
+            "start": "up",
+            "agents": "list",
+            "ps": "list",
+            "read": "inbox",
+            "kill": "stop",
+            "rm": "stop",
+            "add": "connect",
+            "version": "--version",
+        }
+    )
+
     def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:
         from fleettrio.cli.usage import HELP_SECTIONS
 
-        return {heading: list(summaries) for heading, summaries in HELP_SECTIONS.items()}
+        return {heading: names.split() for heading, names in HELP_SECTIONS.items()}
+
+    def get_help(self, ctx: click.Context) -> str:
+        from fleettrio.cli.usage import help_text
+
+        return help_text().rstrip("\n")
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         from fleettrio.integrations.harnesses import HARNESSES
@@ -118,16 +137,16 @@ class _LazyGroup(Group):
     cls=_LazyGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 80},
-    epilog="\b\nExamples:\n  fleettrio claude --name lead\n  fleettrio send worker@beta 'please review' --wait\n\n"
-    "Run `fleettrio COMMAND --help` for details of a command.",
 )
+@click.option("--commands", is_flag=True, help="List every command with its summary, and exit.")
 @click.version_option(__version__, prog_name="fleettrio", message="%(prog)s %(version)s")
 @click.pass_context
-def cli(ctx: click.Context) -> int | None:
-    """Send messages between AI coding agents, on one host or many.
-
-    Run without a command for an overview of agents, messages and problems.
-    """
+def cli(ctx: click.Context, commands: bool) -> int | None:
+    """Send messages between AI coding agents, on one host or many."""
+    if commands:
+        cli.format_commands(ctx, formatter := ctx.make_formatter())
+        click.echo(formatter.getvalue(), nl=False)
+        ctx.exit()
     if ctx.invoked_subcommand is not None:
         return None
     from fleettrio.cli.common.fleet_view import show_fleet
@@ -155,7 +174,7 @@ def run(arguments: list[str], group: click.Command = cli, program: str = "fleett
         return USAGE
     except click.UsageError as problem:
         message = " ".join(problem.format_message().split())  # click puts each choice on its own line
-        return _fail(message, _usage_hint(problem, program), USAGE)
+        return _fail(message, _usage_hint(problem, problem.ctx or _context_of(group, program, arguments)), USAGE)
     except click.ClickException as problem:
         return _fail(problem.format_message(), "", USAGE)
     except FleetTrioError as problem:
@@ -170,6 +189,8 @@ def run(arguments: list[str], group: click.Command = cli, program: str = "fleett
         if not isinstance(cause := first_of(problem), OSError):
             raise
         return report_os_error(cause)
+    finally:
+        set_reader(is_operator=True)  # a program may run further commands as another caller
     return code if isinstance(code, int) else 0
 
 
@@ -191,13 +212,23 @@ def _error_hint(problem: FleetTrioError) -> str:
     return hint_for(problem)
 
 
-def _usage_hint(problem: click.UsageError, program: str) -> str:
-    if problem.ctx is None:
-        return f"{program} --help"
-    hint, command = f"{problem.ctx.command_path} --help", problem.ctx.command
+def _context_of(group: click.Command, program: str, arguments: list[str]) -> click.Context:
+    """Return a context for the command that `arguments` name. Click reports a missing value without one."""
+    ctx = click.Context(group, info_name=program)
+    for word in arguments:
+        if not isinstance(ctx.command, click.Group) or not (command := ctx.command.get_command(ctx, word)):
+            break
+        ctx = click.Context(command, ctx, word)
+    return ctx
+
+
+def _usage_hint(problem: click.UsageError, ctx: click.Context) -> str:
+    hint, command = f"{ctx.command_path} --help", ctx.command
+    if isinstance(problem, click.NoSuchOption) and isinstance(command, click.Group):
+        return f"{hint}; a command's options go after its name"
     if isinstance(problem, click.NoSuchOption) and problem.option_name.startswith("--attach") and takes_body(command):
         return "to attach files, use `fleettrio send NAME... --attach FILE` or `fleettrio reply ID --attach FILE`"
-    if isinstance(problem, click.NoSuchOption | click.BadOptionUsage):
+    if isinstance(problem, click.NoSuchOption) or (isinstance(problem, click.BadOptionUsage) and problem.ctx):
         if takes_body(command):
             return f"{hint}; to send text that starts with a dash, put -- before it"
         if any(param.type is click.UNPROCESSED for param in command.params):
