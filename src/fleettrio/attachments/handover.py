@@ -26,7 +26,7 @@ from fleettrio.attachments.base import FileError
 from fleettrio.attachments.git_secrets import secret_in_history
 from fleettrio.attachments.likely_secrets import secret_error
 from fleettrio.attachments.omissions import Omitted, describe, read_omissions, write_omissions
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.attachments.scratch_repository import UNFILTER, UNSHALLOW, ScratchRepository
 from fleettrio.attachments.snapshot import Snapshot, omissions_of, take_snapshot
 from fleettrio.errors import FAILED
 from fleettrio.schema import AgentView
@@ -44,7 +44,10 @@ _OBJECT = rb"(?:[0-9a-f]{40}|[0-9a-f]{64})"
 _HEADER = re.compile(
     rb"# v[23] git bundle\n(?:@.*\n)*(?:-(%b)(?: .*)?\n(?:-.*\n)*)?%b refs/heads/work\n\n" % (_OBJECT, _OBJECT)
 )
-_TOP = '"$(git rev-parse --show-toplevel)"'
+_TOP = '"$(git rev-parse --show-toplevel || echo /dev/null)"'
+"""Without a worktree, an empty path would make git use the current directory."""
+_PROMISOR = " ".join(f'-c remote.upstream.{key}="$(git config remote.origin.{key})"' for key in ("url", "promisor"))
+"""Lets a clone of a partial clone fetch what both lack."""
 
 
 class Handover(NamedTuple):
@@ -73,6 +76,8 @@ class Instructions(NamedTuple):
     """Changes the worktree's files without writing to `.git`. Empty if the diff is empty or missing."""
     folder: str
     """The clone that `checkout` creates."""
+    advice: str
+    """What to do if a command fails because the repository is incomplete. Empty if `base` is."""
 
     def lines(self) -> list[str]:
         """Return the instructions as text."""
@@ -83,6 +88,7 @@ class Instructions(NamedTuple):
             f"Fetch its commits: {self.fetch}",
             f"Or, if .git is read-only, check them out into {shlex.quote(self.folder)}: {self.checkout}",
             *([f"Or apply the changes to your files: {self.apply}"] if self.apply else []),
+            *([self.advice] if self.advice else []),
         ]
 
 
@@ -153,14 +159,26 @@ def handover_instructions(paths: Iterable[Path], short: str) -> Instructions | N
     ref = f"refs/fleettrio/{short}"
     folder = str(saved[BUNDLE].with_name(f"work-{short}"))
     bundle, clone = shlex.quote(str(saved[BUNDLE])), shlex.quote(folder)
+    base, git = (header[1] or b"").decode(), f"git -C {clone}"
+    # `checkout` exits with 0 if it cannot read a file's contents, but `reset` fails.
+    checkout = (
+        f"git clone -q --shared --no-checkout {_PROMISOR} {_TOP} {clone} && {git} fetch -q {bundle} work"
+        f" && {git} checkout -q FETCH_HEAD && {git} reset -q --hard"
+    )
+    advice = (
+        f"If git lacks commits or files, run `{UNSHALLOW}` in a shallow clone, `{UNFILTER}` in a partial one or"
+        f" `git sparse-checkout disable` in a sparse one, and get the base with `git fetch origin {base}`."
+        " Then delete any failed checkout, and try again. If you cannot, ask the sender for an earlier --base,"
+        " or for the changed files."
+    )
     return Instructions(
         omitted=omitted,
-        base=(header[1] or b"").decode(),
+        base=base,
+        advice=advice if base else "",
         ref=ref,
         folder=folder,
         fetch=f"git fetch {bundle} {shlex.quote(f'work:{ref}')}",
-        checkout=f"git clone -q --shared --no-checkout {_TOP} {clone} && git -C {clone} fetch -q {bundle} work"
-        f" && git -C {clone} checkout -q FETCH_HEAD",
+        checkout=checkout if base else f"git clone -q --branch work {bundle} {clone}",
         # In a subdirectory, `git apply` silently skips the files outside it.
         apply=f"git -C {_TOP} apply --whitespace=nowarn {shlex.quote(str(saved[DIFF]))}" if has_diff else "",
     )
@@ -220,8 +238,8 @@ def _write(repo: ScratchRepository, base: str, into: Path, snapshot: Snapshot) -
         try:
             repo.write_patch(old, work, file)
         except FileError as error:
-            if any(key.endswith((".promisor", ".partialclone")) for key in repo.settings):
-                error.hint = f"this is a partial clone; `git diff {old[:12]}` fetches the missing files"
+            if repo.is_partial:
+                error.hint = f"`git diff {old[:12]}` fetches only the files that this needs"
             raise
     if omitted:
         write_omissions(_by_folder(repo, omitted), into / OMISSIONS)

@@ -23,10 +23,12 @@ from fleettrio._util.usertext import escaped
 from fleettrio.attachments.base import FileError
 from fleettrio.errors import FAILED
 
-__all__ = ("SUBMODULE", "Change", "ScratchRepository")
+__all__ = ("SUBMODULE", "UNFILTER", "UNSHALLOW", "Change", "ScratchRepository")
 
 SUBMODULE = "160000"
 """The mode of a submodule in an index or tree."""
+UNSHALLOW, UNFILTER = "git fetch --unshallow", "git fetch --refetch --no-filter"
+"""The commands that complete a shallow and a partial clone."""
 _REGULAR = "100"
 """The start of the mode of a regular file."""
 _LIMIT_S = 600
@@ -35,6 +37,7 @@ _COPIED_SETTINGS = (
     *("core.attributesfile", "core.autocrlf", "core.checkstat", "core.eol", "core.excludesfile", "core.filemode"),
     *("core.ignorecase", "core.precomposeunicode", "core.sparsecheckout", "core.symlinks", "core.trustctime"),
 )
+_NEED_OBJECTS = ("pack-objects", "index-pack", "rev-list", "diff-tree")
 _HINT = "attach the files themselves instead"
 
 
@@ -63,10 +66,12 @@ class ScratchRepository:
         self.tree = tree
         self.folder = folder
         self.is_confined = confined
+        self.is_shallow = self.is_partial = False
         self.git_dir = git_dir = Path(self.query("rev-parse", "--absolute-git-dir"))
         self.common_dir = common = (tree / self.query("rev-parse", "--git-common-dir")).resolve()
         entries = (entry.partition("\n") for entry in self.query("config", "-z", "--list").split("\0"))
         self.settings = {key: value if has_value else "true" for key, has_value, value in entries}
+        self.is_partial = any(key.endswith((".promisor", ".partialclone")) for key in self.settings)
         self.head = self.query("rev-parse", "-q", "--verify", "HEAD", empty_on=(1,))
         """Empty before the first commit."""
         if not self.head:
@@ -93,6 +98,13 @@ class ScratchRepository:
         for file in (git_dir / "index", *git_dir.glob("sharedindex.*")):
             if file.is_file():
                 shutil.copy2(file, scratch)  # git compares the index's time with those of its entries
+
+    @property
+    def gaps(self) -> str:
+        """A suffix for an error that says what this kind of clone lacks, and how to get it. Empty for a full clone."""
+        shallow = f"; it is a shallow clone, and `{UNSHALLOW}` there gets the older commits"
+        partial = f"; it is a partial clone, and `{UNFILTER}` there gets the missing files"
+        return shallow * self.is_shallow + partial * self.is_partial
 
     def query(self, *command: str, empty_on: tuple[int, ...] = ()) -> str:
         """Run a command that reads no worktree file in the real repository, and return its output.
@@ -226,11 +238,12 @@ class ScratchRepository:
             return ""
         if is_owner_refused(result.returncode, result.stderr):
             raise _failure(f"{failed}: {OTHER_OWNER}", f"do that, or {_HINT}")
+        gaps = self.gaps if command[0] in _NEED_OBJECTS else ""
         if self.is_confined:
-            raise _failure(failed, f"run `fleettrio send --attach-git` in a shell to see why, or {_HINT}")
+            raise _failure(failed + gaps, f"run `fleettrio send --attach-git` in a shell to see why, or {_HINT}")
         errors = [line for line in os.fsdecode(result.stderr).splitlines() if not line.startswith("warning:")]
         cause = escaped(errors[0].removeprefix("fatal: ").removeprefix("error: ")) if errors else "it was killed"
-        raise _failure(f"{failed}: {cause}", f"correct that, or {_HINT}")
+        raise _failure(f"{failed}: {cause}{gaps}", f"correct that, or {_HINT}")
 
 
 def _copy_files(tree: Path, paths: Iterable[str], into: Path) -> None:

@@ -60,6 +60,8 @@ class Offered(msgspec.Struct):
     """The size of the largest pack."""
     piece: _Piece
     """The size of the largest piece."""
+    is_partial: bool = False
+    """Whether its repository is a partial clone, for which the pack must not be thin."""
 
 
 class UploadProject(msgspec.Struct, forbid_unknown_fields=True):
@@ -89,6 +91,8 @@ class PackWork(msgspec.Struct, forbid_unknown_fields=True):
     """A random id."""
     have: _Commits
     """Commits that the caller has. If the agent's repository has none of them, the reason is `other-project`."""
+    is_partial: bool = False
+    """Whether the caller's repository is a partial clone, for which the pack must not be thin."""
 
 
 class Packed(msgspec.Struct):

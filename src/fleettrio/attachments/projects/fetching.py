@@ -74,7 +74,7 @@ def _fetch(call: Call, repo: ScratchRepository, member: Member, progress: Progre
         raise FileError(member.problem, reason="host-silent", hint=f"fleettrio ping {member.host}", exit_code=FAILED)
     last, transfer = _resolve(repo, _LAST + member.gid), secrets.token_hex(16)
     have = sample_history(repo, [tip for tip in (last, repo.head) if tip])
-    packed: Packed = persist(call, "work.pack", PackWork(member.host, member.gid, transfer, have))
+    packed: Packed = persist(call, "work.pack", PackWork(member.host, member.gid, transfer, have, repo.is_partial))
     with (pack := repo.folder / "pack").open("wb") as file:
 
         def move(offset: int, length: int) -> int:
@@ -101,13 +101,15 @@ def _summary(repo: ScratchRepository, member: Member, packed: Packed) -> Fetched
     """Describe the work since the agent's start or, if that is unknown, what the caller's HEAD lacks."""
     since = next(iter(present(repo, [packed.base] if packed.base else [])), repo.head)
     base = repo.git("merge-base", since, packed.commit, empty_on=(1,)) if since else ""
+    # A partial clone may lack the earlier versions of the changed files.
+    compare = ("diff-tree", "-r", "--shortstat", base or repo.git("mktree"), packed.commit)
     return Fetched(
         agent=member.address,
         outcome="created",
         commit=packed.commit,
         commits=int(repo.git("rev-list", "--count", packed.head, *[f"^{since}"] * bool(since))),
         has_uncommitted=packed.commit != packed.head,
-        changes=repo.git("diff-tree", "-r", "--shortstat", base or repo.git("mktree"), packed.commit).strip(),
+        changes=repo.git(*compare, empty_on=(128,) if repo.is_partial else ()).strip(),
         notes=[f"it {note}" for note in packed.omitted],
     )
 

@@ -66,10 +66,15 @@ def present(repo: ScratchRepository, commits: Iterable[str]) -> list[str]:
     return [fields[0] for fields in map(str.split, listed.splitlines()) if fields[1] == "commit"]
 
 
-def write_pack(repo: ScratchRepository, commit: str, shared: Iterable[str], path: Path, limit: int, hint: str) -> int:
-    """Write what the owner of the `shared` commits lacks of `commit`, and return its size, at most `limit`."""
+def write_pack(
+    repo: ScratchRepository, commit: str, shared: Iterable[str], path: Path, limit: int, hint: str, *, thin: bool
+) -> int:
+    """Write what the owner of the `shared` commits lacks of `commit`, and return its size, at most `limit`.
+
+    A `thin` pack has deltas against the files of those commits, which a partial clone may lack.
+    """
     with path.open("wb") as file:
-        options = ("-q", "--revs", "--thin", "--stdout", "--delta-base-offset")
+        options = ("-q", "--revs", *["--thin"] * thin, "--stdout", "--delta-base-offset")
         repo.git("pack-objects", *options, data="\n^".join([commit, *shared]) + "\n", output=file)
     if (size := path.stat().st_size) > limit:
         text = f"the commits have {format_size(size)}, but the limit is {format_size(limit)}"
@@ -79,7 +84,9 @@ def write_pack(repo: ScratchRepository, commit: str, shared: Iterable[str], path
 
 def import_pack(repo: ScratchRepository, path: Path, commit: str) -> None:
     """Add a pack to the real repository, and check that it then has the whole history of `commit`."""
+    strict = ",".join(f"{name}=ignore" for name in _HARMLESS)
+    # `--strict` also requires every file that a new tree lists.
+    check, missing = ("--fsck-objects", "allow-promisor") if repo.is_partial else (f"--strict={strict}", "error")
     with path.open("rb") as file:
-        strict = ",".join(f"{name}=ignore" for name in _HARMLESS)
-        repo.write("index-pack", "--stdin", "--fix-thin", f"--strict={strict}", given=file)
-    repo.query("rev-list", "--objects", "--quiet", f"{commit}^{{commit}}", "--not", "--all")
+        repo.write("index-pack", "--stdin", "--fix-thin", check, given=file)
+    repo.query("rev-list", "--objects", "--quiet", f"--missing={missing}", f"{commit}^{{commit}}", "--not", "--all")

@@ -12,7 +12,7 @@ from fleettrio.attachments.likely_secrets import own_tokens, secret_error
 from fleettrio.attachments.omissions import describe
 from fleettrio.attachments.projects.packs import first_commit, opened, sample_history, write_pack
 from fleettrio.attachments.projects.pieces import in_pieces, persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.attachments.snapshot import omissions_of, take_snapshot
 from fleettrio.config.paths import Paths
 from fleettrio.schema.projects import ImportProject, Offered, OfferProject, UploadProject
@@ -43,7 +43,7 @@ def send_project(
         if not repo.head:
             raise FileError(f"{repo.tree} has no commit yet", reason="no-work-tree", hint="make a first commit")
         if repo.is_shallow and not spawn.cwd:
-            hint = f"run `git fetch --unshallow`, or {_CLONE.format(host)}"
+            hint = f"run `{UNSHALLOW}`, or {_CLONE.format(host)}"
             raise FileError(f"{repo.tree} is a shallow clone", reason="shallow-clone", hint=hint)
         here, tokens = Path(directory).resolve(), own_tokens(paths) if confined else ()
         private = (paths.config_dir, paths.keys_dir, paths.state_dir)
@@ -53,13 +53,22 @@ def send_project(
         base = next((each for each in offered.shared if each != snapshot.commit or each == repo.head), "")
         if spawn.cwd and not offered.shared:
             text = f"{spawn.cwd} on {host} has no commit in common with {repo.tree}"
-            raise FileError(text, reason="other-project", hint="name a clone of this repository, or omit --cwd")
+            hint = f"name a clone of this repository, or omit --cwd; in a shallow clone, run `{UNSHALLOW}`"
+            raise FileError(text, reason="other-project", hint=hint)
         if confined and (found := secret_in_history(repo, base, tokens)):
             raise secret_error(f"commits that change {found[0]}", found[1], "--from-here", "name a clone with cwd")
         size = 0
         if start.commit not in offered.shared:
             pack = repo.folder / "pack"
-            size = write_pack(repo, start.commit, offered.shared, pack, offered.limit, _CLONE.format(host))
+            size = write_pack(
+                repo,
+                start.commit,
+                offered.shared,
+                pack,
+                offered.limit,
+                _CLONE.format(host),
+                thin=not offered.is_partial,
+            )
             _upload(call, spawn.host, offered, pack, progress)
             persist(call, "project.import", ImportProject(spawn.host, offered.transfer, start.commit))
         omitted = omissions_of(repo, snapshot, repo.diff("diff-tree", "-r", repo.git("mktree"), start.commit))

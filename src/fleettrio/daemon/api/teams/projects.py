@@ -82,8 +82,8 @@ class ProjectMethods:
             else:
                 repository = await launcher.projects.prepare(params.project, params.name, params.user, params.email)
             self._transfers.begin(origin, name := secrets.token_hex(16), repository)
-        shared = await trio.to_thread.run_sync(_present, repository, params.commits, abandon_on_cancel=True)
-        return Offered(name, shared, self._limit, self._calls.room(self._me) - _FIELDS)
+        shared, is_partial = await trio.to_thread.run_sync(_inspect, repository, params.commits, abandon_on_cancel=True)
+        return Offered(name, shared, self._limit, self._calls.room(self._me) - _FIELDS, is_partial)
 
     async def _upload(self, params: UploadProject, origin: Origin) -> Done:
         transfer = self._transfers.get(origin, params.transfer)
@@ -100,9 +100,9 @@ class ProjectMethods:
         return Done()
 
 
-def _present(repository: Path, commits: list[str]) -> list[str]:
+def _inspect(repository: Path, commits: list[str]) -> tuple[list[str], bool]:
     with opened(repository) as repo:
-        return present(repo, commits)
+        return present(repo, commits), repo.is_partial
 
 
 def _write(path: Path, offset: int, data: bytes) -> None:

@@ -13,7 +13,7 @@ import trio
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import describe, name_list
 from fleettrio.attachments.projects.packs import opened, present, write_pack
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.attachments.snapshot import omissions_of, take_snapshot
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.auth.callers import Caller
@@ -89,7 +89,7 @@ class WorkMethods:
             transfer = self._transfers.begin(origin, params.transfer, _Work())
         async with transfer.lock:
             if transfer.state.packed is None:
-                write = functools.partial(self._write_pack, folder, base, params.have, transfer.file, origin.room)
+                write = functools.partial(self._write_pack, folder, base, params, transfer.file, origin.room)
                 transfer.state.packed = await trio.to_thread.run_sync(write, abandon_on_cancel=True)
             assert transfer.state.packed is not None
             return transfer.state.packed
@@ -103,15 +103,17 @@ class WorkMethods:
             raise CallError(FAILED, "no-work-tree", "it has no working directory", "")
         return Path(entity.cwd), ""
 
-    def _write_pack(self, folder: Path, base: str, have: list[str], file: Path, room: int) -> Packed:
+    def _write_pack(self, folder: Path, base: str, params: PackWork, file: Path, room: int) -> Packed:
         with opened(folder, confined=self._launches.profiles.has_sandboxes) as repo:
             if not repo.head:
                 raise CallError(FAILED, "no-work-tree", "its repository has no commit", "")
-            if not (shared := present(repo, have)) and have:
+            if not (shared := present(repo, params.have)) and params.have:
                 text = "it works in a repository that has no commit in common with this one"
-                raise CallError(FAILED, "other-project", text, "`fleettrio list` shows its project; fetch from there")
+                hint = f"fetch from its project, which `fleettrio list` shows; in a shallow clone, run `{UNSHALLOW}`"
+                raise CallError(FAILED, "other-project", text, hint)
             snapshot = take_snapshot(repo, repo.folder, self._private)
-            size = write_pack(repo, snapshot.commit, shared, file, self._limit, "have the agent delete large files")
+            hint = "have the agent delete large files"
+            size = write_pack(repo, snapshot.commit, shared, file, self._limit, hint, thin=not params.is_partial)
             since = next(iter(present(repo, [base] * bool(base)) or shared), "") or repo.git("mktree")
             omitted = omissions_of(repo, snapshot, repo.diff("diff-tree", "-r", since, snapshot.commit))
             return Packed(
