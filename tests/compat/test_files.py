@@ -76,3 +76,20 @@ def test_released_relay_fails_a_message_with_files_and_carries_the_next(broker, 
         plain = send(alpha, "reader@beta", BODY).msg_id
         assert [wait_state(alpha, msg_id, "failed").reason for msg_id in sent] == ["files-unroutable"] * 2
         assert take_texts(beta, token) == {BODY: plain}
+
+
+def test_release_0_3_accepts_any_names(broker, release_0_3, tmp_path):
+    fleet = Fleet(broker, "new", "old")
+    new, old = fleet.hosts.values()
+    old.env["PYTHONPATH"] = str(release_0_3)
+    names = ["设计.md", "测试.md", "my notes.txt", ".env", "build.log", "build.log"]
+    with fleet:
+        worker = attach(old, "worker", seen_from=new)
+        files = [file for number, name in enumerate(names) for file in upload(new, b"%d" % number, name)]
+        msg_id = send(new, "worker@old", files=files).msg_id
+        assert take_ids(old, worker) == [msg_id]
+        saved = old.ok("files", msg_id, "--to", str(tmp_path), "--json", token=worker).json()["files"]
+        assert [(tmp_path / file["name"]).read_text() for file in saved] == list("012345")
+        assert (saved[0]["name"][-3:], saved[4]["name"]) == (".md", "build.log")
+        old.ok("reply", msg_id, "Back.", "--attach", saved[4]["path"], token=worker)
+        assert [(file.name, file.original) for file in take(new, None)[0].files] == [("build.log", "")]

@@ -39,5 +39,5 @@ def require_support() -> Iterator[None]:
     except FleetTrioError as problem:
         if getattr(problem, "reason", "") != "no-such-method":
             raise
-        text = "the running daemon is older than this program, and does not support attachments"
+        text = "the running daemon is older than this program, and does not support this use of attachments"
         raise FileError(text, reason="daemon-outdated", hint="run `fleettrio restart`", exit_code=FAILED) from None

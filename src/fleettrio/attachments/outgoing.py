@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import tempfile
+import unicodedata
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from fleettrio.attachments.likely_secrets import own_tokens
 from fleettrio.attachments.reading import Source, check_count, open_files, upload
 from fleettrio.config.paths import Paths
 from fleettrio.schema.files import Attachment
-from fleettrio.wire.files import safe_names
+from fleettrio.wire.file_names import listed_names, saved_names
 
 __all__ = ("GitWork", "upload_all")
 
@@ -65,9 +66,10 @@ def upload_all(
 
 
 def _renamed(sources: Sequence[Source]) -> list[str]:
-    """Return a note for each file whose name the daemon will rewrite."""
-    names = zip(sources, safe_names(source.name for source in sources), strict=True)
-    return [f"{escaped(source.path)} is attached as {name}" for source, name in names if name != source.name]
+    """Return a note for each file that its recipient will save under another name."""
+    names = zip(sources, saved_names(listed_names(source.name for source in sources)), strict=True)
+    renamed = [(source, name) for source, name in names if name != unicodedata.normalize("NFC", source.name)]
+    return [f"{escaped(source.path)} is attached as {name}" for source, name in renamed]
 
 
 def _announced(call: Call, git: GitWork) -> list[str]:

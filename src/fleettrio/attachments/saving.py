@@ -20,7 +20,7 @@ from pathlib import Path
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress, require_support
 from fleettrio.errors import FAILED
 from fleettrio.schema.files import Download, FileList, FilesOf, FileView
-from fleettrio.wire.files import is_file_name
+from fleettrio.wire.file_names import is_safe_name
 
 __all__ = ("list_files", "save")
 
@@ -48,7 +48,7 @@ def save(
     if not listed.files:
         hint = f"check the id with `fleettrio show {listed.short}`"
         raise _error(f"message {listed.short} has no attachments", "no-files", hint)
-    if not all(is_file_name(file.name) for file in listed.files):
+    if not all(is_safe_name(file.name) for file in listed.files):
         raise _error(f"message {listed.short} lists a file with an unsafe name", "invalid-files")
     # Not `tempfile`'s default, which falls back to the working directory, where a harness obeys some files.
     place = os.fspath(to) if to is not None else os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - for `mkdtemp`
@@ -67,13 +67,18 @@ def save(
                         done += output.write(data)
                         progress(done, total)
                 # Reserve the name and then replace it, because some file systems have no hard links.
-                os.close(_create(folder, file.name, undo))
-                os.replace(temporary, file.name, src_dir_fd=folder, dst_dir_fd=folder)
+                os.close(_create(folder, _on_disk(file), undo))
+                os.replace(temporary, _on_disk(file), src_dir_fd=folder, dst_dir_fd=folder)
             undo.pop_all()
     except OSError as problem:
         text = f"cannot save files in {place!r}: {problem.strerror or problem}"
         raise _error(text, "file-unwritable", "choose a writable folder with enough space") from None
-    return [path / file.name for file in listed.files]
+    return [path / _on_disk(file) for file in listed.files]
+
+
+def _on_disk(file: FileView) -> str:
+    """Use UTF-8 in any locale, as `Source.name` does."""
+    return os.fsdecode(file.name.encode())
 
 
 def _make_folder(place: Path, label: str, undo: contextlib.ExitStack) -> Path:
@@ -97,12 +102,12 @@ def _create(folder: int, name: str, undo: contextlib.ExitStack) -> int:
 def _is_saved(folder: int, path: Path, file: FileView) -> bool:
     """Return whether the folder already has `file`. Raise `FileError` if anything else has its name."""
     try:
-        found = os.lstat(file.name, dir_fd=folder)
+        found = os.lstat(_on_disk(file), dir_fd=folder)
     except FileNotFoundError:
         return False
     if stat.S_ISREG(found.st_mode) and found.st_size == file.size:
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
-        with contextlib.suppress(OSError), open(os.open(file.name, flags, dir_fd=folder), "rb") as existing:
+        with contextlib.suppress(OSError), open(os.open(_on_disk(file), flags, dir_fd=folder), "rb") as existing:
             if hashlib.file_digest(existing, "sha256").hexdigest() == file.sha256:
                 return True
     text = f"{str(path / file.name)!r} already exists and is not this attachment"

@@ -33,7 +33,7 @@ NESTED = {
     "claim encrypted encryption_warning files waits_for progress erased wait_reason",
     "InboxMessage": "msg_id short kind sender gid trace_id ts re intent auto repeat wants_reply stale body text framed "
     "sender_gid expires_at depth files foreign_operator",
-    "FileView": "name size sha256",
+    "FileView": "name size sha256 original",
 }
 """The fields of the structs within those results."""
 _SHAPES = {"id result jsonrpc", *RESULTS.values(), *NESTED.values()}

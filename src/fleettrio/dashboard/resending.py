@@ -36,7 +36,7 @@ def resend(client: Client, reference: str, to: str, key: str, item: str) -> sche
     def copy(file: FileView) -> Attachment:
         total = sum(each.size for each in task.files)
         uploaded = upload(client, file.size, total, lambda at: call("download", Download(msg_id, file.name, at)).data)
-        return Attachment(uploaded.handle, file.name)
+        return Attachment(uploaded.handle, file.original or file.name)
 
     request = schema.Send(
         to=to.split(","),

@@ -22,6 +22,8 @@ __all__ = (
     "FileList",
     "FileView",
     "FilesOf",
+    "FilesPruned",
+    "PruneFiles",
     "Upload",
     "Uploaded",
 )
@@ -59,7 +61,7 @@ class Attachment(msgspec.Struct, forbid_unknown_fields=True):
 
     handle: Line
     name: Path
-    """Rewritten, if necessary, to at most 100 letters, digits, `.`, `_` and `-`."""
+    """In any script. Only the last part of a path counts, and a very long name is shortened."""
 
 
 Attachments = Annotated[list[Attachment], Meta(max_length=16)]
@@ -69,8 +71,11 @@ class FileView(msgspec.Struct):
     """A file that is attached to a message."""
 
     name: str
+    """The name under which to save it, which is safe and unique in its message."""
     size: int
     sha256: str
+    original: str = ""
+    """The name that its sender gave it, if that differs. It is safe only to display."""
 
 
 class FilesOf(msgspec.Struct, forbid_unknown_fields=True):
@@ -109,8 +114,28 @@ class Downloaded(msgspec.Struct):
     """At most 512 KiB; empty at the end of the file."""
 
 
+class PruneFiles(msgspec.Struct, forbid_unknown_fields=True):
+    """Count this host's stored attachments that no open message or task needs. Only the operator may."""
+
+    take: bool = False
+    """Delete them."""
+
+
+class FilesPruned(msgspec.Struct):
+    """The files that were deleted or, without `take`, would be."""
+
+    count: int
+    size: int
+    kept: int
+    """The size of the other files."""
+    limit: int
+    """`[files] store_bytes`."""
+    is_deleted: bool
+
+
 METHODS: Methods = {
     "upload": (Upload, Uploaded),
     "files": (FilesOf, FileList),
     "download": (Download, Downloaded),
+    "files.prune": (PruneFiles, FilesPruned),
 }

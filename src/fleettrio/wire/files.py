@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import re
 import struct
-import unicodedata
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Annotated, NamedTuple, Self
 
 import msgspec
@@ -25,6 +24,7 @@ __all__ = (
     "FILE_MISSING",
     "MAX_FILES",
     "MAX_FILE_BYTES",
+    "MAX_NAME",
     "OMISSIONS",
     "PUSH_BYTES",
     "WINDOW_CHUNKS",
@@ -38,12 +38,12 @@ __all__ = (
     "decode_files",
     "encode_files",
     "is_file_name",
-    "safe_names",
     "total_size",
 )
 
 CHUNK_BYTES = 128 * 1024
 MAX_FILES = 16
+MAX_NAME = 100
 MAX_FILE_BYTES = 16 * 1024**3
 PUSH_BYTES = 16 * 1024 * 1024
 """The bytes of files that one host sends to another without being asked."""
@@ -56,8 +56,7 @@ OMISSIONS = "work-omissions.txt"
 FILES_QUOTA, FILES_UNROUTABLE = "files-quota", "files-unroutable"
 FILE_CORRUPT, FILE_MISSING = "file-corrupt", "file-missing"
 
-_MAX_NAME = 100
-_NAME = re.compile(rf"[A-Za-z0-9_][A-Za-z0-9._-]{{0,{_MAX_NAME - 1}}}")
+_NAME = re.compile(rf"[A-Za-z0-9_][A-Za-z0-9._-]{{0,{MAX_NAME - 1}}}")
 _ENTRY = struct.Struct(">32sQB")
 _CHUNK = struct.Struct(">32sQI")
 
@@ -90,29 +89,13 @@ class AttachedFile(NamedTuple):
 
 
 def is_file_name(name: str) -> bool:
-    """Return whether a file of this name stays in its folder, is visible, and is safe in a command."""
+    """Return whether a header may list this name. `wire.file_names` encodes all others."""
     return _NAME.fullmatch(name) is not None
-
-
-def safe_names(names: Iterable[str]) -> list[str]:
-    """Rewrite names so that they are valid and differ in more than case. Extensions are kept."""
-    taken: dict[str, str] = {}
-    for name in names:
-        letters = "".join(char for char in unicodedata.normalize("NFKD", name) if not unicodedata.combining(char))
-        safe = re.sub(r"^[.-]|[^A-Za-z0-9._-]+", "_", letters.rpartition("/")[2]) or "file"
-        match = re.search(r"(?<=.)(\.tar)?\.[^.]{1,10}$", safe)
-        stem, extension = (safe[: match.start()], match[0]) if match else (safe, "")
-        for number in range(1, len(taken) + 2):
-            ending = extension if number == 1 else f"-{number}{extension}"
-            if (safe := stem[: _MAX_NAME - len(ending)] + ending).lower() not in taken:
-                break
-        taken[safe.lower()] = safe
-    return [*taken.values()]
 
 
 def encode_files(files: Sequence[AttachedFile]) -> bytes:
     """Encode the `files` field. Raises `MalformedEnvelope` if `decode_files` would reject it."""
-    names = [file.name.encode()[: _MAX_NAME + 1] for file in files]
+    names = [file.name.encode()[: MAX_NAME + 1] for file in files]
     field = b"".join(_ENTRY.pack(*file.content, len(name)) + name for file, name in zip(files, names, strict=True))
     decode_files(field)
     return field

@@ -12,7 +12,7 @@ OPERATOR_ONLY = {
     *("accept_clock", "copy_ended", "leave_safe", "forget_host", "rotate", "reload", "regions_reload", "down"),
     *("detach", "token", "prune", "relaunch.candidates", "relaunch.respawn", "overview", "activity"),
     *("dlq_list", "dlq_show", "dlq_retry", "dlq_drop", "peek", "approve", "deny", "resume"),
-    *("reload_link", "keep", "relaunch.on", "places"),
+    *("reload_link", "keep", "relaunch.on", "places", "files.prune"),
     *("attention", "dismiss", "report", "requests", "on_host"),
 }
 OPERATOR_ONLY_PARAMETERS = (

@@ -8,6 +8,7 @@ import select
 import socket
 import sys
 from importlib import resources
+from urllib.parse import quote
 
 import pytest
 from playwright.sync_api import expect
@@ -291,7 +292,7 @@ def test_attachments_are_only_downloaded(fleet, page, url):
     message = send(fleet["beta"], worker, files=files)
     take(fleet["alpha"], token)
     listed = opened(page, message).locator(".attachments li")
-    expect(listed.locator(".file-name")).to_have_text([file.name for file in message.files])
+    expect(listed.locator(".file-name")).to_have_text([file.original or file.name for file in message.files])
     for index, file in enumerate(message.files):
         with page.expect_download() as download, page.expect_response("**/api/download?*") as response:
             press(listed.nth(index), "download")
@@ -299,7 +300,7 @@ def test_attachments_are_only_downloaded(fleet, page, url):
         assert hashlib.sha256(download.value.path().read_bytes()).hexdigest() == file.sha256
         headers = response.value.headers
         assert (headers["content-type"], headers["x-content-type-options"]) == ("application/octet-stream", "nosniff")
-        assert headers["content-disposition"] == f"attachment; filename*=UTF-8''{file.name}"
+        assert headers["content-disposition"] == f"attachment; filename*=UTF-8''{quote(file.name, '')}"
     expect(listed.locator("img, svg, a, iframe")).to_have_count(0)
     assert (page.evaluate("window.owned"), len(page.context.pages)) == (None, 1)
     assert [each for each in urls if "probe" in each or url.partition("=")[2] in each] == []

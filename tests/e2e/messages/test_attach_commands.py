@@ -40,8 +40,8 @@ def test_each_recipient_saves_the_contents_at_the_time_of_the_send(host, log, tm
     for name, token in tokens.items():
         (message,) = take(host, token)
         (file,) = saved(host, message.short, token, tmp_path / name)["files"]
-        assert (file["path"], file["size"]) == (str(tmp_path / name / "build_log.txt"), len(data))
-        assert (tmp_path / name / "build_log.txt").read_bytes() == data
+        assert (file["path"], file["size"]) == (str(tmp_path / name / "build log.txt"), len(data))
+        assert (tmp_path / name / "build log.txt").read_bytes() == data
 
 
 def test_a_scheduled_message_lists_its_files(host, log):
@@ -92,6 +92,28 @@ def test_errors_change_nothing(host, log, tmp_path):
     assert (oversized.code, "--attach" in oversized.err) == (USAGE, True)
     assert not inbox(host, token)
     host.ok("send", "strict", "--attach", str(log))
-    (mine := tmp_path / "build_log.txt").write_text("mine")
+    (mine := tmp_path / "build log.txt").write_text("mine")
     assert host.cli("files", take(host, token)[0].short, "--to", str(tmp_path), token=token).code == FAILED
     assert mine.read_text() == "mine"
+
+
+def test_files_keep_their_names_everywhere(host, tmp_path):
+    token = attach(host, "linguist")
+    kept = ["设计.md", "测试.md", "Отчёт за май.txt", "تقرير.pdf", "👩‍💻 notes (1).txt"]
+    renamed = {".env": "_env", "R&D.txt": "R_D.txt", "b/设计.md": "设计-2.md"}
+    paths = [*kept, "Re\u0301sume\u0301.pdf", *renamed]
+    (tmp_path / "b").mkdir()
+    for path in paths:
+        (tmp_path / path).write_text(path)
+    sent = host.ok("send", "linguist", "Compare.", *(f"--attach={path}" for path in paths), cwd=tmp_path)
+    assert [path for path in paths if path in sent.err] == ["设计.md", *renamed]  # the first is part of the last
+    short, originals = sent.text.split()[0], [*kept, "Résumé.pdf", ".env", "R&D.txt"]
+    views = [host.ok("inbox", "--take", token=token), host.ok("show", short), host.ok("show", short, "--framed")]
+    views += [host.ok("show", short, "--framed", token=token), host.ok("history", "--search", "отчёт")]
+    for view in views:
+        assert [name for name in (*originals, *renamed.values()) if name not in " ".join(view.text.split())] == []
+    files = saved(host, short, token, tmp_path / "out")["files"]
+    assert [file["name"] for file in files] == [*kept, "Résumé.pdf", *renamed.values()]
+    assert [file["original"] for file in files] == [""] * 6 + [".env", "R&D.txt", "设计.md"]
+    assert [(tmp_path / "out" / file["name"]).read_text() for file in files] == paths
+    assert "R&D.txt" in host.ok("files", short, "--to", str(tmp_path / "out"), token=token).err

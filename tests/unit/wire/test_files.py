@@ -1,11 +1,8 @@
-"""The list of attachments, their names, and chunks."""
+"""The list of attachments and chunks."""
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from fleettrio.errors import MalformedEnvelope
-from fleettrio.wire.causal import MAX_CAUSAL
 from fleettrio.wire.files import (
     CHUNK_BYTES,
     MAX_FILE_BYTES,
@@ -14,7 +11,6 @@ from fleettrio.wire.files import (
     Content,
     decode_files,
     encode_files,
-    safe_names,
 )
 
 CONTENT = Content(bytes(range(32)), CHUNK_BYTES + 2)
@@ -29,27 +25,6 @@ def test_the_encodings_are_those_of_the_specification():
     assert encode_files([AttachedFile("a.log", CONTENT)]) == prefix + b"\x05a.log"
     assert Chunk(CONTENT, 1, b"xy").to_bytes() == prefix + b"\0\0\0\1xy"
     assert Chunk.from_bytes(prefix + b"\0\0\0\1xy") == Chunk(CONTENT, 1, b"xy")
-
-
-@pytest.mark.parametrize(
-    ("names", "expected"),
-    [
-        (["build.log", "Build.LOG", "build.log"], ["build.log", "Build-2.LOG", "build-3.log"]),
-        (["../x", ".env", "-rf", "..", ""], ["x", "_env", "_rf", "_.", "file"]),
-        (["Résumé (1).pdf", "a\nb\x1b", "日志.txt"], ["Resume_1_.pdf", "a_b_", "_.txt"]),
-        (["x" * 200 + ".tar.gz"] * 2, ["x" * 93 + ".tar.gz", "x" * 91 + "-2.tar.gz"]),
-    ],
-)
-def test_names_are_rewritten(names, expected):
-    assert safe_names(names) == expected
-
-
-@given(st.lists(st.text(max_size=120) | st.sampled_from(["a", "A", "a-2", "b" * 100]), min_size=1, max_size=16))
-def test_any_names_give_a_valid_field_that_fits_in_a_header(names):
-    files = [AttachedFile(name, CONTENT) for name in safe_names(names)]
-    field = encode_files(files)
-    assert (decode_files(field), len(files)) == (files, len(names))
-    assert len(field) < MAX_CAUSAL
 
 
 @pytest.mark.parametrize(

@@ -143,8 +143,9 @@ def warn_if_incomplete(replies: Sequence[InboxMessage]) -> None:
 def describe_files(files: Sequence[FileView]) -> str:
     """Format the names and sizes of attachments."""
     from fleettrio._util.sizes import format_size  # not at start-up: most messages have none
+    from fleettrio.wire.file_names import label
 
-    return ", ".join(f"{one_line(file.name, 100)} ({format_size(file.size)})" for file in files)
+    return ", ".join(f"{one_line(label(file.name, file.original), 220)} ({format_size(file.size)})" for file in files)
 
 
 def file_lines(files: Sequence[FileView], short_id: str) -> list[str]:

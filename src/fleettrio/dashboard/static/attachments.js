@@ -33,7 +33,9 @@ export function attachments(id, files) {
   return h("ul", { class: "attachments", "aria-label": "Attachments" }, files.map((file, index) => {
     const problem = problems[index];
     return h("li", { "data-file": file.name },
-      h("span", { class: "file-name" }, name(file.name)), h("span", { class: "hint" }, size(file.size)),
+      h("span", { class: "file-name" }, name(file.original || file.name)),
+      file.original ? h("span", { class: "hint" }, "saved as ", name(file.name)) : null,
+      h("span", { class: "hint" }, size(file.size)),
       h("div", { class: "actions" },
         problem ? badge(problem.reason, LABELS.get(problem.reason) ?? "unavailable") : button("Download", "download", `${id} ${file.name}`, file.name)),
       problem && h("div", { class: "hint why" }, name(problem.message)));

@@ -180,7 +180,7 @@ def _file_lines(files: Sequence[tuple[str, int]], short_id: str, tag: str, inter
     """List the attachments, and say how to save them."""
     if not files:
         return []
-    listed = ", ".join(f"{one_line(name, NAME_LIMIT)} ({format_size(size)})" for name, size in files)
+    listed = ", ".join(f"{one_line(name, NOTE_LIMIT)} ({format_size(size)})" for name, size in files)
     omissions = [f"{tag} the git work has omissions: read {OMISSIONS} first" for name, _ in files if name == OMISSIONS]
     return [f"{tag} attached: {listed}", *omissions, f"{tag} to save the files: {interface.save(short_id)}"]
 

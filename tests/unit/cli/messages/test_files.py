@@ -73,6 +73,10 @@ def test_files_are_sent_only_if_there_are_some(cli, daemon, command):
         "send --retry abcd --attach build.log",
         "reply abcd x --attach missing",
         "reply abcd x --base HEAD",
+        "files",
+        "files abcd --yes",
+        "files abcd --prune --yes",
+        "files --prune --yes --to out",
         "files abcd --to=",
         "files abcd --to build.log",
     ],
@@ -227,9 +231,9 @@ def test_a_watched_message_sets_the_exit_code(cli, daemon, monkeypatch, command,
 
 @pytest.mark.parametrize("command", ["send", "reply"])
 def test_a_rewritten_name_is_reported(cli, tmp_path, command):
-    (tmp_path / "отчёт.pdf").touch()
-    result = cli(command, "abcd", "text", "--attach", "отчёт.pdf", "--attach", "build.log")
-    assert [name in result.err for name in ("отчёт.pdf", " _.pdf", "build.log")] == [True, True, False]
+    (tmp_path / "R&D.pdf").touch()
+    result = cli(command, "abcd", "text", "--attach", "R&D.pdf", "--attach", "build.log")
+    assert [name in result.err for name in ("R&D.pdf", " R_D.pdf", "build.log")] == [True, True, False]
 
 
 @pytest.mark.parametrize("state", ["recalled", "failed", "drained"])

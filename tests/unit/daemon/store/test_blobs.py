@@ -111,6 +111,15 @@ def test_nothing_is_deleted_for_a_file_that_would_not_fit_anyway(load):
     assert blobs.has(idle)
 
 
+def test_freeing_spares_files_that_are_in_use_or_whose_message_may_yet_come(load):
+    blobs = load()
+    used, finished = (receive(blobs, some_bytes(10 * KIB, n)) for n in range(2))
+    uploaded = "alpha", upload(blobs, b"about to be sent", START)
+    assert (blobs.free({used}, START, take=False), blobs.has(finished)) == ((1, 10 * KIB), True)
+    assert blobs.free({used}, START, take=True) == (1, 10 * KIB)
+    assert [load().has(each) for each in (used, finished, uploaded)] == [True, False, True]
+
+
 def test_retention_counts_from_the_last_use_and_survives_a_restart(load):
     blobs = load()
     used, unused = receive(blobs, b"used"), receive(blobs, b"unused")

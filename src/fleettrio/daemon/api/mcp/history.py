@@ -12,6 +12,7 @@ from fleettrio.schema import HistoryResult
 from fleettrio.schema.files import FileView
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import quote
+from fleettrio.wire.file_names import label
 
 __all__ = ("record", "search")
 
@@ -54,7 +55,7 @@ def record(
 ) -> str:
     """Frame as much of `text` as fits in `budget`, starting at character `offset`, and say how to read the rest."""
     nonce, end = new_nonce(), min(len(text), offset + budget)
-    listed = [(file.name, file.size) for file in files]
+    listed = [(label(file.name, file.original), file.size) for file in files]
     while True:
         framed = quote(short, sender, recipient, text[offset:end].encode(), nonce, listed, call.interface)
         if end < len(text):

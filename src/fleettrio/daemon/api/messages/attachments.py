@@ -15,7 +15,8 @@ from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.errors import USAGE
 from fleettrio.schema.files import Attachment
 from fleettrio.wire.causal import MAX_CAUSAL
-from fleettrio.wire.files import AttachedFile, encode_files, safe_names, total_size
+from fleettrio.wire.file_names import listed_names
+from fleettrio.wire.files import AttachedFile, encode_files, total_size
 
 __all__ = ("Attachments", "body_for", "check_size")
 
@@ -50,7 +51,7 @@ class Attachments:
         contents = [content for each in attachments if (content := files.handles.content_of(each.handle))]
         if len(contents) < len(attachments):
             raise CallError(USAGE, "no-such-upload", "an attachment's handle is invalid", "use one from `upload`")
-        field = encode_files([*map(AttachedFile, safe_names(each.name for each in attachments), contents)])
+        field = encode_files([*map(AttachedFile, listed_names(each.name for each in attachments), contents)])
         check_size(total_size(field), files.blobs.limits.message_bytes)
         if snapshot and len(field) + len(snapshot.causal(snapshot.head).to_bytes()) > MAX_CAUSAL:
             text = "the names of the attachments and the paths that the message refers to do not fit in its header"

@@ -13,7 +13,7 @@ from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.daemon.api.auth.callers import Caller
 from fleettrio.daemon.api.messages.attachments import check_size
 from fleettrio.daemon.api.server.listener import CallError, Connection, Handler
-from fleettrio.daemon.api.server.permissions import identity_of
+from fleettrio.daemon.api.server.permissions import identity_of, operator_only
 from fleettrio.daemon.api.views.files import file_views
 from fleettrio.daemon.api.views.lookup import Lookup
 from fleettrio.daemon.runtime.executor import Executor
@@ -22,6 +22,7 @@ from fleettrio.daemon.store.files.partial import Upload
 from fleettrio.errors import FAILED, USAGE, StoreError
 from fleettrio.ids import short_id
 from fleettrio.schema import files as schema
+from fleettrio.wire.file_names import named_files
 from fleettrio.wire.files import Content, decode_files, total_size
 
 __all__ = ("FileMethods",)
@@ -42,7 +43,17 @@ class FileMethods:
         """The sessions with a running `upload` call."""
 
     def methods(self) -> dict[str, Handler]:
-        return {"upload": self.upload, "files": self.files, "download": self.download}
+        prune = operator_only(self.prune, "delete stored attachments")
+        return {"upload": self.upload, "files": self.files, "download": self.download, "files.prune": prune}
+
+    async def prune(self, params: schema.PruneFiles, caller: Caller, _: Connection) -> schema.FilesPruned:
+        blobs, now = self._blobs, self._executor.clock.now().wall
+
+        def work() -> schema.FilesPruned:
+            used, (count, size) = blobs.usage.total(), blobs.free(self._task.in_use(), now, take=params.take)
+            return schema.FilesPruned(count, size, used - size, blobs.limits.store_bytes, params.take)
+
+        return await self._task.call(work)
 
     # --- sending
 
@@ -99,7 +110,8 @@ class FileMethods:
 
     async def download(self, params: schema.Download, caller: Caller, _: Connection) -> schema.Downloaded:
         row = await self._lookup.with_content(params.id, identity_of(caller))
-        short, content = short_id(row.msg_id), dict(decode_files(row.files)).get(params.name)
+        contents = dict(decode_files(row.files)) | {file.name: file.content for file in named_files(row.files)}
+        short, content = short_id(row.msg_id), contents.get(params.name)
         if content is None:
             raise CallError(FAILED, "no-such-file", f"{short} has no such attachment", f"fleettrio show {short}")
         source = row.from_host if isinstance(row, InboxRow) else self._me
@@ -116,7 +128,9 @@ class FileMethods:
             text = f"the files of {short} are still arriving: {format_size(done)} of {format_size(total)}"
             return CallError(FAILED, "files-pending", text, "try again when the message has been delivered")
         text = f"{name} of {short} is not on this host: it never arrived, or has been deleted"
-        return CallError(FAILED, "not-kept", text, "have it sent again; files are kept for `[store] retention_days`")
+        return CallError(
+            FAILED, "not-kept", text, "have it sent again; files are kept for at most `[store] retention_days`"
+        )
 
     def _progress(self, row: InboxRow | SentRow) -> tuple[int, int, bool]:
         """Return the transferred and the total bytes, and whether the message is still open."""
@@ -134,8 +148,11 @@ def _store_errors() -> Iterator[None]:
     try:
         yield
     except StoreError as error:
-        hint = "raise `[files] store_bytes` or free some disk space; files make room once unused for a day"
-        raise CallError(FAILED, error.reason, str(error), hint) from None
+        how = "delete the files of finished messages with `fleettrio files --prune`, raise `[files] store_bytes`"
+        hint = f"as the operator, {how} or free some disk space"
+        raise CallError(
+            FAILED, error.reason, str(error), hint, f"ask the user to {how} or free some disk space"
+        ) from None
     except OSError as error:
         text = f"the daemon cannot use its files folder: {error.strerror}"
         raise CallError(FAILED, "disk", text, "free some disk space, then run `fleettrio doctor`") from None

@@ -21,6 +21,7 @@ from fleettrio.ids import Gid
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import quote
 from fleettrio.transports.text.sanitise import clean
+from fleettrio.wire.file_names import label
 from fleettrio.wire.kinds import Kind
 
 __all__ = ("HistoryMethods",)
@@ -73,7 +74,7 @@ class HistoryMethods:
         if row.kind == Kind.BROADCAST:
             to = group_name(row.to)
         body = b"" if is_ciphertext(row) else entry.body
-        files = [(file.name, file.size) for file in view.files]
+        files = [(label(file.name, file.original), file.size) for file in view.files]
         is_quoted = reader not in (None, row.sender)
         return schema.HistoryMessage(
             msg_id=row.msg_id,

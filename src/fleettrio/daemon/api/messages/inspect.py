@@ -31,6 +31,7 @@ from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import quote
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.file_names import label
 
 __all__ = ("InspectMethods",)
 
@@ -135,7 +136,7 @@ class InspectMethods:
         if isinstance(row, InboxRow):
             return schema.Framed(row.msg_id, frame_for_display(row, body, self._executor).framed)
         view = sent_view(row, self._gateway, self._now())
-        files = [(file.name, file.size) for file in view.files]
+        files = [(label(file.name, file.original), file.size) for file in view.files]
         return schema.Framed(row.msg_id, quote(view.short, view.sender, view.recipient, body, new_nonce(), files))
 
     # --- helpers

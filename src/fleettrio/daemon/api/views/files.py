@@ -9,14 +9,15 @@ from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.ids import Gid, WallMs, short_id
 from fleettrio.schema import Check
 from fleettrio.schema.files import FileView
-from fleettrio.wire.files import decode_files, total_size
+from fleettrio.wire.file_names import named_files
+from fleettrio.wire.files import total_size
 
 __all__ = ("file_views", "hold_notes", "hold_text", "progress_text", "stalled_transfers", "transfer_warning")
 
 
 def file_views(field: bytes) -> list[FileView]:
     """Return the views of a row's `files`."""
-    return [FileView(name, content.size, content.digest.hex()) for name, content in decode_files(field)]
+    return [FileView(name, size, digest.hex(), original) for name, original, (digest, size) in named_files(field)]
 
 
 def progress_text(row: InboxRow | SentRow, gateway: Gateway) -> str:

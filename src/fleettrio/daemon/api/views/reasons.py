@@ -57,8 +57,8 @@ FAILED: Mapping[str, str] = {
     "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
     "file-corrupt": "an attached file did not match its checksum when it arrived; send a new message",
     "file-missing": "the sender's host no longer has an attached file; attach it to a new message",
-    "files-quota": "the host of {who} has no room for the attachments; raise its `[files]` limits or free disk space "
-    "there, then send a new message",
+    "files-quota": "the host of {who} has no room for the attachments; run `fleettrio files --prune` there, or raise "
+    "its `[files]` limits or free disk space, then send a new message",
     "files-unroutable": "a relay on the route cannot forward attachments; update fleettrio on the relays, then send a "
     "new message",
     "host-revoked": "{host} is no longer trusted",

@@ -16,6 +16,7 @@ from fleettrio.daemon.clock import Clock
 from fleettrio.daemon.runtime.files.handles import Handles
 from fleettrio.daemon.runtime.files.perform import keep, perform
 from fleettrio.daemon.store.files.blobs import BlobId, Blobs
+from fleettrio.wire.files import contents_of
 
 __all__ = ("FileTask",)
 
@@ -54,8 +55,13 @@ class FileTask:
         await self.call(partial(keep, self.blobs, me, data, self.in_use, now))
 
     def in_use(self) -> Collection[BlobId]:
-        """Return the files that open messages need. Call this from `work`."""
-        return trio.from_thread.run_sync(self._gateway.files_in_use)
+        """Return the files that open messages and tasks need. Call this from `work`."""
+        return trio.from_thread.run_sync(self._in_use)
+
+    def _in_use(self) -> set[BlobId]:
+        """An agent may save the files of its task at any time before it answers."""
+        rows = [task.row for task in self._gateway.tasks]
+        return self._gateway.files_in_use() | {(row.from_host, each) for row in rows for each in contents_of(row.files)}
 
     async def run(self, handle: _Handle, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Messages whose files were complete before a restart are released first."""
@@ -69,7 +75,7 @@ class FileTask:
         while True:
             if trio.current_time() >= prune_at:
                 prune_at = trio.current_time() + PRUNE_EVERY_S
-                prune = partial(self.blobs.prune, self._gateway.files_in_use(), self._clock.now().wall)
+                prune = partial(self.blobs.prune, self._in_use(), self._clock.now().wall)
                 if count := await self.call(prune):
                     log.info("pruned", files=count)
             with trio.move_on_at(prune_at):

@@ -22,7 +22,7 @@ from fleettrio.transports.base import Text
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import FrameInfo, TaskInfo, frame, join
 from fleettrio.transports.tools import Interface
-from fleettrio.wire.files import decode_files
+from fleettrio.wire.file_names import label, named_files
 from fleettrio.wire.kinds import Kind
 
 __all__ = ("frame_for_display", "frame_metadata", "framed", "framed_write", "interface_of", "is_from_foreign_operator")
@@ -108,7 +108,7 @@ def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str, *, s
         auto=row.auto,
         repeat=row.repeat,
         stale=row.stale,
-        files=[(file.name, file.content.size) for file in decode_files(row.files)],
+        files=[(label(name, given), size) for name, given, (_, size) in named_files(row.files)] if row.files else (),
         when=row.when,
         interface=interface_of(row.gid, executor),
     )

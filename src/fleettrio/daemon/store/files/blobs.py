@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import math
 import os
 import re
 import secrets
@@ -232,6 +233,13 @@ class Blobs:
             self._delete(blob_id)
         return len(old)
 
+    def free(self, in_use: Collection[BlobId], now: WallMs, *, take: bool) -> tuple[int, int]:
+        """Return the number and size of the files that no open message needs. With `take`, delete them."""
+        idle = self._idle(in_use, now, -math.inf)
+        for blob_id in idle if take else ():
+            self._delete(blob_id)
+        return len(idle), sum(_footprint(content) for _, content in idle)
+
     def erase(self, blob_ids: Collection[BlobId], all_erased: Collection[BlobId]) -> None:
         """Delete files, and from now on drop the unlisted chunks of `all_erased`. Raise `OSError`."""
         self._erased = all_erased
@@ -246,11 +254,7 @@ class Blobs:
         If that cannot make enough room, nothing is deleted.
         """
         size = sum(_footprint(content) for content in contents if (host, content) not in self._blobs)
-        idle = [
-            blob_id
-            for blob_id, blob in sorted(self._blobs.items(), key=lambda item: item[1].used_at)
-            if now - blob.used_at > (DAY_MS if blob.is_listed else UNLISTED_MS) and blob_id not in in_use
-        ]
+        idle = self._idle(in_use, now, DAY_MS)
         own = sum(_footprint(content) for source, content in idle if source == host)
         needed = size - sum(_footprint(content) for _, content in idle)
         if self.usage[host] - own + size > self._quota(host) or self._store_shortage(needed, needed):
@@ -260,6 +264,14 @@ class Blobs:
                 if not self._shortage(host, size, size):
                     break
                 self._delete(blob_id)
+
+    def _idle(self, in_use: Collection[BlobId], now: WallMs, unused_ms: float) -> list[BlobId]:
+        """Return the files that have been unused for this long, oldest first, unless their message may yet come."""
+        return [
+            blob_id
+            for blob_id, blob in sorted(self._blobs.items(), key=lambda item: item[1].used_at)
+            if now - blob.used_at > (unused_ms if blob.is_listed else UNLISTED_MS) and blob_id not in in_use
+        ]
 
     def _quota(self, host: HostId) -> int:
         return self.limits.store_bytes if host == self._me else self.limits.store_bytes // 2

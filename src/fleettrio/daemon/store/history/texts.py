@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from fleettrio.daemon.store.schema import DELIVERED, SENT_TEXT
 from fleettrio.ids import Gid, MsgId
-from fleettrio.wire.files import decode_files
+from fleettrio.wire.file_names import named_files
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
 __all__ = ("Text", "fold", "read_texts")
@@ -43,7 +43,8 @@ class Text(NamedTuple):
         """Return the text that a search looks at: the body and the names of the attachments."""
         if not self.files:
             return fold(self.body)
-        return b" ".join([fold(self.body), *(fold(file.name.encode()) for file in decode_files(self.files))])
+        names = " ".join(f"{file.name} {file.original}" for file in named_files(self.files))
+        return b" ".join([fold(self.body), fold(names.encode())])
 
 
 _KINDS = ", ".join(f"'{kind}'" for kind in sorted(MESSAGE_KINDS))
