@@ -73,11 +73,11 @@ def test_a_clone_on_the_host_takes_the_commits_and_gives_the_work(laptop, box, o
 
 @pytest.mark.parametrize("has_later_commit", [False, True])
 def test_a_shallow_clone_that_lacks_the_agents_base(laptop, box, origin, has_later_commit):
-    [agent] = spawn_here(laptop, origin, "--name", name(), *["--cwd", origin.cwd] * has_later_commit)
+    [agent] = spawn_here(laptop, origin, "--group", group := name(), *["--cwd", origin.cwd] * has_later_commit)
     work = worktree_of(box, agent).commit(2, "agent", a_txt="work")
     origin.commit(3, "lead", b_txt="later")
     here = clone(origin, "--depth=1")
-    refused = laptop.cli("fetch", agent, cwd=here.folder)
+    refused = laptop.cli("fetch", f"group:{group}", cwd=here.folder)
     assert (refused.code, here.git("branch", "--list", "fleet/*")) == (FAILED, "")
     follow(refused.text + refused.err, here)
     assert laptop.ok("fetch", agent, "--json", cwd=here.folder).json()["agents"][0]["commit"] == work

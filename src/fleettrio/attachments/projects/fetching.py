@@ -18,7 +18,7 @@ from contextlib import AbstractContextManager, nullcontext
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress
 from fleettrio.attachments.projects.packs import import_pack, opened, present, sample_history
 from fleettrio.attachments.projects.pieces import in_pieces, persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema.files import Downloaded
 from fleettrio.schema.projects import DownloadWork, Fetched, Packed, PackWork, WorkFetched
@@ -52,6 +52,8 @@ def fetch_work(
                     result = _fetch(call, repo, member, report)
             except FleetTrioError as error:
                 reason = getattr(error, "reason", "failed")
+                if reason == "other-project" and repo.is_shallow:  # the common commits may be those that it lacks
+                    reason, error.hint = "shallow-clone", f"this clone is shallow; run `{UNSHALLOW}`, and try again"
                 outcome = "skipped" if member.in_group and reason in ("other-project", "no-work-tree") else "failed"
                 result = Fetched(
                     agent=member.address, outcome=outcome, reason=reason, detail=str(error), hint=error.hint

@@ -13,7 +13,7 @@ import trio
 from fleettrio._util.sizes import format_size
 from fleettrio.attachments.omissions import describe, name_list
 from fleettrio.attachments.projects.packs import opened, present, write_pack
-from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
+from fleettrio.attachments.scratch_repository import ScratchRepository
 from fleettrio.attachments.snapshot import omissions_of, take_snapshot
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.api.auth.callers import Caller
@@ -104,16 +104,16 @@ class WorkMethods:
         return Path(entity.cwd), ""
 
     def _write_pack(self, folder: Path, base: str, params: PackWork, file: Path, room: int) -> Packed:
+        have, thin = params.have, not params.is_partial
         with opened(folder, confined=self._launches.profiles.has_sandboxes) as repo:
             if not repo.head:
                 raise CallError(FAILED, "no-work-tree", "its repository has no commit", "")
-            if not (shared := present(repo, params.have)) and params.have:
+            if not (shared := present(repo, have)) and have:
                 text = "it works in a repository that has no commit in common with this one"
-                hint = f"fetch from its project, which `fleettrio list` shows; in a shallow clone, run `{UNSHALLOW}`"
-                raise CallError(FAILED, "other-project", text, hint)
+                raise CallError(FAILED, "other-project", text, "`fleettrio list` shows its project; fetch from there")
             snapshot = take_snapshot(repo, repo.folder, self._private)
             hint = "have the agent delete large files"
-            size = write_pack(repo, snapshot.commit, shared, file, self._limit, hint, thin=not params.is_partial)
+            size = write_pack(repo, snapshot.commit, shared, file, self._limit, hint, thin=thin)
             since = next(iter(present(repo, [base] * bool(base)) or shared), "") or repo.git("mktree")
             omitted = omissions_of(repo, snapshot, repo.diff("diff-tree", "-r", since, snapshot.commit))
             return Packed(
