@@ -65,16 +65,16 @@ def repository(path):
 def test_files_are_sent_saved_and_returned_with_the_reply(agent, tmp_path):
     sender, recipient, content = agent(), agent(), os.urandom(1_500_000)
     (sender.cwd / "logs").mkdir()
-    (sender.cwd / "logs" / "my build.log").write_bytes(content)
+    (sender.cwd / "logs" / "my R&D.log").write_bytes(content)
     (sender.cwd / "empty").touch()
-    result = sender.call("fleet_send", to=recipient.name, attach=["logs/my build.log", f"{sender.cwd}/empty"])
+    result = sender.call("fleet_send", to=recipient.name, attach=["logs/my R&D.log", f"{sender.cwd}/empty"])
     (sent,), (renamed,) = result["sent"], result["warnings"]
-    assert "my_build.log" in renamed
+    assert "my R_D.log" in renamed
 
     (message,) = recipient.call("fleet_poll")["messages"]
     assert f'fleet_read(id="{sent["id"]}")' in recipient.call("fleet_read")["messages"][0]["text"]
     for text in (message["text"], *(each.call("fleet_read", id=sent["id"])["text"] for each in (sender, recipient))):
-        assert "my_build.log (1.4 MiB), empty (0 B)" in text
+        assert "my R&D.log saved as my R_D.log (1.4 MiB), empty (0 B)" in text
         assert f'fleet_files(id="{sent["id"]}")' in text
     log, empty = map(Path, recipient.call("fleet_files", id=sent["id"])["paths"])
     assert (log.read_bytes(), empty.read_bytes()) == (content, b"")
