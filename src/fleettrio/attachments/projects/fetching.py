@@ -18,7 +18,7 @@ from contextlib import AbstractContextManager, nullcontext
 from fleettrio.attachments.base import Call, FileError, Progress, no_progress
 from fleettrio.attachments.projects.packs import import_pack, opened, present, sample_history
 from fleettrio.attachments.projects.pieces import in_pieces, persist
-from fleettrio.attachments.scratch_repository import ScratchRepository
+from fleettrio.attachments.scratch_repository import UNSHALLOW, ScratchRepository
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.schema.files import Downloaded
 from fleettrio.schema.projects import DownloadWork, Fetched, Packed, PackWork, WorkFetched
@@ -52,6 +52,8 @@ def fetch_work(
                     result = _fetch(call, repo, member, report)
             except FleetTrioError as error:
                 reason = getattr(error, "reason", "failed")
+                if reason == "other-project" and repo.is_shallow:  # the common commits may be those that it lacks
+                    reason, error.hint = "shallow-clone", f"this clone is shallow; run `{UNSHALLOW}`, and try again"
                 outcome = "skipped" if member.in_group and reason in ("other-project", "no-work-tree") else "failed"
                 result = Fetched(
                     agent=member.address, outcome=outcome, reason=reason, detail=str(error), hint=error.hint
@@ -74,7 +76,7 @@ def _fetch(call: Call, repo: ScratchRepository, member: Member, progress: Progre
         raise FileError(member.problem, reason="host-silent", hint=f"fleettrio ping {member.host}", exit_code=FAILED)
     last, transfer = _resolve(repo, _LAST + member.gid), secrets.token_hex(16)
     have = sample_history(repo, [tip for tip in (last, repo.head) if tip])
-    packed: Packed = persist(call, "work.pack", PackWork(member.host, member.gid, transfer, have))
+    packed: Packed = persist(call, "work.pack", PackWork(member.host, member.gid, transfer, have, repo.is_partial))
     with (pack := repo.folder / "pack").open("wb") as file:
 
         def move(offset: int, length: int) -> int:
@@ -101,13 +103,15 @@ def _summary(repo: ScratchRepository, member: Member, packed: Packed) -> Fetched
     """Describe the work since the agent's start or, if that is unknown, what the caller's HEAD lacks."""
     since = next(iter(present(repo, [packed.base] if packed.base else [])), repo.head)
     base = repo.git("merge-base", since, packed.commit, empty_on=(1,)) if since else ""
+    # A partial clone may lack the earlier versions of the changed files.
+    compare = ("diff-tree", "-r", "--shortstat", base or repo.git("mktree"), packed.commit)
     return Fetched(
         agent=member.address,
         outcome="created",
         commit=packed.commit,
         commits=int(repo.git("rev-list", "--count", packed.head, *[f"^{since}"] * bool(since))),
         has_uncommitted=packed.commit != packed.head,
-        changes=repo.git("diff-tree", "-r", "--shortstat", base or repo.git("mktree"), packed.commit).strip(),
+        changes=repo.git(*compare, empty_on=(128,) if repo.is_partial else ()).strip(),
         notes=[f"it {note}" for note in packed.omitted],
     )
 
