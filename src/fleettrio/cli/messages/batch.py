@@ -29,7 +29,7 @@ from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.display import clean, one_line
 from fleettrio.cli.common.interrupts import deferred_interrupt
 from fleettrio.cli.common.options import DURATION, json_option, not_blank
-from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, width, write_json
+from fleettrio.cli.common.output import ProgressLine, advise, echo, note, print_error, width, write_json
 from fleettrio.cli.common.wait import print_changes, print_question
 from fleettrio.cli.messages.batch_summary import Repeat, Summary, print_bad_lines, print_command
 from fleettrio.cli.messages.json_input import read_messages
@@ -440,7 +440,7 @@ def _print_line_for_terminal(task: Task, text: str) -> None:
         print(reply.framed or quote_body(reply.body, reply.short))
     for view in task.tracker.outcomes:
         if view.exit_code or not view.answered_by:
-            echo(f"{'no answer to ' * bool(view.exit_code)}{view.short}: {one_line(view.sentence, 600)}", indent="  ")
+            advise(f"{'no answer to ' * bool(view.exit_code)}{view.short}: {one_line(view.sentence, 600)}", indent="  ")
     for warning in task.sent.warnings:
         echo(f"warning: {warning}", indent="  ")
     print()

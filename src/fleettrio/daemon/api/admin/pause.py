@@ -61,7 +61,7 @@ class PauseMethods:
         if not caller.gid:
             raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
         if params.all == bool(params.target):
-            example = f"fleettrio {'pause' if on else 'resume'} worker"
+            example = f"fleettrio {'pause' if on else 'resume'} AGENT"
             raise CallError(USAGE, "usage", "name an agent, a host or a trace, or give --all", example)
         target, label, hosts, is_broad = await self._target(params, Gid(caller.gid))
         if not caller.is_operator and (not on or is_broad):
@@ -220,7 +220,7 @@ class PauseMethods:
                     state = "refused" if is_fleet_wide and refusal == NOT_GRANTED else "failed"
                     return schema.PausedAt(host, state, why_refused(row, host, self._gateway))
                 about, short = (reasons.FAILED, row.reason, row.detail), short_id(row.msg_id)
-                why = reasons.reason_text(*about, who=host, host=host, short=short)
+                why = reasons.reason_text(*about, who=host, host=host, short=short, kind=row.kind)
                 return schema.PausedAt(host, "failed", why)
             case _:
                 why = "the request applies once the host is online"

@@ -113,7 +113,13 @@ class FileMethods:
         contents = dict(decode_files(row.files)) | {file.name: file.content for file in named_files(row.files)}
         short, content = short_id(row.msg_id), contents.get(params.name)
         if content is None:
-            raise CallError(FAILED, "no-such-file", f"{short} has no such attachment", f"fleettrio show {short}")
+            raise CallError(
+                FAILED,
+                "no-such-file",
+                f"{short} has no such attachment",
+                f"fleettrio show {short}",
+                f"call fleet_files with id {short}",
+            )
         source = row.from_host if isinstance(row, InboxRow) else self._me
         with _store_errors():
             try:

@@ -73,7 +73,13 @@ class ProjectMethods:
         try:
             self._gateway.spawns.admission.check_project(params.profile, origin.host, origin.by)
         except Refused as refused:
-            raise CallError(FAILED, refused.reason, refused.detail, "`fleettrio list` shows the profiles") from None
+            raise CallError(
+                FAILED,
+                refused.reason,
+                refused.detail,
+                "`fleettrio list` shows the profiles",
+                "fleet_list shows the profiles",
+            ) from None
         launcher, profile = self._launches.launcher, self._launches.profiles.get(params.profile)
         with disk_errors(self._me):
             if params.cwd:

@@ -110,7 +110,13 @@ class WorkMethods:
                 raise CallError(FAILED, "no-work-tree", "its repository has no commit", "")
             if not (shared := present(repo, have)) and have:
                 text = "it works in a repository that has no commit in common with this one"
-                raise CallError(FAILED, "other-project", text, "`fleettrio list` shows its project; fetch from there")
+                raise CallError(
+                    FAILED,
+                    "other-project",
+                    text,
+                    "`fleettrio list` shows its project; fetch from there",
+                    "ask the agent for its directory, and fetch in a clone of that project",
+                )
             snapshot = take_snapshot(repo, repo.folder, self._private)
             hint = "have the agent delete large files"
             size = write_pack(repo, snapshot.commit, shared, file, self._limit, hint, thin=thin)

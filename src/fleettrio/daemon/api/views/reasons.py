@@ -11,6 +11,7 @@ import re
 from collections.abc import Mapping
 
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.kinds import LIVE_KINDS
 from fleettrio.core.model.rows import SentRow, Source
 from fleettrio.core.receipts.incoming import TRUST_REASONS
 from fleettrio.core.state.outcomes import REFUSED, refusal_reason
@@ -35,9 +36,13 @@ __all__ = (
     "why_refused",
 )
 
-_COMMANDS = {"retry": "`fleettrio send --retry {id}`", "list": "`fleettrio list`", "queue": "--queue"}
+_COMMANDS = {
+    "retry": "`fleettrio send --retry {id}`",
+    "list": "`fleettrio list`",
+    "queue": ", or send with --queue to wait for the broker",
+}
 _FOR_POOL = {**_COMMANDS, "retry": "a new `fleettrio send`, or with --rerun-failed if it has a key"}
-_TOOLS = {"retry": "fleet_send", "list": "fleet_list", "queue": "queue=true"}
+_TOOLS = {"retry": "fleet_send", "list": "fleet_list", "queue": ", or send with queue=true to wait for the broker"}
 
 FAILED: Mapping[str, str] = {
     "abandoned": "the asker stopped waiting",
@@ -46,8 +51,7 @@ FAILED: Mapping[str, str] = {
     "bridge-untrusted": "the message was not sent",
     "broker-blocked": "the broker has a memory or disk alarm; once it clears, resend with {retry}",
     "broker-rebuilt": "the broker was rebuilt without its messages before {host} got this one; resend with {retry}",
-    "broker-unreachable": "the broker was unreachable, so the message never left this host; resend with {retry}, or "
-    "send with {queue} to wait for the broker",
+    "broker-unreachable": "the broker was unreachable, so the message never left this host; resend with {retry}{queue}",
     "busy": "too many messages were queued for the broker; resend with {retry}",
     "claim-undecided": "the message's claim could not be decided",
     "crash-suspect": "{host} crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",
@@ -184,17 +188,22 @@ def reason_text(
     short: str = "",
     tools: bool = False,
     is_pooled: bool = False,
+    kind: str = Kind.SEND,
 ) -> str:
     """Explain `reason` using `table`, and append `detail`.
 
     A suffix, as in `spawn: no profile`, is ignored for the look-up. With `tools`, advice names MCP tools. A pool
-    task cannot be resent under its id.
+    task cannot be resent under its id. The message's `kind` tells which command sent it, and so its options.
     """
     template = table.get(reason) or table.get(reason.partition(":")[0].partition("(")[0])
     if not template:
         return f"{reason}: {detail}" if detail else reason
     forms = _TOOLS if tools else _FOR_POOL if is_pooled else _COMMANDS
     actions = {name: action.format(id=short) for name, action in forms.items()}
+    if kind != Kind.SEND:
+        actions["queue"] = ""
+    if kind in LIVE_KINDS or kind == Kind.PAUSE:
+        actions["retry"] = "the same call" if tools else "the same command"
     text = template.format(who=who, host=host, id=short, **actions)
     return f"{text} ({detail})" if detail else text
 
@@ -206,9 +215,9 @@ def why_refused(row: SentRow, recipient: str, gateway: Gateway, *, tools: bool =
         return _not_granted(row, gateway)
     if reason in TRUST_REASONS:
         return f"{reason}{f' ({row.detail})' if row.detail else ''}. {_trust_fix(reason, row)}"
-    host, short = refused_by(row), short_id(row.msg_id)
+    host, short, pool = refused_by(row), short_id(row.msg_id), bool(row.pool)
     return reason_text(
-        REFUSALS, reason, row.detail, who=recipient, host=host, short=short, tools=tools, is_pooled=bool(row.pool)
+        REFUSALS, reason, row.detail, who=recipient, host=host, short=short, tools=tools, is_pooled=pool, kind=row.kind
     )
 
 

@@ -544,7 +544,9 @@ def _revocation(other: HostId, gateway: Gateway) -> str:
 def _reason(table: Mapping[str, str], row: SentRow | InboxRow, name: str, tools: bool = False) -> str:
     host = row.to_host if isinstance(row, SentRow) else row.from_host
     short, pooled = short_id(row.msg_id), isinstance(row, SentRow) and bool(row.pool)
-    return reason_text(table, row.reason, row.detail, who=name, host=host, short=short, tools=tools, is_pooled=pooled)
+    return reason_text(
+        table, row.reason, row.detail, who=name, host=host, short=short, tools=tools, is_pooled=pooled, kind=row.kind
+    )
 
 
 def describe_pause(target: str, gateway: Gateway) -> tuple[str, str]:

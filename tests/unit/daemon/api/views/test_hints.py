@@ -28,6 +28,7 @@ from fleettrio.daemon.runtime.calls import CallFailed
 from fleettrio.ids import short_id
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.tools import Interface
+from fleettrio.wire.envelope import Kind
 from tests.support.api.hints import HAVE_A_TOOL
 from tests.support.core.builders import agent
 from tests.support.core.views import rows
@@ -66,7 +67,7 @@ async def test_refusal_prefers_the_tool_hint(host, tool_hint, expected):
         assert jsonrpc.failure(error).data.hint == "command"
 
 
-@pytest.mark.parametrize("package", ["api", "core"])
+@pytest.mark.parametrize("package", ["daemon/api", "core"])
 def test_every_hint_with_a_command_has_a_tool_hint(package):
     files = sorted(SOURCES.glob(f"{package}/**/*.py"))
     assert files
@@ -176,3 +177,10 @@ def test_open_question_suggests_the_answer_tool():
     row = msgspec.structs.replace(row, kind="ASK")
     text = inbox_status_text(row, "worker@beta", beta.gateway, beta.clock.now.wall, tools=True)
     assert re.search(f"fleet_answer .*{short_id(row.msg_id)}", text)
+
+
+@pytest.mark.parametrize("kind", [Kind.SEND, Kind.REPLY, Kind.BROADCAST, Kind.SPAWN, Kind.ASK, Kind.PAUSE])
+def test_advice_on_a_failure_suits_the_command_that_sent_the_message(kind):
+    text = reasons.reason_text(reasons.FAILED, "broker-unreachable", "", kind=kind)
+    assert ("--queue" in text) == (kind == Kind.SEND)
+    assert ("--retry" in text) == (kind not in (Kind.ASK, Kind.PAUSE))
