@@ -9,6 +9,7 @@ import subprocess
 import pytest
 
 from fleettrio import schema
+from fleettrio.cli.common.output import print_error
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.api.mcp.context import Refusal
 from fleettrio.daemon.api.server.jsonrpc import CallError
@@ -108,3 +109,15 @@ def test_word_from_another_program_suggests_ours(cli, typed, meant):
     result = cli(typed)
     assert result.code == 2
     assert repr(meant) in result.err
+
+
+@pytest.mark.parametrize("before", range(0, 16, 3))
+def test_command_that_fits_on_a_line_is_not_wrapped(capsys, monkeypatch, before):
+    monkeypatch.setenv("COLUMNS", "80")
+    command = "`fleettrio host grant laptop pause spawn:coder`"
+    hint = f"{'word ' * before}run {command}, `and {'then ' * 30}more`, or a lone ` mark"
+    print_error("failed", hint)
+    lines = capsys.readouterr().err.splitlines()[1:]
+    assert any(command in line for line in lines)
+    assert max(map(len, lines)) <= 80
+    assert " ".join(lines).split() == ["hint:", *hint.split()]

@@ -258,7 +258,7 @@ def _wrap(text: str, indent: str) -> str:
         return text.rstrip(" ")
     lines: list[str] = []
     line = ""
-    for word in _words(text):
+    for word in _with_whole_commands(_words(text), available - len(indent)):
         piece = word if line.strip() or not lines else word.lstrip()
         must_split = _display_width(word) > available - len(indent)
         if _display_width(line + piece) > available and line.strip() and not must_split:
@@ -279,6 +279,17 @@ def _words(text: str) -> Iterator[str]:
         if word:
             yield gap + word
         gap = " " if word else f"{gap} "
+
+
+def _with_whole_commands(words: Iterator[str], limit: int) -> Iterator[str]:
+    """Join the words between each pair of backticks if they fit on a line, so that a command can be copied."""
+    span: list[str] = []
+    for word in words:
+        span.append(word)
+        if (joined := "".join(span)).count("`") % 2 == 0 or _display_width(joined) > limit:
+            yield from [joined] if _display_width(joined) <= limit else span
+            span = []
+    yield from span
 
 
 class ProgressLine:
