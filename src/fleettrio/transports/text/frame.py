@@ -176,11 +176,17 @@ def join(first: Text, others: Sequence[Text]) -> Text:
     return msgspec.structs.replace(first, framed=framed, notice=notice)
 
 
+def _file_name(name: str) -> str:
+    """Quote a name that is not a single word, so that its sender's words cannot pass for the frame's."""
+    shown = one_line(name, NOTE_LIMIT).replace('"', "'")
+    return shown if shown.replace(".", "").replace("-", "").replace("_", "").isalnum() else f'"{shown}"'
+
+
 def _file_lines(files: Sequence[tuple[str, int]], short_id: str, tag: str, interface: Interface) -> list[str]:
     """List the attachments, and say how to save them."""
     if not files:
         return []
-    listed = ", ".join(f"{one_line(name, NOTE_LIMIT)} ({format_size(size)})" for name, size in files)
+    listed = ", ".join(f"{_file_name(name)} ({format_size(size)})" for name, size in files)
     omissions = [f"{tag} the git work has omissions: read {OMISSIONS} first" for name, _ in files if name == OMISSIONS]
     return [f"{tag} attached: {listed}", *omissions, f"{tag} to save the files: {interface.save(short_id)}"]
 
