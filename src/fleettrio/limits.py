@@ -5,7 +5,7 @@ __all__ = ("DEFAULT_APPROVAL_S", "MAX_APPROVAL_S", "MAX_ATTEMPTS", "MAX_BUDGET",
 MAX_ATTEMPTS = 10
 """The largest number of attempts that a pool task can have."""
 MAX_BUDGET = 100_000
-"""The largest budget of direction changes that a trace can have."""
+"""The largest budget of exchanges that a trace can have."""
 MAX_POLL_S = 50.0
 """The longest time for which the daemon lets one socket call block."""
 DEFAULT_APPROVAL_S = 3_600.0

@@ -31,7 +31,6 @@ OTHER_OPTIONS = {"--acp"}
 """Options of other programs that a hint names without their command."""
 ABOUT_OTHER_PROGRAMS = ("integrations/", "transports/harness/", "testing/", "bench/")
 """Here, options and tables may be those of a client or a tool."""
-KNOWN = r"cli/admin/uninstall.py:\d+: lacks its argument: fleettrio host remove"
 NAMES_SOMETHING = re.compile(r"fleettrio|--|\[|fleet_|docs/")
 
 
@@ -137,7 +136,6 @@ def test_everything_that_a_text_names_exists():
         if " " in text and NAMES_SOMETHING.search(text)
         for problem in problems(text, file, is_shown)
     ]
-    found = [each for each in found if not re.match(KNOWN, each)]
     assert not found, "\n".join(found)
 
 

@@ -166,7 +166,7 @@ class LoopsSection(msgspec.Struct, frozen=True):
     """
 
     budget: Annotated[int, msgspec.Meta(ge=1, le=MAX_BUDGET)] = 50
-    """The number of direction changes without operator input at which a conversation between two agents is held.
+    """The number of exchanges without operator input at which a conversation between two agents is held.
 
     A completed call does not count. `send --budget` and `resume --budget` override this for one conversation.
     """

@@ -24,7 +24,7 @@ class Pause(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     all: bool = False
     """Apply to all delivery on every host, instead of to `target`."""
     budget: Annotated[int, msgspec.Meta(ge=1, le=MAX_BUDGET)] | msgspec.UnsetType = msgspec.UNSET
-    """For `resume` with a trace or message id: how often the conversation may change direction from now on."""
+    """For `resume` with a trace or message id: the number of further exchanges that the conversation may have."""
 
 
 class PausedAt(msgspec.Struct):

@@ -89,7 +89,7 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     call: bool | msgspec.UnsetType = msgspec.UNSET
     """The sender will wait for the reply, so the loop guard does not count the message as part of an exchange."""
     budget: Annotated[int, Meta(ge=1, le=MAX_BUDGET)] | msgspec.UnsetType = msgspec.UNSET
-    """How often the conversation may change direction before it is held. Operator only."""
+    """The number of exchanges that the conversation may have before it is held. Operator only."""
     files: Attachments | msgspec.UnsetType = msgspec.UNSET
     """Up to 16 files from `upload`. With files, the body may be empty."""
     same_project: bool | msgspec.UnsetType = msgspec.UNSET

@@ -15,7 +15,7 @@ from fleettrio.integrations.harnesses import HARNESSES, find_integration
 __all__ = ("SHELL", "Interface", "ToolClient", "ToolRegistry")
 
 _TOOL_NAME = re.compile(
-    r"\b(?:fleet_(?:send|poll|reply|cancel|read|files|ask|answer|list|trace|spawn|broadcast|stop)"
+    r"\b(?:fleet_(?:send|poll|reply|cancel|read|files|ask|answer|list|trace|spawn|broadcast|stop|fetch)"
     r"|msg_send|inbox_(?:read|ack))\b(?!@)"
 )
 

@@ -326,7 +326,7 @@ class PauseBody(Body, frozen=True, kw_only=True):
     target: Annotated[str, text_up_to(128)]
     on: Annotated[bool, a_flag]
     budget: Annotated[int, msgspec.Meta(description=f"0 to {MAX_BUDGET}", ge=0, le=MAX_BUDGET)] = 0
-    """When a trace is resumed, its new budget of direction changes; 0 leaves it unchanged."""
+    """When a trace is resumed, its new budget of exchanges; 0 leaves it unchanged."""
 
 
 class TracedBody(OpenBody, frozen=True, kw_only=True):

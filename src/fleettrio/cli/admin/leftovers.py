@@ -106,7 +106,7 @@ async def find_programs(paths: Paths) -> Programs:
 def print_installation(prefix: Path) -> None:
     """Print how to remove the installation in the Python environment `prefix`, and its lines in start-up files."""
     if own_copy():
-        echo("`fleettrio connect` installed this copy; to remove it, run `fleettrio host remove` where that ran, then:")
+        echo("`fleettrio connect` installed this copy; run `fleettrio host remove HOST` where that ran, then:")
         print(f"  rm -r {shlex.join(removable_paths())}")
         return
     print("to remove the package:")

@@ -52,7 +52,7 @@ def pause(target: str, all_hosts: bool, as_json: bool) -> int:
     "--budget",
     type=click.IntRange(1, MAX_BUDGET),
     metavar="N",
-    help="Let the conversation change direction N times from now on before it is held again.",
+    help="Allow the conversation N more exchanges before it is held again.",
 )
 @json_option
 def resume(target: str, all_hosts: bool, budget: int | None, as_json: bool) -> int:

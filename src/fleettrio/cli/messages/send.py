@@ -109,7 +109,7 @@ _INPUT_WAIT_S = 3.0
     "--budget",
     type=click.IntRange(1, MAX_BUDGET),
     metavar="N",
-    help="Let the conversation change direction N times before it is held (operator only).",
+    help="Allow the conversation N exchanges before it is held (operator only).",
 )
 @click.option("--no-reply", is_flag=True, help="Do not request a reply.")
 @click.option("--live", is_flag=True, help="Fail immediately if the recipient's host is offline.")

@@ -98,7 +98,7 @@ class SendRequested(Request, frozen=True, kw_only=True):
     is_call: bool = False
     """The sender will wait for the reply."""
     budget: int | None = None
-    """The budget of direction changes that an operator gives the trace."""
+    """The budget of exchanges that an operator gives the trace."""
     files: bytes | None = None
     """The attachments (`wire.files`), which this host has stored."""
     step: HopContext | None = None
