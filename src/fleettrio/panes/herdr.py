@@ -11,6 +11,8 @@ Behaviour of herdr that this module and its callers must allow for:
 - A workspace whose directory does not exist starts in the home directory, without an error.
 - A repository's workspace is the parent of the workspaces of its worktrees. Closing the parent, or its last pane if the
   user has turned `confirm_close` off, closes them all. A pane whose shell exits takes only its own workspace with it.
+- A read of `recent` text that asks for more lines than a full-screen agent shows scrolls its pane if it is idle, and
+  fails (`agent_not_idle`) if it is not. A read of the `visible` screen, or in the format `ansi`, does neither.
 - Text is forwarded unchanged, including the sequence that ends a paste, so callers must sanitise it.
 - Older servers will prompt a blocked agent, and Enter would then answer its dialog. Check the status first.
 - An error does not imply that nothing happened. A prompt that was written but had no effect (`agent_prompt_stalled`)
@@ -316,8 +318,8 @@ class Herdr:
         await self._call("agent.send_keys", {"target": agent.pane_id, "keys": [name]}, dict[str, Any])
 
     async def history(self, agent: HerdrAgent, lines: int) -> str:
-        """Return the last `lines` lines of the agent's screen and scrollback."""
-        params = {"target": agent.pane_id, "source": "recent_unwrapped", "lines": lines, "format": "text"}
+        """Return the last `lines` lines of the agent's screen and scrollback, with their escape sequences."""
+        params = {"target": agent.pane_id, "source": "recent_unwrapped", "lines": lines, "format": "ansi"}
         return (await self._call("agent.read", params, _Read)).read.text
 
     @staticmethod

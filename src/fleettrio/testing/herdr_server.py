@@ -13,7 +13,9 @@ From herdr's source: an agent target is a current pane id or an agent name, neve
 (`resolve_agent_target`); a prompt during start-up is `agent_not_ready`; `pane.process_info` reports no tty. Closing a
 group's parent closes the whole group (`close_selected_workspace`), and `pane.close` refuses that only while
 `confirm_close` is set. A pane whose shell exits closes no other workspace (`handle_pane_died`). A shell whose directory
-is missing starts in the home directory (portable-pty's `CommandBuilder`).
+is missing starts in the home directory (portable-pty's `CommandBuilder`). A read of recent text that is
+longer than a full-screen agent's pane fails unless the agent is idle (`agent_read_not_idle_error`), and otherwise turns
+its mouse wheel (`alt_screen_read_spec`).
 """
 
 from __future__ import annotations
@@ -41,6 +43,9 @@ MAX_LINE_BYTES = 1024 * 1024
 EFFECT_S = 0.4
 """How long to wait for a prompt to have an effect. The real herdr waits 5 s."""
 RULE = "─" * 40
+ROWS = 24
+"""The height of a pane. Every fake agent uses the alternate screen and mouse reports."""
+WHEEL_UP, WHEEL_DOWN = b"\x1b[<64;40;12M", b"\x1b[<65;40;12M"
 
 Params = dict[str, Any]
 
@@ -284,7 +289,15 @@ class HerdrServer:
     def _agent_read(self, params: Params) -> Params:
         agent = self._find(params["target"])
         assert params["source"] in ("visible", "recent", "recent_unwrapped", "detection")
-        return {"type": "pane_read", "read": {"pane_id": agent.pane, "text": agent.screen(), "truncated": False}}
+        text, lines = agent.screen(), params.get("lines")
+        if params.get("format") == "ansi":
+            text = "".join(f"\x1b[0m\x1b[38;2;136;136;136m{line}\x1b[0m\r\n" for line in text.splitlines())
+        elif params["source"].startswith("recent") and (80 if lines is None else lines) > ROWS:
+            if agent.status in ("idle", "done"):
+                agent.raw += WHEEL_UP * 3 + WHEEL_DOWN * 3
+            elif lines is not None:
+                raise Refused("agent_not_idle", f"cannot read {lines} lines while {agent.pane} is {agent.status}")
+        return {"type": "pane_read", "read": {"pane_id": agent.pane, "text": text, "truncated": False}}
 
     def _agent_prompt(self, params: Params) -> Params:
         agent = self._find(params["target"])

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
-from fleettrio.transports.steering import Interruptible, Observable, SteeringError
+from fleettrio.transports.steering import Interruptible, Observable, SteeringError, UnreadableOutput
 
 __all__ = ("FallbackTransport",)
 
@@ -80,9 +80,15 @@ class FallbackTransport:
 
     async def output(self, lines: int) -> str:
         """Return the output of the last transport that has any: a terminal shows more than an API, such as dialogs."""
+        failure = None
         for transport in reversed(self._transports):
-            if isinstance(transport, Observable) and (text := await transport.output(lines)):
-                return text
+            try:
+                if isinstance(transport, Observable) and (text := await transport.output(lines)):
+                    return text
+            except UnreadableOutput as error:
+                failure = failure or error
+        if failure:
+            raise failure
         return ""
 
     async def interrupt(self, is_running: Callable[[], bool]) -> None:

@@ -14,7 +14,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 
 import msgspec
@@ -25,8 +24,9 @@ from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Not
 from fleettrio.transports.harness import Harness, not_ready, read_screen
 from fleettrio.transports.keys import KeyInterrupter, View
 from fleettrio.transports.nonces import PromptConfirmations
-from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.steering import SteeringError, UnreadableOutput
 from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.text.stream_dialects import strip_terminal_codes
 
 __all__ = ("HerdrTransport",)
 
@@ -117,9 +117,13 @@ class HerdrTransport:
         """Do nothing: this transport holds no resources."""
 
     async def output(self, lines: int) -> str:
-        with contextlib.suppress(HerdrError, SteeringError):
-            return (await self._herdr.history(await self._own_agent(), lines)).rstrip()
-        return ""
+        try:
+            styled = await self._herdr.history(await self._own_agent(), lines)
+        except SteeringError:
+            return ""
+        except HerdrError as error:
+            raise UnreadableOutput(str(error)) from error
+        return strip_terminal_codes(styled.encode()).decode(errors="replace").replace("\r\n", "\n").rstrip()
 
     async def interrupt(self, is_running: Callable[[], bool], *, is_blocked: bool = False) -> None:
         """End the turn with the harness's keys (see `transports.keys`)."""

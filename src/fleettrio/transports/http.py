@@ -27,7 +27,7 @@ import trio
 
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.steering import SteeringError, UnreadableOutput
 
 if TYPE_CHECKING:
     from fleettrio.transports.nonces import PromptConfirmations
@@ -233,7 +233,7 @@ class HttpTransport:
                 found = await self._request("GET", f"/session/{self._session}/message?limit={limit}")
                 parts = (part for message in msgspec.convert(found, list[_Message]) for part in message.parts)
                 return "\n".join(filter(None, (part.lines().strip() for part in parts)))
-        return ""
+        raise UnreadableOutput("opencode's server did not return the session's messages")
 
     async def interrupt(self, is_running: Callable[[], bool]) -> None:
         """Abort the session's turn. A prompt that opencode has queued ends with it."""

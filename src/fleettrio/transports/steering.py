@@ -7,7 +7,7 @@ from typing import Protocol, runtime_checkable
 
 from fleettrio.integrations.harnesses.dialogs import is_incomplete
 
-__all__ = ("INTERRUPT_S", "Interruptible", "Observable", "SteeringError", "check_complete")
+__all__ = ("INTERRUPT_S", "Interruptible", "Observable", "SteeringError", "UnreadableOutput", "check_complete")
 
 INTERRUPT_S = 10.0
 """How long `Interruptible.interrupt` may take before it is cancelled and reported as `not-interrupted`."""
@@ -19,6 +19,10 @@ class SteeringError(Exception):
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
         self.reason = reason
+
+
+class UnreadableOutput(Exception):
+    """An agent's output could not be read, which does not mean that it has none. The text says why."""
 
 
 def check_complete(text: str) -> None:
@@ -35,7 +39,7 @@ class Observable(Protocol):
     async def output(self, lines: int) -> str:
         """Return at least the last `lines` lines, if there are that many. The caller sanitises and cuts them.
 
-        This never affects the agent, and may run concurrently with any other method.
+        This never affects the agent, and may run concurrently with any other method. Raises `UnreadableOutput`.
         """
 
 

@@ -43,7 +43,7 @@ from fleettrio.transports.first_run import answer, question_on
 from fleettrio.transports.harness import Harness, Reading, not_ready, read_screen
 from fleettrio.transports.keys import KeyInterrupter, View
 from fleettrio.transports.nonces import PromptConfirmations
-from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.steering import SteeringError, UnreadableOutput
 
 __all__ = (
     "SteerableTerminal",
@@ -259,7 +259,7 @@ class TerminalTransport:
 
     async def output(self, lines: int) -> str:
         """Return the agent's screen. A terminal that another program has taken over shows nothing of the agent."""
-        with contextlib.suppress(TerminalError):
+        try:
             snapshot = await self._snapshot()
             if snapshot is None or self._check_ready(snapshot, "now").state is AgentState.GONE:
                 return ""
@@ -268,7 +268,8 @@ class TerminalTransport:
             if isinstance(self._terminal, SteerableTerminal):
                 return (await self._terminal.history(lines)).rstrip()
             return "\n".join(snapshot.screen.lines).rstrip()
-        return ""
+        except TerminalError as error:
+            raise UnreadableOutput(str(error)) from error
 
     async def interrupt(self, is_running: Callable[[], bool], *, is_blocked: bool = False) -> None:
         """End the turn with the harness's keys (see `transports.keys`)."""

@@ -16,7 +16,7 @@ from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.http import HttpTransport
-from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.steering import SteeringError, UnreadableOutput
 from fleettrio.transports.tmux import TmuxTransport
 
 WORKING = ("--mode", "working", "--hold")
@@ -178,6 +178,24 @@ async def test_herdr_agent_is_shown_and_interrupted(herdr, impatient):
     assert agent.raw == b"\x1b"
 
 
+@pytest.mark.parametrize("mode", ["idle", "working", "dialog"])
+async def test_herdr_agent_is_read_in_any_state_without_scrolling_it(herdr, mode):
+    agent = herdr.add(mode=mode)
+    transport = HerdrTransport(herdr.target(agent), load_harness("claude"))
+    assert (await transport.output(200), agent.raw) == (agent.screen().rstrip(), b"")
+
+
+async def test_failed_read_is_reported_unless_another_transport_has_output(opencode, herdr):
+    terminal = HerdrTransport(herdr.target(herdr.add()), load_harness("claude"))
+    server = HttpTransport(opencode.url, "mine")
+    chain, herdr.garbage = FallbackTransport([server, terminal]), b"?\n"
+    for transport in (terminal, chain):
+        with pytest.raises(UnreadableOutput):
+            await transport.output(40)
+    text = await deliver(server, "task")
+    assert await chain.output(40) == text
+
+
 async def test_http_interrupt_touches_only_its_own_session(opencode):
     transport, other = HttpTransport(opencode.url, "mine"), HttpTransport(opencode.url, "other")
     assert await refusal(transport) == "turn-over"
@@ -194,7 +212,9 @@ async def test_http_interrupt_touches_only_its_own_session(opencode):
 async def test_faulty_server_gives_no_output_and_no_interrupt(opencode, response):
     opencode.odd = dict.fromkeys(("/session/status", "/session/mine/message?limit=20"), response)
     transport = HttpTransport(opencode.url, "mine")
-    assert (await refusal(transport), await transport.output(40)) == ("not-interrupted", "")
+    assert await refusal(transport) == "not-interrupted"
+    with pytest.raises(UnreadableOutput):
+        await transport.output(40)
 
 
 async def test_chain_prefers_the_server_for_interrupts_and_the_terminal_for_output(opencode, herdr):

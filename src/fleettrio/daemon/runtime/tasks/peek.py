@@ -23,7 +23,7 @@ from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.schema import Unavailable
 from fleettrio.schema.steering import DialogView, Peeked, TaskView
 from fleettrio.schema.teams import Place
-from fleettrio.transports.steering import Observable, SteeringError
+from fleettrio.transports.steering import Observable, SteeringError, UnreadableOutput
 from fleettrio.transports.text.sanitise import clean, one_line
 
 __all__ = ("last_lines", "peek", "places_of")
@@ -131,10 +131,15 @@ def _without_nulls(fields: dict[str, Any]) -> dict[str, Any]:
 
 async def _output(gid: Gid, lines: int, executor: Executor) -> str:
     worker = executor.workers.get(gid)
-    if lines and worker is not None and isinstance(worker.transport, Observable):
-        with trio.move_on_after(OUTPUT_S):
+    if not lines or worker is None or not isinstance(worker.transport, Observable):
+        return ""
+    problem = f"no response within {OUTPUT_S:g} s"
+    with trio.move_on_after(OUTPUT_S):
+        try:
             return last_lines(await worker.transport.output(lines), lines)
-    return ""
+        except UnreadableOutput as error:
+            problem = one_line(str(error), QUEUED_CHARS)
+    return f"[the output cannot be read: {problem}]"
 
 
 def last_lines(output: str, count: int) -> str:
