@@ -32,6 +32,11 @@ QUIET_S = 0.25
 RETRYING_S = 60.0
 """How long a program may retry within a turn before that counts as an outage."""
 _STOP_PROBLEMS = {"end_turn": "", "max_tokens": OUTPUT_LIMIT}
+LOST_FOR_MODEL = (
+    "Your earlier conversation was lost when your program restarted. If the following message depends on it, say so"
+    " in your answer instead of guessing."
+)
+LOST_FOR_SENDER = "[new conversation: the agent's program restarted and could not restore its earlier one]"
 _MAX_PROBLEM = 10_000
 _EXIT_S = 1.0
 """Timeout for the rest of the output after the program's exit, or for its exit after the output ends."""
@@ -86,6 +91,10 @@ class _Adapter:
         """The latest call that the agent itself has started, with its key above."""
         self._task = ""
         """The short id of the latest message."""
+        self._told: set[str] = set()
+        """The senders that have had an answer since the conversation was lost."""
+        self._untold = ""
+        """The sender of the running turn's task, if it is not among them."""
         self._calls: dict[str, Json] = {}
         self._call_ids = collections.deque[str](maxlen=MAX_CALL_IDS)
         """The calls that have started, including those of earlier turns, which may still be running."""
@@ -104,9 +113,11 @@ class _Adapter:
             self._nursery.start_soon(self._approvals.tell, notice)
         async for line in LineReader(trio.lowlevel.FdStream(os.dup(0))):
             match json.loads(line):
-                case {"type": "message", "id": task, "text": text}:
-                    self._task = task
-                    await self._nursery.start(self._run_turn, session, text)
+                case {"type": "message", "id": task, "text": text} as message:
+                    self._task, asker = task, message.get("asker", "")
+                    self._untold = asker if session.not_restored and asker not in self._told else ""
+                    prompt = f"{LOST_FOR_MODEL}\n{text}" if self._untold else text
+                    await self._nursery.start(self._run_turn, session, prompt)
                 case {"type": "interrupt"} if self._in_turn or self._requests:
                     self._is_cancelled = True
                     await self._agent.send(method="session/cancel", params={"sessionId": session.id})
@@ -161,6 +172,9 @@ class _Adapter:
             answer += f"\n\n[permission was refused for: {self._refused}]"
         elif is_before_call and not problem and self._last_call.get("status") == "failed":
             problem = f"its last tool call failed: {title_of(self._last_call)}"
+        if self._untold and answer and not problem:
+            self._told.add(self._untold)
+            answer = f"{LOST_FOR_SENDER}\n\n{answer}"
         record(f"[turn failed: {problem}]" if problem else "[turn ended]")
         answer = fit_answer(answer.encode("utf-8", "replace"), MAX_BODY_BYTES).decode()
         emit("result", text=answer, problem=shorten(problem.strip(), _MAX_PROBLEM), outage=outage)

@@ -11,13 +11,15 @@ from fleettrio import __version__
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
 from fleettrio.integrations.acp.clients import EXTENSIONS, SESSION_EXTENSIONS
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.acp.errors import AUTH_REQUIRED, outage_of
+from fleettrio.integrations.acp.errors import AUTH_REQUIRED, FINAL_CODES, UNAVAILABLE_CODES, outage_of
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
 
 __all__ = ("LOG_IN", "Session", "open_session")
 
 VERSION = 1
 INITIALISE_S, SESSION_S = 120.0, 300.0
+RETRY_DELAYS_S = (1.0, 2.0, 4.0)
+"""The pauses between attempts to restore a conversation. Some programs report a missing one as an internal error."""
 LOG_IN = "the program is not logged in; log in with its own command"
 _NOT_ACP = "check that the command has the option that selects ACP, such as --acp"
 _CAPABILITIES = {"session": {"notices": {}}, "_meta": EXTENSIONS}
@@ -97,11 +99,19 @@ async def _open(agent: Connection, hello: Json, saved: str) -> tuple[Json, str]:
         "session/load": can.get("loadSession") is True,
     }
     problem = "the program cannot restore conversations" if saved else ""
-    for method in [method for method, is_offered in offered.items() if is_offered and saved]:
-        try:
-            return await agent.call(method, sessionId=saved, **setup) | {"sessionId": saved}, ""
-        except AgentError as error:  # a missing login fails the next call too, so the saved session is kept
-            problem = str(error)
+    errors: dict[str, AgentError] = {}
+    methods = [method for method, is_offered in offered.items() if is_offered and saved]
+    for delay_s in (0.0, *RETRY_DELAYS_S):
+        await trio.sleep(delay_s if methods else 0)
+        for method in methods:
+            try:
+                return await agent.call(method, sessionId=saved, **setup) | {"sessionId": saved}, ""
+            except AgentError as error:  # a missing login fails `session/new` too, so the saved session is kept
+                errors[method], problem = error, str(error)
+        methods = [method for method in methods if errors[method].fields.get("code") not in FINAL_CODES]
+    for last in errors.values():
+        if last.fields.get("code") in UNAVAILABLE_CODES:  # the conversation is not at fault, so wait for the outage
+            raise last
     return await agent.call("session/new", **setup), problem
 
 

@@ -3,6 +3,7 @@
 It extends the `lines` dialect:
 
     stdin   {"type": "decide", "request": ID, "allow": true}
+            {"type": "message", "asker": GID, ...}     who awaits the reply, and must learn of a lost conversation
     stdout  {"type": "ready", "about": TEXT}           the session is open; no message is delivered before
             {"type": "failed", "problem": TEXT}        the adapter exits, and its turn fails; may have an `outage`
             {"type": "session", "id": ID}              the conversation to continue after a restart; it `replaces`

@@ -43,6 +43,8 @@ class Text(msgspec.Struct, frozen=True):
     nonce: str
     ids: tuple[MsgId, ...] = ()
     """The messages that it carries, for a `RecoverableTransport`."""
+    asker: str = ""
+    """The gid of the sender that awaits a reply, for an ACP agent."""
 
     @property
     def tagged_notice(self) -> str:

@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from fleettrio.acp.adapter import LOST_FOR_MODEL, LOST_FOR_SENDER
 from fleettrio.core.tasks.states import END_DETAILS
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.testing.waiting import wait_until
@@ -88,14 +89,21 @@ def test_after_a_reboot_the_conversation_continues_and_nothing_runs_twice(make, 
 
 
 @pytest.mark.parametrize("features", [(), ("resume",)])
-def test_a_conversation_that_cannot_be_continued_is_replaced_and_the_operator_told(make, host, features):
+def test_a_conversation_that_cannot_be_continued_is_replaced_and_the_operator_and_each_sender_told(
+    make, host, features
+):
     agent = make(*features).started()
     assert agent.ask("say one") == (0, "one")
     session = agent.view().session
     (agent.folder / session).unlink()
     agent.kill()
-    assert agent.ask("history") == (0, "history")
+    assert agent.ask("history") == (0, f"{LOST_FOR_SENDER}\n\nhistory")
     wait_until("the operator is notified", lambda: any(session.encode() in one.body for one in take(host, None, 0)))
+    assert LOST_FOR_MODEL in agent.peek().output
+    assert agent.ask("say two") == (0, "two")
+    other = attach(host, f"asks-{agent.name}")
+    answers = [host.ok("send", agent.name, "say three", "--wait", token=other).text for _ in range(2)]
+    assert [LOST_FOR_SENDER in answer for answer in answers] == [True, False]
 
 
 def test_the_name_keeps_its_conversation_until_new_and_detach_leaves_no_process(make, host):

@@ -80,7 +80,8 @@ class Dialect(Protocol):
 
 class _Lines:
     def encode(self, text: Text) -> bytes:
-        return encode_line({"type": "message", "id": text.short_id, "text": text.framed})
+        asker = {"asker": text.asker} if text.asker else {}
+        return encode_line({"type": "message", "id": text.short_id, "text": text.framed, **asker})
 
     def decode(self, event: Mapping[str, Any]) -> TurnStarted | Turn | None:
         match event.get("type"):

@@ -273,6 +273,8 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
                 text = await framed_write(row, executor)
                 if row.wants_reply and isinstance(transport, StreamTransport) and transport.take_briefing():
                     text = _briefed(text, row.gid, executor)
+                if row.wants_reply and isinstance(transport, AcpTransport):
+                    text = msgspec.structs.replace(text, asker=row.sender)
             error = outcome.error
         except* StoreError as errors:
             error = f"the body cannot be read: {first_of(errors)}"

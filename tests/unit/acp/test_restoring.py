@@ -1,0 +1,58 @@
+"""A conversation is given up only if the program cannot restore it, and not for a passing error."""
+
+import pytest
+
+from fleettrio.acp.connection import AgentError, Failure
+from fleettrio.acp.session import RETRY_DELAYS_S, open_session
+from fleettrio.integrations.acp.command import AcpCommand
+
+ATTEMPTS = 1 + len(RETRY_DELAYS_S)
+INTERNAL, MISSING, OVERLOADED = -32603, -32002, -32004
+
+
+class Program:
+    """Fails each request to restore a conversation with the next of `codes`, until there are none."""
+
+    def __init__(self, *codes, resumes=False):
+        self.codes, self.calls = [*codes], []
+        self.can = {"loadSession": True, "sessionCapabilities": {"resume": {}} if resumes else {}}
+
+    async def call(self, method, **_):
+        if method == "initialize":
+            return {"protocolVersion": 1, "agentCapabilities": self.can}
+        self.calls.append(method.removeprefix("session/"))
+        if method != "session/new" and self.codes:
+            raise AgentError({"code": self.codes.pop(0), "message": "it failed"})
+        return {"sessionId": "new"}
+
+    async def open(self):
+        return await open_session(self, AcpCommand(argv=("program",)), "saved")
+
+
+@pytest.mark.parametrize(
+    ("codes", "loads", "session"),
+    [
+        ([INTERNAL], 2, "saved"),
+        ([OVERLOADED, INTERNAL, None], 4, "saved"),
+        ([INTERNAL] * ATTEMPTS, ATTEMPTS, "new"),
+        ([MISSING], 1, "new"),
+        ([-32602], 1, "new"),
+        ([OVERLOADED, MISSING], 2, "new"),
+    ],
+)
+async def test_only_an_error_that_may_pass_is_retried(autojump_clock, codes, loads, session):
+    opened = await (program := Program(*codes)).open()
+    assert (program.calls.count("load"), opened.id, bool(opened.not_restored)) == (loads, session, session == "new")
+
+
+async def test_each_method_is_retried_by_its_own_error(autojump_clock):
+    opened = await (program := Program(-32601, INTERNAL, resumes=True)).open()
+    assert (program.calls, opened.id) == (["resume", "load", "load"], "saved")
+
+
+@pytest.mark.parametrize("code", [-32003, OVERLOADED])
+async def test_lasting_outage_keeps_the_conversation(autojump_clock, code):
+    with pytest.raises(Failure) as raised:
+        await (program := Program(*[code] * ATTEMPTS)).open()
+    assert raised.value.outage is not None
+    assert "new" not in program.calls
