@@ -27,6 +27,7 @@ __all__ = (
     "FAILPOINT_ARMED",
     "Counters",
     "FailPoint",
+    "error_stream",
     "failpoint",
     "get_logger",
     "is_debug_logged",
@@ -78,6 +79,11 @@ def set_up_log(
         cache_logger_on_first_use=False,
     )
     return target
+
+
+def error_stream(log_file: Path) -> TextIO:
+    """Return standard error, which is rotated if it has been redirected to `log_file`."""
+    return _open_log("", log_file) or sys.stderr
 
 
 def _open_log(file: str, default_file: Path | None) -> TextIO | None:

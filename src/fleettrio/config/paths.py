@@ -71,6 +71,10 @@ class Paths(msgspec.Struct, frozen=True):
         return self.state_dir / "daemon.log"
 
     @property
+    def courier_log_file(self) -> Path:
+        return self.state_dir / "courier.log"
+
+    @property
     def default_bridge_root(self) -> Path:
         return self.state_dir / "amq"
 

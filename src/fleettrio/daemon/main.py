@@ -100,7 +100,7 @@ from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
 from fleettrio.integrations import reply_spool
 from fleettrio.transports.agent_state import AgentStateTracker
-from fleettrio.transports.factory import terminate_orphans
+from fleettrio.transports.factory import remove_orphaned_output, terminate_orphans
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.worker_token import worker_token
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
@@ -449,6 +449,7 @@ async def _recover(executor: Executor, environments: Inheritance, env: Mapping[s
     with isolated("cleanup"):
         await terminate_orphans(filter(_needs_delivery_task, entities.values()), env)
         environments.keep_only(entities)
+        remove_orphaned_output(entities, env)
 
 
 async def _run_sessions(

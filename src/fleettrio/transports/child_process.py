@@ -8,6 +8,7 @@ Invariants:
 3. Input lines are written completely. After a partial write the child is terminated, because the next line would be
    appended to the fragment.
 4. Output is bounded. The file is truncated between turns, and excessive output within a turn terminates the child.
+   Standard error is cut to its end at any time. Both limits need a running daemon.
 5. The next daemon reads the output again from the start of the first turn whose end was not committed. Until that
    commit, no message is written and no output is deleted.
 6. The next daemon knows whether a message was written. The last part of its line is one atomic write, which also sets
@@ -26,6 +27,7 @@ import select
 import subprocess
 import termios
 import threading
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -39,7 +41,7 @@ from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import MsgId
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.transports.durable_files import reserve_space, save_record
-from fleettrio.transports.process import TAIL_BYTES, open_output
+from fleettrio.transports.process import TAIL_BYTES, limit_output, open_output
 from fleettrio.transports.text.stream_dialects import SKIPPED
 
 __all__ = ("MAX_NOTE", "ChildProcess", "OutputOverflow")
@@ -48,6 +50,10 @@ MAX_LINE_BYTES, _END_BYTES = 8 * 1024 * 1024, 64 * 1024
 """A longer output line loses all but its ends. The largest body fits, however it is escaped."""
 TRUNCATE_ABOVE_BYTES, MAX_OUTPUT_BYTES = 4 * 1024 * 1024, 64 * 1024 * 1024
 """The output size above which the file is truncated between turns, and the unread size that raises `OutputOverflow`."""
+MAX_FILE_BYTES = 1024 * 1024 * 1024
+"""The output size that raises `OutputOverflow` even if all was read. A turn's output must stay until it has ended."""
+LIMIT_ERRORS_S = 1.0
+"""The minimum interval between two checks of the size of standard error, apart from those after a turn."""
 MAX_READ_BYTES, _CHUNK_BYTES = 4 * 1024 * 1024, 256 * 1024
 """Bytes read per call of `lines`, which blocks the event loop, and per system call."""
 MAX_READ_LINES = 2_000
@@ -76,7 +82,7 @@ class _State(_Position, kw_only=True):
 
 
 class OutputOverflow(Exception):
-    """The child wrote more than `MAX_OUTPUT_BYTES` of unread output in one turn."""
+    """The child wrote more than `MAX_OUTPUT_BYTES` of unread output, or `MAX_FILE_BYTES`, in one turn."""
 
 
 class ChildProcess:
@@ -104,6 +110,7 @@ class ChildProcess:
         """Number of output bytes read so far, and the end of the latest line that was returned."""
         self._saved = _Position()
         self._reserve_at = self._error_bytes = 0
+        self._limit_errors_at = 0.0
         self._load_state()
 
     @property
@@ -231,8 +238,11 @@ class ChildProcess:
     def lines(self) -> Iterator[bytes]:
         """Yield new output lines, up to `MAX_READ_BYTES` and `MAX_READ_LINES` per call. Raises `OutputOverflow`."""
         self.has_unread_output, lines_left = False, MAX_READ_LINES
+        if (now := time.monotonic()) >= self._limit_errors_at:
+            self._limit_errors_at = now + LIMIT_ERRORS_S
+            limit_output(self._folder / "err")
         with contextlib.suppress(FileNotFoundError), open(self._output, "rb") as output:
-            if self._output.stat().st_size - self._offset > MAX_OUTPUT_BYTES:
+            if self._output.stat().st_size > min(self._offset + MAX_OUTPUT_BYTES, MAX_FILE_BYTES):
                 raise OutputOverflow
             output.seek(self._offset)
             for _ in range(MAX_READ_BYTES // _CHUNK_BYTES):

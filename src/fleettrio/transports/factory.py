@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from pathlib import Path
 
 from fleettrio._util.environment import agent_path, inheritable, without_secrets
@@ -43,6 +43,7 @@ __all__ = (
     "open_transport",
     "open_transport_or_null",
     "pull_transport",
+    "remove_orphaned_output",
     "terminate_orphans",
     "terminate_stream",
     "transport_key",
@@ -229,6 +230,13 @@ async def terminate_orphans(entities: Iterable[Entity], env: Mapping[str, str]) 
     for folder in sorted(set(folders.glob("*")) - in_use):
         log.warning("terminating the orphaned process of a detached agent", folder=folder.name)
         await _terminate(folder)
+
+
+def remove_orphaned_output(gids: Container[str], env: Mapping[str, str]) -> None:
+    """Delete the output and pid files of all command agents but these."""
+    for file in (resolve_paths(env).state_dir / "output").glob("*"):
+        if file.stem not in gids:
+            file.unlink(missing_ok=True)
 
 
 async def terminate_stream(entity: Entity, env: Mapping[str, str]) -> None:

@@ -41,7 +41,7 @@ from fleettrio.transports.durable_files import reserve_space, save_record
 from fleettrio.transports.steering import SteeringError
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("ProcessTransport", "find_program", "open_output")
+__all__ = ("ProcessTransport", "find_program", "limit_output", "open_output")
 
 READ_BOUND_S = 10.0
 """How long a command may take to read its message before the delivery is unconfirmed."""
@@ -50,6 +50,7 @@ WATCH_S = 0.25
 OUTPUT_LIMIT = 4 * 1024 * 1024
 """Size in bytes above which the output file is cut down to its last `TAIL_BYTES`."""
 TAIL_BYTES = 64 * 1024
+CUT_MARK = b"[fleettrio: earlier output was cut]\n"
 RESERVED_BYTES = 256 * 1024
 """The disk space reserved for further output, so that a full disk does not make a program fail."""
 EXIT_UNKNOWN = "the command ended, and its exit code was lost in a daemon restart"
@@ -131,6 +132,8 @@ class ProcessTransport:
 
     async def state(self) -> AgentState:
         """Return `WORKING` while a command is running, and `IDLE` otherwise."""
+        if self._running is None or self._running.returncode is not None:
+            self._limit_files()  # an earlier daemon's command, or a process that a command left behind, may be writing
         return AgentState.WORKING if self._is_running() else AgentState.IDLE
 
     async def reserve(self, when: str) -> Reserved | NotReady:
@@ -289,10 +292,13 @@ class ProcessTransport:
     def _watch(self, child: subprocess.Popen[bytes]) -> None:
         """Reap the child, limiting the size of its output file until it exits. Runs in a thread."""
         while child.poll() is None:
-            if self._output and self._errors:
-                self._output_start = max(0, self._output_start - _limit_output(self._output))
-                _limit_output(self._errors)
+            self._limit_files()
             time.sleep(WATCH_S)
+
+    def _limit_files(self) -> None:
+        if self._output and self._errors:
+            self._output_start = max(0, self._output_start - limit_output(self._output))
+            limit_output(self._errors)
 
     async def _wait_until_read(self, child: subprocess.Popen[bytes], source: int) -> Delivery:
         backoff = Backoff(POLL_S)
@@ -331,18 +337,18 @@ def _read_pid_file(path: Path) -> _Run | None:
 def open_output(path: Path) -> int:
     """Open an output file for appending, after limiting its size and with space reserved."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    _limit_output(path)
+    limit_output(path)
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     reserve_space(file, RESERVED_BYTES)
     return file
 
 
-def _limit_output(path: Path) -> int:
-    """Keep only the end of the file if it is too large, and return how many bytes went. Writers use append mode."""
+def limit_output(path: Path) -> int:
+    """Cut a file that is too large to a mark and its end, and return how much it shrank. Writers use append mode."""
     try:
         if (size := path.stat().st_size) <= OUTPUT_LIMIT:
             return 0
-        tail = read_tail(path, min(TAIL_BYTES, OUTPUT_LIMIT // 2))
+        tail = CUT_MARK + read_tail(path, min(TAIL_BYTES, OUTPUT_LIMIT // 2) - len(CUT_MARK))
         with open(os.open(path, os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "wb", buffering=0) as file:
             file.truncate(len(tail))
             file.write(tail)

@@ -306,6 +306,8 @@ class StreamTransport:
             await trio.lowlevel.checkpoint()
         if not is_within_limit:
             log.warning("terminating a program that exceeded the output limit", program=self._program)
+            if self._child.in_turn:
+                self._end_turn(Turn(None, "error", "the program was ended because it wrote too much output"))
             await self._child.end()
 
     def _read_output(self) -> bool:

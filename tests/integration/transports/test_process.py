@@ -14,6 +14,7 @@ import msgspec
 import pytest
 import trio
 
+from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
@@ -21,7 +22,7 @@ from fleettrio.testing.agents.room import SOURCE, until
 from fleettrio.testing.transport_case import framed as frame_task
 from fleettrio.transports import process
 from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved, Text, Turn
-from fleettrio.transports.factory import NullTransport, open_transport, pull_transport
+from fleettrio.transports.factory import NullTransport, open_transport, pull_transport, remove_orphaned_output
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
@@ -273,13 +274,33 @@ async def test_end_of_the_output_survives_truncation(tmp_path: Path, monkeypatch
     transport = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), output=output)
     try:
         await transport.deliver(await reserve(transport), framed())
-        await until("the file was truncated", lambda: "earlier" not in output.read_text())
+        await until("the file was truncated", lambda: "an earlier run" not in output.read_text())
         await until("the truncation is recorded", lambda: transport._output_start == 0)
         assert (await transport.output(40)).endswith("399\n400\n")
         assert output.stat().st_size <= 1_000
     finally:
         (tmp_path / "stop").touch()
     await wait_until_idle(transport)
+
+
+async def test_files_are_limited_when_this_daemon_did_not_start_their_writer(tmp_path, monkeypatch):
+    monkeypatch.setattr(process, "OUTPUT_LIMIT", 1_000)
+    files = (tmp_path / "worker.log", tmp_path / "worker.err")
+    transport = ProcessTransport(["true"], output=files[0])
+    for file in files:
+        file.write_bytes(b"x" * 2_000 + b"end")
+    await transport.state()
+    for kept in map(Path.read_bytes, files):
+        assert (kept.startswith(process.CUT_MARK), kept.endswith(b"end"), len(kept) <= 1_000) == (True, True, True)
+
+
+def test_files_of_agents_that_no_longer_exist_are_removed(tmp_path):
+    folder = resolve_paths(env := {"FLEETTRIO_HOME": str(tmp_path)}).state_dir / "output"
+    folder.mkdir(parents=True)
+    for name in ("kept.log", "kept.pid", "gone.log", "gone.err", "gone.pid"):
+        (folder / name).touch()
+    remove_orphaned_output({"kept"}, env)
+    assert sorted(file.name for file in folder.iterdir()) == ["kept.log", "kept.pid"]
 
 
 def test_no_command_is_an_error() -> None:

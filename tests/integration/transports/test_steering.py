@@ -15,7 +15,7 @@ from fleettrio.transports.factory import pull_transport
 from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
-from fleettrio.transports.http import HttpTransport
+from fleettrio.transports.http import OUTPUT_MESSAGES, HttpTransport
 from fleettrio.transports.steering import SteeringError, UnreadableOutput
 from fleettrio.transports.tmux import TmuxTransport
 
@@ -209,8 +209,9 @@ async def test_http_interrupt_touches_only_its_own_session(opencode):
 
 
 @pytest.mark.parametrize("response", [(500, b""), (200, b"[1]"), (200, b"<html>")])
-async def test_faulty_server_gives_no_output_and_no_interrupt(opencode, response):
-    opencode.odd = dict.fromkeys(("/session/status", "/session/mine/message?limit=20"), response)
+async def test_faulty_server_fails_both_reads_and_interrupts(opencode, response):
+    reads = (f"/session/mine/message?limit={limit}" for limit in OUTPUT_MESSAGES)
+    opencode.odd = dict.fromkeys(("/session/status", *reads), response)
     transport = HttpTransport(opencode.url, "mine")
     assert await refusal(transport) == "not-interrupted"
     with pytest.raises(UnreadableOutput):

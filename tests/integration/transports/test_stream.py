@@ -20,6 +20,7 @@ from fleettrio.testing.agents.room import BOUND_S, SOURCE, StandIn, until
 from fleettrio.testing.transport_case import framed
 from fleettrio.transports import child_process, stream
 from fleettrio.transports.base import AgentState, DeliveryOutcome, ManagedTransport, NotReady, Reserved, Turn
+from fleettrio.transports.process import CUT_MARK
 from fleettrio.transports.stream import StreamTransport
 from fleettrio.transports.text.stream_dialects import LINES, STREAM_JSON, Dialect, TurnStarted, parse_object
 
@@ -198,6 +199,20 @@ async def test_standard_error_is_limited_between_turns(agent, monkeypatch):
     assert (len(errors) <= 1_000, errors.split()[-1]) == (True, "2000")
 
 
+@pytest.mark.parametrize("in_turn", [False, True])
+async def test_standard_error_is_limited_while_no_turn_ends_and_the_cut_is_marked(agent, monkeypatch, in_turn):
+    monkeypatch.setattr("fleettrio.transports.process.OUTPUT_LIMIT", 1_000)
+    monkeypatch.setattr(child_process, "LIMIT_ERRORS_S", 0)
+    transport = agent.open(argv=["sh", "-c", f"{'read -r _; ' * in_turn}echo $(seq 500) end >&2; read -r _"])
+    reserved, errors = await reserve(transport), agent.folder / "stream" / "err"
+    if in_turn:
+        await transport.deliver(reserved, framed())
+    await until("the program has written", lambda: errors.read_bytes().endswith(b"end\n"))
+    await transport.state()
+    assert (errors.stat().st_size <= 1_000, errors.read_bytes().startswith(CUT_MARK)) == (True, True)
+    assert CUT_MARK.decode() in await transport.output(40)
+
+
 async def test_exited_program_is_gone_until_it_restarts_after_a_delay(
     agent: StreamAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -267,15 +282,14 @@ async def test_restarted_daemon_reads_a_truncated_output_file_from_its_start(age
         assert await wait_for_turns(transport) == [Turn(b"w" * 300, "done")]
 
 
-async def test_excessive_output_within_a_turn_terminates_the_program(
-    agent: StreamAgent, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(child_process, "MAX_OUTPUT_BYTES", 100_000)
+@pytest.mark.parametrize("limit", ["MAX_OUTPUT_BYTES", "MAX_FILE_BYTES"])
+async def test_excessive_output_within_a_turn_terminates_the_program(agent, monkeypatch, limit):
+    monkeypatch.setattr(child_process, limit, 100_000)
     transport = agent.open(argv=["sh", "-c", "read -r line; exec yes"])
     reserved = await reserve(transport)
     await transport.deliver(reserved, framed())
     await until_state(transport, AgentState.GONE)
-    assert [turn.how for turn in transport.turns_over()] == ["error"]
+    assert [(turn.how, bool(turn.detail)) for turn in transport.turns_over()] == [("error", True)]
 
 
 async def test_many_short_lines_do_not_block_other_tasks(agent: StreamAgent, monkeypatch: pytest.MonkeyPatch) -> None:

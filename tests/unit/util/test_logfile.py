@@ -1,12 +1,15 @@
 import contextlib
 import json
 import os
+import subprocess
+import sys
 
 import pytest
 import structlog
 
-from fleettrio._util.logfile import MAX_TRACKED, RepeatCollapser, RotatingFile
+from fleettrio._util.logfile import MAX_BYTES, MAX_TRACKED, RepeatCollapser, RotatingFile
 from fleettrio._util.observe import set_up_log
+from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import ConfigError
 
 
@@ -73,3 +76,29 @@ def test_different_warnings_and_information_are_never_collapsed():
         log("warning", "refused", msg_id=number)
         log("info", "delivered")
     assert len(log.lines) == 4 * MAX_TRACKED
+
+
+SERVICES = {
+    "courier.log": """
+from fleettrio.cli.bridge import courier
+courier.run_courier = lambda *_: courier.structlog.get_logger().warning("event")
+courier.run.callback((), None, True, False)
+""",
+    "broker/supervisor.log": """
+from fleettrio.cli.admin.managed_broker import run
+from fleettrio.deploy.broker.supervisor import Supervisor
+Supervisor.run = lambda self, **_: self._log("event")
+run.callback(False)
+""",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", SERVICES)
+def test_log_of_another_service_is_rotated(tmp_path, name):
+    env = os.environ | {"FLEETTRIO_HOME": str(tmp_path)}
+    (path := resolve_paths(env).state_dir / name).parent.mkdir(parents=True)
+    with path.open("ab") as log:
+        log.truncate(MAX_BYTES)
+        subprocess.run([sys.executable, "-c", SERVICES[name]], env=env, stderr=log, check=True)
+    assert (path.with_suffix(".log.1").stat().st_size, "event" in path.read_text()) == (MAX_BYTES, True)

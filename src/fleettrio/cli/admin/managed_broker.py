@@ -54,13 +54,18 @@ def run(restart: bool) -> int:
     Set it up first with `fleettrio up --with-broker`. Stops cleanly on SIGTERM or Ctrl-C, and exits with 3 if RabbitMQ
     fails.
     """
+    from fleettrio._util.observe import error_stream
     from fleettrio.deploy.broker.supervisor import Supervisor
+
+    paths = resolve_paths(os.environ)
+    output = error_stream(files_of(paths).log_file)
 
     def log(text: str) -> None:
         with contextlib.suppress(OSError):  # the terminal may be gone
-            print(f"{time.strftime('%Y-%m-%dT%H:%M:%S%z')} broker: {text}", file=sys.stderr, flush=True)
+            output.write(f"{time.strftime('%Y-%m-%dT%H:%M:%S%z')} broker: {text}\n")
+            output.flush()
 
-    supervisor = Supervisor(resolve_paths(os.environ), log)
+    supervisor = Supervisor(paths, log)
     for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(signum) != signal.SIG_IGN:
             signal.signal(signum, lambda *_: supervisor.stop())

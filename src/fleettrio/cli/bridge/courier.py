@@ -23,6 +23,7 @@ from fleettrio.cli.bridge.common import allow_source_option, examples, report_re
 from fleettrio.cli.common.lifetime import until_stopped
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
+from fleettrio.config.paths import resolve_paths
 
 __all__ = ("poll", "push", "run")
 
@@ -98,7 +99,7 @@ def run(sources: tuple[str, ...], root: Root, as_json: bool, login_env: bool) ->
 
     Retries after failures, picks up changed settings and keys, and logs problems to standard error.
     """
-    with until_stopped(json_log=as_json):
+    with until_stopped(json_log=as_json, log_file=resolve_paths(os.environ).courier_log_file):
         if login_env:
             os.environ.update(login_environment(os.environ))
             if problem := os.environ.get(LOGIN_PROBLEM):

@@ -34,7 +34,7 @@ def platform_manager(paths: Paths, env: Mapping[str, str]) -> Manager:
 
 def log_file(paths: Paths, role: Role) -> Path:
     """Return the file that receives the service's output."""
-    logs = {"broker": "broker/supervisor.log", "daemon": paths.log_file.name, "courier": "courier.log"}
+    logs = {"broker": "broker/supervisor.log", "daemon": paths.log_file.name, "courier": paths.courier_log_file.name}
     return paths.state_dir / logs[role]
 
 

@@ -11,6 +11,7 @@ Its space is reserved in advance, because the usual cause is a full disk.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import re
 from collections.abc import Callable, Iterator
@@ -30,6 +31,7 @@ __all__ = ("Handed", "Spool")
 _NAME = re.compile(r"(\d{20})\.([\w-]+)")
 _UNSTORED = "unstored"
 RESERVED_BYTES = 4 * 1024 * 1024
+MAX_UNSTORED_BYTES = 256 * 1024 * 1024
 
 log = get_logger("hooks")
 
@@ -98,6 +100,8 @@ class Spool:
         self._has_unstored = True
         try:
             with open(self._folder / _UNSTORED, "ab", opener=_open_private) as file:
+                if file.tell() >= MAX_UNSTORED_BYTES:
+                    raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
                 file.write(f"{round(at * 1e9):020}.{hook.harness} {len(hook.input)}\n".encode() + hook.input)
         except OSError as error:
             self._is_full = True

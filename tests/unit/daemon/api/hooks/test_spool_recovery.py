@@ -56,3 +56,11 @@ def test_events_that_the_store_lacks_reach_the_next_daemon_in_order_and_once(tmp
     for is_stored in (False, True):
         assert [hook.input for hook in Spool(tmp_path, lambda: is_stored).drain()] == expected  # noqa: B023
     assert [*Spool(tmp_path).drain()] == []
+
+
+def test_events_that_the_store_lacks_are_bounded(tmp_path, monkeypatch):
+    monkeypatch.setattr("fleettrio.daemon.api.hooks.spool.MAX_UNSTORED_BYTES", 150)
+    spool = Spool(tmp_path, lambda: False)
+    for at in range(10):
+        spool.keep_if_unstored(Hook("claude", b"%d" % at * 100), at)
+    assert [hook.input[:1] for hook in Spool(tmp_path).drain()] == [b"0", b"1"]
