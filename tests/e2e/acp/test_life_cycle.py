@@ -89,9 +89,7 @@ def test_after_a_reboot_the_conversation_continues_and_nothing_runs_twice(make, 
 
 
 @pytest.mark.parametrize("features", [(), ("resume",)])
-def test_a_conversation_that_cannot_be_continued_is_replaced_and_the_operator_and_each_sender_told(
-    make, host, features
-):
+def test_a_lost_conversation_is_replaced_and_the_operator_and_each_sender_told(make, host, features):
     agent = make(*features).started()
     assert agent.ask("say one") == (0, "one")
     session = agent.view().session

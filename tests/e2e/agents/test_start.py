@@ -218,3 +218,23 @@ def test_agent_cannot_start_another_agent_and_is_pointed_to_spawn(station: Works
     wait_until("the agent's command has finished", lambda: station.events(agent, "command"))
     assert "fleettrio spawn" in station.events(agent, "command")[0]["out"]
     assert list(station.agents()) == ["a"]
+
+
+@pytest.mark.parametrize("code", [0, 7])
+def test_detached_client_that_fails_while_starting_leaves_its_last_screen(station, code):
+    listed = station.folder / "listed"
+    station.program("pi", f"#!/bin/sh\nuntil [ -e {listed} ]; do sleep 0.05; done; echo not a function; exit {code}\n")
+    with station.host.popen("pi", "--name", "p", "--detach", cwd=station.work) as process:
+        station.wait_agent("p")
+        listed.touch()
+        err = process.communicate(timeout=300)[1]
+    assert (process.returncode, b"not a function" in err) == ((3, True) if code else (0, False)), err
+
+
+def test_client_without_hooks_is_refused_or_starts_with_a_warning(station):
+    station.program("qwen", "#!/bin/sh\n")
+    env = {"QWEN_CODE_SIMPLE": "1", "CLAUDE_CODE_SIMPLE": "1"}
+    refused, warned = (station.host.cli(name, "-d", env=env, cwd=station.work) for name in ("qwen", "claude"))
+    assert (refused.code != 0, "QWEN_CODE_SIMPLE" in refused.err) == (True, True)
+    assert (warned.code, "CLAUDE_CODE_SIMPLE" in warned.err) == (0, True)
+    assert [*station.agents()] == ["claude-work"]

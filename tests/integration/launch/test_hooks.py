@@ -44,3 +44,11 @@ async def test_argument_that_turns_off_the_hooks_is_refused(host):
     with pytest.raises(LaunchError) as raised:
         await host.launcher.launch(spec_of(host, "qwen", "--bare"))
     assert (raised.value.reason, await host.launcher.running()) == ("command", {})
+
+
+async def test_setting_that_turns_off_the_hooks_is_refused(host):
+    (host.work / ".qwen").mkdir()
+    (host.work / ".qwen/settings.json").write_text('{"disableAllHooks": true}')
+    with pytest.raises(LaunchError, match="disableAllHooks") as raised:
+        await host.launcher.launch(spec_of(host, "qwen"))
+    assert (raised.value.reason, await host.launcher.running()) == ("command", {})

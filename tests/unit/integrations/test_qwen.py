@@ -57,12 +57,6 @@ def test_unusable_defaults_are_refused(env, tmp_path, data):
         launch("qwen", (), env)
 
 
-@pytest.mark.parametrize("option", ["--bare", "--safe-mode"])
-def test_option_that_turns_hooks_off_is_refused(env, option):
-    with pytest.raises(ConfigError, match=option):
-        launch("qwen", (option,), env)
-
-
 def test_each_launch_gets_an_input_file_unless_the_user_has_one(env, tmp_path):
     first, second = (launch("qwen", ("-m", "m"), env).arguments for _ in range(2))
     assert (first[0].startswith("--input-file="), first[0] != second[0], first[1:]) == (True, True, ("-m", "m"))

@@ -11,7 +11,9 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
+from pathlib import Path
 
 import click
 
@@ -36,6 +38,9 @@ from fleettrio.wire.gids import NAME_RULE, is_name
 __all__ = ("START_TIMEOUT_S", "ensure_daemon", "launch_command")
 
 START_TIMEOUT_S = 60.0
+_READ_S = 3.0
+"""How long a warning stays in view before the harness draws over it."""
+_ATTACHED = "receives messages in this pane"
 
 
 def launch_command(harness: str) -> click.Command:
@@ -83,6 +88,9 @@ def launch_command(harness: str) -> click.Command:
             if given := given_options(click.get_current_context()):
                 warn_ignored(", ".join(given), f"because these arguments do not start a {harness} session")
             _exec(program, Launch(arguments), {})
+        warnings = integration.requirements.check(program, arguments, os.environ, Path())
+        for warning in warnings:
+            warn(warning)
         launch = integration.launch(program, arguments, os.environ)
         if detach and here:
             raise click.UsageError("--detach cannot be combined with --here")
@@ -106,7 +114,8 @@ def launch_command(harness: str) -> click.Command:
             with ensure_daemon() as client:
                 attached = _attach(client, request, program, ("PATH", *integration.transport_variables))
             _save_record(attached.gid, harness, arguments)
-            note(f"{attached.name}@{attached.host} receives messages in this pane")
+            note(f"{attached.name}@{attached.host} {_ATTACHED}")
+            time.sleep(_READ_S if warnings else 0)
             return _exec(program, launch, {TOKEN_VARIABLE: attached.token, "FLEETTRIO_NAME": attached.name})
         if here:
             raise FleetTrioError("--here requires a tmux pane", hint=f"run `fleettrio {harness}` without --here")
@@ -185,6 +194,7 @@ def _start_in_new_session(
         if not detach:
             return pane.show()
         agent = pane.wait_attached(client, START_TIMEOUT_S)
+        pane.wait_started(harness, after=_ATTACHED)
     if as_json:
         print_json(agent)
     else:

@@ -21,11 +21,15 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.panes.processes import process_of
 from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 from fleettrio.schema import AgentView, Empty, Fleet
+from fleettrio.transports.base import AgentState
+from fleettrio.transports.harness import load_harness, read_screen
 
 __all__ = ("NewPane",)
 
 _LAST_LINES = 12
 _POLL_S = 0.1
+_START_S, _QUIET_S = 20.0, 2.0
+"""How long to watch a harness that is starting, and how long a screen that is not recognised must stay the same."""
 _EXIT_TIMEOUT_S = 5.0
 """How long to wait for tmux to notice that a program has exited. It can lag considerably on a busy machine."""
 _TOKEN = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
@@ -105,7 +109,6 @@ class NewPane:
             fleet: Fleet = client.call("list", Empty())
             agent = next((agent for agent in fleet.agents if agent.pid == self._pane.pid), None)
             if agent is not None:
-                self.release()
                 return agent
             if trio.run(self._server.exit_code, self._pane.pane) is not None:
                 for line in self.close():
@@ -115,6 +118,30 @@ class NewPane:
         raise FleetTrioError(
             f"the agent did not attach within {limit_s:.0f} s", hint=f"inspect the pane: {self.attach_command}"
         )
+
+    def wait_started(self, harness: str, *, after: str) -> None:
+        """Wait briefly for the harness to draw its screen below the text `after`. Raise if it fails before that.
+
+        A screen that is not recognised, such as a login, counts once it has stopped changing.
+        """
+        description, previous = load_harness(harness), ""
+        started = changed = time.monotonic()
+        while (now := time.monotonic()) - started < _START_S and not self.has_exited:
+            if (screen := trio.run(functools.partial(self._server.snapshot, self._pane.pane, joined=False))) is None:
+                break
+            if (text := "\n".join(screen.lines).rpartition(after)[2].strip()) != previous:
+                previous, changed = text, now
+            if text and (read_screen(description, screen).screen is not AgentState.UNKNOWN or now - changed > _QUIET_S):
+                break
+            time.sleep(_POLL_S)
+        if (code := self._exit_code()) is None:
+            return self.release()
+        lines = self.close()
+        if code != 0:
+            for line in lines:
+                note(line)
+            raise FleetTrioError(f"{harness} exited with code {code} while starting", hint="see its output above")
+        return None
 
     def close(self) -> tuple[str, ...]:
         """Close the pane, and return the last lines of its screen."""

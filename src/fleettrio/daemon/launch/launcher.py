@@ -22,6 +22,7 @@ import msgspec
 import trio
 
 from fleettrio._util.environment import agent_path, inheritable, without_secrets
+from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
 from fleettrio.core.model.rows import COMMAND_TRANSPORTS, Entity
@@ -45,6 +46,8 @@ __all__ = ("LaunchSpec", "Launched", "Launcher", "attach_command", "resolve_cwd"
 
 LAST_LINES = 12
 """Number of screen lines included in the error when an agent does not become ready."""
+
+log = get_logger("launch")
 
 
 def resolve_cwd(requested: str, roots: Sequence[str]) -> Path:
@@ -188,18 +191,21 @@ class Launcher:
         profile = msgspec.structs.replace(profile, command=(*profile.command[:after], *continuing, *kept))
         return msgspec.structs.replace(spec, profile=profile), bool(continuing)
 
-    def _with_hooks(self, spec: LaunchSpec) -> LaunchSpec:
+    def _with_hooks(self, spec: LaunchSpec, cwd: Path) -> LaunchSpec:
         """Add what `fleettrio HARNESS` adds. Blocks briefly."""
         profile, integration = spec.profile, find_integration(spec.profile.harness)
         after = _first_argument(profile)
         if integration is None or not after or profile.runtime not in ("tmux", "herdr"):
             return spec
+        program, arguments, env = profile.command[after - 1], profile.command[after:], self._environment(spec)
         try:
-            launch = integration.launch(profile.command[after - 1], profile.command[after:], self._environment(spec))
+            for problem in integration.requirements.check(program, arguments, env, None if profile.sandbox else cwd):
+                log.warning("starting an agent without hooks", agent=spec.name, problem=problem)
+            launch = integration.launch(program, arguments, env)
         except ConfigError as error:
             if integration.plan:  # the profile's own options conflict with ours, so it relies on `setup`
                 return spec
-            raise LaunchError("command", str(error)) from error
+            raise LaunchError("command", "; ".join(filter(None, (*error.problems, error.hint)))) from error
         command, env = (*profile.command[:after], *launch.arguments), {**profile.env, **launch.env}
         return msgspec.structs.replace(spec, profile=msgspec.structs.replace(profile, command=command, env=env))
 
@@ -211,7 +217,7 @@ class Launcher:
             raise LaunchError("command", f"port {profile.port} is already in use by another program")
 
     async def _start(self, spec: LaunchSpec, folder: Path, created: Worktree | None) -> Launched:
-        spec = await trio.to_thread.run_sync(self._with_hooks, spec)
+        spec = await trio.to_thread.run_sync(self._with_hooks, spec, created.cwd if created else folder)
         profile, env, name = spec.profile, self._environment(spec), session_name(spec.spawn_id, spec.name)
         cwd, worktree = (str(created.cwd), str(created.path)) if created else (str(folder), "")
         try:

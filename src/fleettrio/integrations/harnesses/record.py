@@ -13,6 +13,7 @@ from fleettrio.integrations.harnesses.dialect import Dialect
 from fleettrio.integrations.harnesses.launch import Launch
 from fleettrio.integrations.harnesses.programs import Style
 from fleettrio.integrations.harnesses.reports import SessionFile
+from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 
 __all__ = ("Integration",)
@@ -29,6 +30,8 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
     """Arguments of the harness to show in `fleettrio NAME --help`."""
     utilities: frozenset[str]
     """The subcommands that start no session. They run unmodified and create no agent."""
+    requirements: Requirements
+    """Its minimum version, and the switches that turn its hooks off."""
     launch: Callable[[str, tuple[str, ...], Mapping[str, str]], Launch]
     """Plan a session from the executable and the user's arguments and environment. May raise `ConfigError`."""
     resume: Resume

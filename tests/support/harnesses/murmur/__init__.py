@@ -11,6 +11,7 @@ from fleettrio.integrations.harnesses.launch import Launch
 from fleettrio.integrations.harnesses.programs import hook_command
 from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.integrations.harnesses.reports import AgentState, Report, SessionFile
+from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 
 
@@ -45,6 +46,7 @@ INTEGRATION = Integration(
     install="pip install murmur",
     example="--quiet",
     utilities=frozenset({"login"}),
+    requirements=Requirements(),
     launch=lambda _program, arguments, _env: Launch(("--hook", hook_command("murmur"), *arguments)),
     resume=Resume(arguments=("--chat",), flags=frozenset({"--quiet"})),
     plan=plan,

@@ -14,6 +14,7 @@ INTEGRATION = Integration(
     install="npm install -g @anthropic-ai/claude-code",
     example="--model opus",
     utilities=launch.UTILITIES,
+    requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     resume=launch.RESUME,
     plan=setup.plan,

@@ -11,9 +11,10 @@ from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.sessions import is_saved
 from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
 from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
 
 UTILITIES = frozenset(
     {"agents", "auth", "auto-mode", "config", "doctor", "install", "mcp", "migrate-installer", "plugin", "plugins"}
@@ -41,6 +42,19 @@ RESUME = Resume(
     prefixes=("ANTHROPIC_", "AWS_", "CLAUDE_", "CLOUD_ML_", "DISABLE_", "GCLOUD_", "GOOGLE_", "VERTEX_"),
     files=(".mcp.json",),
     is_saved=is_saved,
+)
+_MANAGED = ("/etc/claude-code/managed-settings.json", "/Library/Application Support/ClaudeCode/managed-settings.json")
+_SETTINGS = (
+    "$CLAUDE_CONFIG_DIR/settings.json|$HOME/.claude/settings.json",
+    ".claude/settings.json",
+    ".claude/settings.local.json",
+    *_MANAGED,
+)
+REQUIREMENTS = Requirements(
+    options=("--bare", "--safe-mode"),
+    variables=("CLAUDE_CODE_SIMPLE", "CLAUDE_CODE_SAFE_MODE"),
+    settings=(Setting("disableAllHooks", True, _SETTINGS), Setting("allowManagedHooksOnly", True, _MANAGED)),
+    only_warns=True,
 )
 
 

@@ -19,6 +19,7 @@ INTEGRATION = Integration(
     install="npm install -g @openai/codex",
     example="--search",
     utilities=launch.UTILITIES,
+    requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     resume=launch.RESUME,
     plan=setup.plan,

@@ -9,9 +9,10 @@ from pathlib import Path
 from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.harnesses.codex import configuration
 from fleettrio.integrations.harnesses.launch import UUID, Launch
+from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
 
 UTILITIES = frozenset(
     {"agents", "app-server", "apply", "a", "archive", "cloud", "completion", "debug", "delete", "doctor", "exec-server"}
@@ -42,6 +43,15 @@ RESUME = Resume(
     is_saved=_is_saved,
 )
 _HELP_S = 15.0
+_SETTINGS = ("/etc/codex/config.toml", "$CODEX_HOME/config.toml|$HOME/.codex/config.toml", ".codex/config.toml")
+REQUIREMENTS = Requirements(
+    options=("--disable hooks", r"(-c|--config) features\.hooks\s*=\s*false"),
+    settings=(
+        Setting("features.hooks", False, _SETTINGS),
+        Setting("allow_managed_hooks_only", True, ("/etc/codex/requirements.toml",)),
+    ),
+    only_warns=True,
+)
 
 
 def launch(program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:

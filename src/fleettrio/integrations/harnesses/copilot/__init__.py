@@ -14,6 +14,7 @@ INTEGRATION = Integration(
     install="npm install -g @github/copilot",
     example="--continue",
     utilities=launch.UTILITIES,
+    requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     resume=launch.RESUME,
     plan=None,

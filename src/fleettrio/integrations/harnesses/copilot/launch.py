@@ -9,9 +9,10 @@ from pathlib import Path
 
 from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
 from fleettrio.integrations.harnesses.programs import MCP_NAME, hook_command, mcp_command
+from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
 
 UTILITIES = frozenset(
     {"app", "completion", "config", "help", "init", "instruction", "login", "lsp", "mcp", "memories", "plugin"}
@@ -44,6 +45,12 @@ RESUME = Resume(
 _PLUGIN = Path(__file__).with_name("plugin")
 """Its hooks run the command in `_HOOK_VARIABLE`, so one packaged copy serves every installation."""
 _HOOK_VARIABLE = "FLEETTRIO_HOOK_COMMAND"
+_SETTINGS = (
+    "$COPILOT_HOME/settings.json|$HOME/.copilot/settings.json",
+    ".github/copilot/settings.json",
+    ".github/copilot/settings.local.json",
+)
+REQUIREMENTS = Requirements(settings=(Setting("disableAllHooks", True, _SETTINGS),))
 
 
 def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:

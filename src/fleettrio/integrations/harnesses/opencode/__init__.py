@@ -13,6 +13,7 @@ INTEGRATION = Integration(
     install="npm install -g opencode-ai",
     example="--continue",
     utilities=launch.UTILITIES,
+    requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     resume=launch.RESUME,
     plan=setup.plan,

@@ -8,9 +8,10 @@ from collections.abc import Mapping
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.launch import Launch, option_value
 from fleettrio.integrations.harnesses.opencode import configuration
+from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
 
 UTILITIES = frozenset(
     {"acp", "agent", "auth", "completion", "db", "debug", "export", "github", "import", "mcp", "models", "plugin"}
@@ -27,6 +28,7 @@ RESUME = Resume(
     files=("$OPENCODE_CONFIG", *(f"{folder}/opencode.{kind}" for folder in _FOLDERS for kind in ("json", "jsonc"))),
 )
 _CONFIG = "OPENCODE_CONFIG_CONTENT"
+REQUIREMENTS = Requirements(options=("--pure",), variables=("OPENCODE_PURE",), only_warns=True)
 
 
 def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) -> Launch:

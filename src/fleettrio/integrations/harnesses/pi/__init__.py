@@ -13,6 +13,7 @@ INTEGRATION = Integration(
     install="npm install -g @earendil-works/pi-coding-agent",
     example="--tools 'read,grep,find,ls,mcp__fleet__*'",
     utilities=launch.UTILITIES,
+    requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     resume=launch.RESUME,
     plan=None,

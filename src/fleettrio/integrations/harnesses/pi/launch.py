@@ -8,9 +8,10 @@ from pathlib import Path
 
 from fleettrio.integrations.harnesses.launch import Launch, option_value
 from fleettrio.integrations.harnesses.programs import MCP_NAME, hook_argv, mcp_command
+from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("EXTENSION", "RESUME", "UTILITIES", "launch")
+__all__ = ("EXTENSION", "REQUIREMENTS", "RESUME", "UTILITIES", "launch")
 
 EXTENSION = Path(__file__).with_name("extension.js")
 UTILITIES = frozenset(
@@ -34,6 +35,8 @@ RESUME = Resume(
 )
 _TOOL_S = 86_400
 """pi's default of 60 s would cancel a tool that waits for an answer."""
+# `registerMcpServer` came in 0.99.0, and `aborted` of `agent_settled` in 1.1.0. No switch disables `--extension`.
+REQUIREMENTS = Requirements(package="@earendil-works/pi-coding-agent", version="1.1.0")
 
 
 def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:

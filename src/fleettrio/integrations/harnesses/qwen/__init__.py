@@ -13,6 +13,7 @@ INTEGRATION = Integration(
     install="npm install -g @qwen-code/qwen-code",
     example="--approval-mode auto-edit",
     utilities=launch.UTILITIES,
+    requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     resume=launch.RESUME,
     plan=None,

@@ -6,13 +6,13 @@ import secrets
 from collections.abc import Mapping
 
 from fleettrio.config.paths import resolve_paths
-from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.launch import UUID, Launch, option_value
 from fleettrio.integrations.harnesses.qwen import configuration
 from fleettrio.integrations.harnesses.qwen.sessions import is_saved
+from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
 
-__all__ = ("RESUME", "UTILITIES", "launch")
+__all__ = ("REQUIREMENTS", "RESUME", "UTILITIES", "launch")
 
 UTILITIES = frozenset(
     {"auth", "board", "channel", "extensions", "hooks", "mcp", "review", "sandbox", "serve", "sessions", "update"}
@@ -43,15 +43,20 @@ RESUME = Resume(
     files=("$QWEN_HOME/settings.json", "$HOME/.qwen/settings.json", ".qwen/settings.json"),
     is_saved=is_saved,
 )
-_WITHOUT_HOOKS = ("--bare", "--safe-mode")
+_SETTINGS = (
+    "$QWEN_CODE_SYSTEM_DEFAULTS_PATH|/etc/qwen-code/system-defaults.json",
+    "$QWEN_HOME/settings.json|$HOME/.qwen/settings.json",
+    ".qwen/settings.json",
+    "$QWEN_CODE_SYSTEM_SETTINGS_PATH|/etc/qwen-code/settings.json",
+)
+REQUIREMENTS = Requirements(
+    options=("--bare", "--safe-mode"),
+    variables=("QWEN_CODE_SIMPLE", "QWEN_CODE_SAFE_MODE"),
+    settings=(Setting("disableAllHooks", True, _SETTINGS),),
+)
 
 
 def launch(_program: str, arguments: tuple[str, ...], env: Mapping[str, str]) -> Launch:
-    if option := next((arg for arg in arguments if arg in _WITHOUT_HOOKS), None):
-        raise ConfigError(
-            [f"cannot pass {option}: it turns off the hooks and tools that fleettrio needs"],
-            hint=f"omit it, or run plain `qwen {option}`",
-        )
     session = option_value(arguments, ("--session-id", "--resume", "-r"))
     known = session if UUID.fullmatch(session) and "--fork-session" not in arguments else ""
     if not option_value(arguments, ("--input-file",)) and not configuration.names_input_file(env):

@@ -1,0 +1,109 @@
+"""Find what would keep a client from running fleettrio's hooks, before it starts: its version, or a switch.
+
+Nothing is run, because asking a client for its version can take seconds. Whatever cannot be read counts as in order.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import re
+import shutil
+import string
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from fleettrio.errors import ConfigError
+from fleettrio.integrations.edits.conflicts import lookup
+from fleettrio.integrations.edits.json_edit import EditError, read_json
+from fleettrio.integrations.edits.plans import home_of
+from fleettrio.integrations.edits.toml_edit import read_toml
+
+__all__ = ("Requirements", "Setting")
+
+_EFFECT = "turns off the hooks through which fleettrio follows its turns and gets its automatic replies"
+_TRUE = ("1", "true", "yes", "on")
+
+
+class Setting(msgspec.Struct, frozen=True):
+    """A key whose value `off` turns hooks off. Of `files`, the last one that has the key counts.
+
+    A file is relative to the client's directory, and may name variables. `A|B` means B if a variable of A is not set.
+    """
+
+    key: str
+    off: bool
+    files: tuple[str, ...]
+
+
+class Requirements(msgspec.Struct, frozen=True, kw_only=True):
+    """What a client needs in order to run the integration."""
+
+    package: str = ""
+    """The npm package whose version must be at least `version`."""
+    version: str = ""
+    options: tuple[str, ...] = ()
+    """Patterns for the options that turn hooks off, in which a space also stands for `=`."""
+    variables: tuple[str, ...] = ()
+    settings: tuple[Setting, ...] = ()
+    only_warns: bool = False
+    """Whether the client starts without hooks too, as it did in released versions. Messages are then typed."""
+
+    def check(self, program: str, arguments: tuple[str, ...], env: Mapping[str, str], cwd: Path | None) -> list[str]:
+        """Return warnings, or raise `ConfigError`. Without `cwd`, the client sees other files, so none is read."""
+        name = Path(program).name
+        found = self._installed(program, env) if cwd and self.version else ""
+        if _numbers(found) and _numbers(found) < _numbers(self.version):
+            raise ConfigError(
+                [f"{name} {found} is too old: fleettrio needs {self.version} or later"],
+                hint=f"run `npm install -g {self.package}@latest`, which may need a newer Node.js",
+            )
+        problems = [f"{name}: {switch} {_EFFECT}" for switch in self._switches(arguments, env, cwd)]
+        if problems and not self.only_warns:
+            raise ConfigError(problems, hint=f"remove that, or run plain `{name}`")
+        return problems
+
+    def _installed(self, program: str, env: Mapping[str, str]) -> str:
+        if found := shutil.which(program, path=env.get("PATH")):
+            for folder in Path(found).resolve().parents[:3]:
+                with contextlib.suppress(OSError, ValueError):
+                    manifest = json.loads((folder / "package.json").read_bytes())
+                    if lookup(manifest, "name") == self.package:
+                        return str(manifest.get("version", ""))
+        return ""
+
+    def _switches(self, arguments: tuple[str, ...], env: Mapping[str, str], cwd: Path | None) -> Iterator[str]:
+        options = arguments[: arguments.index("--")] if "--" in arguments else arguments
+        for given in (*options, *map(" ".join, itertools.pairwise(options))):
+            if any(re.fullmatch(pattern.replace(" ", "[ =]", 1), given) for pattern in self.options):
+                yield f"the option {given}"
+        yield from (f"the variable {name}" for name in self.variables if env.get(name, "").strip().lower() in _TRUE)
+        for setting in self.settings:
+            for file in (cwd / path for name in reversed(setting.files) if cwd and (path := _expand(name, env))):
+                if (value := lookup(_read(file), *setting.key.split("."))) is not None:
+                    if value is setting.off:
+                        yield f"{setting.key} = {json.dumps(value)} in {file.absolute()}"
+                    break
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", version)[:3]]
+
+
+def _expand(name: str, env: Mapping[str, str]) -> str:
+    variables = {key: value for key, value in env.items() if value} | {"HOME": str(home_of(env))}
+    for alternative in name.split("|"):
+        with contextlib.suppress(KeyError):
+            return string.Template(alternative).substitute(variables)
+    return ""
+
+
+def _read(file: Path) -> Any:
+    with contextlib.suppress(OSError, ValueError, EditError):
+        text = file.read_text("utf-8-sig") if file.is_file() else ""
+        return read_toml(text) if file.suffix == ".toml" else read_json(text).value
+    return None
