@@ -47,3 +47,17 @@ def test_exit_code_and_output_are_reported_even_if_tmux_notices_the_exit_late(
     stderr = capfd.readouterr().err
     assert "final output" in stderr
     assert pane.attach_command not in stderr
+
+
+def test_harness_that_outlasts_the_wait_keeps_its_last_screen(host, tmp_path, monkeypatch, capfd):
+    for variable, value in host.env.items():
+        monkeypatch.setenv(variable, value)
+    monkeypatch.setattr(panes, "_START_S", -1)
+    release = tmp_path / "release"
+    pane = NewPane("o", [host.script(f"echo final output; until [ -e {release} ]; do sleep 0.02; done; exit 7")])
+    pane.wait_started("pi", after="attached")
+    assert "warning:" in capfd.readouterr().err
+    wait_until("tmux has read the output", lambda: trio.run(pane._server.last_lines, pane._pane.pane, 1))
+    release.touch()
+    wait_until("the process has exited", lambda: pane.has_exited)
+    assert pane.close() == ("final output",)

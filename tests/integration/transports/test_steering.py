@@ -1,10 +1,12 @@
 """Output and interrupts of agents in tmux, in herdr and behind opencode's server."""
 
 import os
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
+from fleettrio.daemon.runtime.tasks import peek
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.herdr_server import HerdrServer
 from fleettrio.testing.opencode_server import OpencodeServer
@@ -192,6 +194,8 @@ async def test_failed_read_is_reported_unless_another_transport_has_output(openc
     for transport in (terminal, chain):
         with pytest.raises(UnreadableOutput):
             await transport.output(40)
+    executor = SimpleNamespace(workers={"gid": SimpleNamespace(transport=chain)})
+    assert "herdr" in await peek._output("gid", 40, executor)
     text = await deliver(server, "task")
     assert await chain.output(40) == text
 

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 import trio
 
 from fleettrio._util.environment import HARNESS_MARKS, OPERATOR_PANE, inheritable
-from fleettrio.cli.common.output import note
+from fleettrio.cli.common.output import note, warn
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.launch.launcher import server_name
@@ -28,7 +28,7 @@ __all__ = ("NewPane",)
 
 _LAST_LINES = 12
 _POLL_S = 0.1
-_START_S, _QUIET_S = 20.0, 2.0
+_START_S, _QUIET_S = 30.0, 2.0
 """How long to watch a harness that is starting, and how long a screen that is not recognised must stay the same."""
 _EXIT_TIMEOUT_S = 5.0
 """How long to wait for tmux to notice that a program has exited. It can lag considerably on a busy machine."""
@@ -126,7 +126,9 @@ class NewPane:
         """
         description, previous = load_harness(harness), ""
         started = changed = time.monotonic()
-        while (now := time.monotonic()) - started < _START_S and not self.has_exited:
+        while not self.has_exited:
+            if (now := time.monotonic()) - started > _START_S:
+                return warn(f"{harness} is still starting after {_START_S:g} s; if it exits, its pane keeps its screen")
             if (screen := trio.run(functools.partial(self._server.snapshot, self._pane.pane, joined=False))) is None:
                 break
             if (text := "\n".join(screen.lines).rpartition(after)[2].strip()) != previous:
