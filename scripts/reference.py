@@ -1,4 +1,4 @@
-"""Generate the CLI, configuration and socket API references from the code.
+"""Generate the CLI, configuration, MCP and socket API references from the code.
 
 Only the text between `<!-- generated: NAME -->` and `<!-- end -->` is replaced. It must be the same on every machine
 and Python version, because `check_docs.py` compares it with the committed pages.
@@ -26,6 +26,8 @@ from fleettrio.cli.main import cli
 from fleettrio.config.profiles import Profile
 from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.config.settings import SECTIONS
+from fleettrio.daemon.api.mcp.formatting import DEFAULT_BUDGET
+from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.schema import METHODS
 
 FOLDER = Path(__file__).resolve().parent.parent / "docs" / "reference"
@@ -256,11 +258,25 @@ def objects() -> Iterator[str]:
         yield table(("Field", "Type", "Description"), ((", ".join(r[0] for r in same), *rest) for rest, same in groups))
 
 
+# --- Clients ---
+
+
+def tool_names() -> Iterator[str]:
+    rows = []
+    for harness, title in HARNESSES.items():
+        client = integration_of(harness)
+        lines = f" or {client.result_budget // client.line_size:,} lines" if client.line_size else ""
+        rows.append((title, f"`{client.tool_prefix}fleet_reply`", f"{client.result_budget:,} bytes{lines}"))
+    rows.append(("another MCP client", "`fleet_reply`", f"{DEFAULT_BUDGET:,} bytes"))
+    yield table(("Client", "Reply tool", "Page size"), [*rows, ("no MCP client", "`fleettrio reply`", "")])
+
+
 # --- Pages ---
 
 PAGES = {
     "cli.md": (commands,),
     "configuration.md": (settings,),
+    "mcp.md": (tool_names,),
     "socket-api.md": (methods, objects),
     "bridge.md": (bridge_settings,),
     "bridge-cli.md": (bridge_commands,),

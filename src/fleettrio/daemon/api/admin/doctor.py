@@ -50,7 +50,7 @@ SAFE_FIX = "fix the cause that `fleettrio logs` shows, then run: fleettrio docto
 RESTART = "fleettrio config check, then fleettrio restart (agents keep running, messages stay queued)"
 SCREEN_FIX = (
     "close any menu in its pane; if the client was updated, submit one prompt there so that fleettrio can use the "
-    "client's own channel, and update fleettrio (docs/reference/clients.md)"
+    "client's own channel, and update fleettrio (docs/how-to/start-agents.md)"
 )
 CLONE_FIX = "stop the cloned host or give it its own host id, then run here: fleettrio doctor --fix clone"
 
