@@ -1,10 +1,12 @@
 """Output and interrupts of agents in tmux, in herdr and behind opencode's server."""
 
 import os
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
+from fleettrio.daemon.runtime.tasks import peek
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.herdr_server import HerdrServer
 from fleettrio.testing.opencode_server import OpencodeServer
@@ -15,8 +17,8 @@ from fleettrio.transports.factory import pull_transport
 from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
-from fleettrio.transports.http import HttpTransport
-from fleettrio.transports.steering import SteeringError
+from fleettrio.transports.http import OUTPUT_MESSAGES, HttpTransport
+from fleettrio.transports.steering import SteeringError, UnreadableOutput
 from fleettrio.transports.tmux import TmuxTransport
 
 WORKING = ("--mode", "working", "--hold")
@@ -178,6 +180,26 @@ async def test_herdr_agent_is_shown_and_interrupted(herdr, impatient):
     assert agent.raw == b"\x1b"
 
 
+@pytest.mark.parametrize("mode", ["idle", "working", "dialog"])
+async def test_herdr_agent_is_read_in_any_state_without_scrolling_it(herdr, mode):
+    agent = herdr.add(mode=mode)
+    transport = HerdrTransport(herdr.target(agent), load_harness("claude"))
+    assert (await transport.output(200), agent.raw) == (agent.screen().rstrip(), b"")
+
+
+async def test_failed_read_is_reported_unless_another_transport_has_output(opencode, herdr):
+    terminal = HerdrTransport(herdr.target(herdr.add()), load_harness("claude"))
+    server = HttpTransport(opencode.url, "mine")
+    chain, herdr.garbage = FallbackTransport([server, terminal]), b"?\n"
+    for transport in (terminal, chain):
+        with pytest.raises(UnreadableOutput):
+            await transport.output(40)
+    executor = SimpleNamespace(workers={"gid": SimpleNamespace(transport=chain)})
+    assert "herdr" in await peek._output("gid", 40, executor)
+    text = await deliver(server, "task")
+    assert await chain.output(40) == text
+
+
 async def test_http_interrupt_touches_only_its_own_session(opencode):
     transport, other = HttpTransport(opencode.url, "mine"), HttpTransport(opencode.url, "other")
     assert await refusal(transport) == "turn-over"
@@ -191,10 +213,13 @@ async def test_http_interrupt_touches_only_its_own_session(opencode):
 
 
 @pytest.mark.parametrize("response", [(500, b""), (200, b"[1]"), (200, b"<html>")])
-async def test_faulty_server_gives_no_output_and_no_interrupt(opencode, response):
-    opencode.odd = dict.fromkeys(("/session/status", "/session/mine/message?limit=20"), response)
+async def test_faulty_server_fails_both_reads_and_interrupts(opencode, response):
+    reads = (f"/session/mine/message?limit={limit}" for limit in OUTPUT_MESSAGES)
+    opencode.odd = dict.fromkeys(("/session/status", *reads), response)
     transport = HttpTransport(opencode.url, "mine")
-    assert (await refusal(transport), await transport.output(40)) == ("not-interrupted", "")
+    assert await refusal(transport) == "not-interrupted"
+    with pytest.raises(UnreadableOutput):
+        await transport.output(40)
 
 
 async def test_chain_prefers_the_server_for_interrupts_and_the_terminal_for_output(opencode, herdr):
