@@ -26,6 +26,7 @@ from fleettrio._util.observe import get_logger
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.harness import Harness
+from fleettrio.transports.steering import Interruptible, Observable, SteeringError, UnreadableOutput
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("GROUP", "PluginTransport", "open_plugin", "plugin_names")
@@ -113,6 +114,24 @@ class PluginTransport:
         return Delivery.unconfirmed(
             f"the transport {self.name} returned an invalid result from deliver(): {_short(result)}"
         )
+
+    async def output(self, lines: int) -> str:
+        if not isinstance(self._plugin, Observable):
+            return ""
+        try:
+            return str(await self._call(lambda: self._plugin.output(lines), CHECK_LIMIT_S))
+        except PluginError as error:
+            raise UnreadableOutput(str(error)) from error
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        if not isinstance(self._plugin, Interruptible):
+            raise SteeringError("not-interruptible", f"the transport {self.name} cannot interrupt a turn")
+        try:
+            await self._plugin.interrupt(is_running)
+        except SteeringError:
+            raise
+        except (Exception, SystemExit) as error:
+            raise SteeringError("not-interrupted", str(_plugin_error(self.name, error))) from error
 
     async def close(self) -> None:
         try:

@@ -16,6 +16,7 @@ from fleettrio.panes.processes import process_of
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import AgentState, DeliveryOutcome
 from fleettrio.transports.plugins import PluginTransport
+from fleettrio.transports.steering import SteeringError, UnreadableOutput
 from tests.support.core.builders import agent
 from tests.support.runtime_host import Pane, running, until, until_stored
 
@@ -71,6 +72,26 @@ async def test_a_third_party_transport_with_missing_methods_or_invalid_results_i
     pane = Pane()
     pane.outcome = "maybe"
     assert (await PluginTransport("odd", pane).deliver(None, None)).outcome is DeliveryOutcome.UNCONFIRMED
+
+
+async def test_a_third_party_transport_is_watched_and_interrupted_if_it_can_be():
+    class Steerable:
+        async def output(self, lines):
+            return str(1 // lines)
+
+        async def interrupt(self, is_running):
+            if not is_running():
+                raise SteeringError("turn-over", "")
+
+    able, unable = PluginTransport("able", Steerable()), PluginTransport("unable", object())
+    assert (await able.output(1), await unable.output(1), await able.interrupt(lambda: True)) == ("1", "", None)
+    with pytest.raises(UnreadableOutput):
+        await able.output(0)
+    cases = (able, bool, "turn-over"), (able, None, "not-interrupted"), (unable, bool, "not-interruptible")
+    for transport, is_running, reason in cases:
+        with pytest.raises(SteeringError) as caught:
+            await transport.interrupt(is_running)
+        assert caught.value.reason == reason
 
 
 def test_a_store_failure_is_not_suppressed():
