@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import shlex
+import time
 from collections.abc import Container, Iterable, Mapping
 from pathlib import Path
 
@@ -49,6 +50,8 @@ __all__ = (
     "transport_key",
     "transport_names",
 )
+
+KEEP_OUTPUT_S = 14 * 86_400
 
 BUILT_IN = ("pull", "tmux", "herdr", "process", "stream", "http", "codex-queue")
 """Transport names that plugins cannot override."""
@@ -233,9 +236,9 @@ async def terminate_orphans(entities: Iterable[Entity], env: Mapping[str, str]) 
 
 
 def remove_orphaned_output(gids: Container[str], env: Mapping[str, str]) -> None:
-    """Delete the output and pid files of all command agents but these."""
+    """Delete the old output and pid files of all command agents but these. Recent output may exist nowhere else."""
     for file in (resolve_paths(env).state_dir / "output").glob("*"):
-        if file.stem not in gids:
+        if file.stem not in gids and time.time() - file.lstat().st_mtime > KEEP_OUTPUT_S:
             file.unlink(missing_ok=True)
 
 

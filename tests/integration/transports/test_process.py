@@ -294,13 +294,15 @@ async def test_files_are_limited_when_this_daemon_did_not_start_their_writer(tmp
         assert (kept.startswith(process.CUT_MARK), kept.endswith(b"end"), len(kept) <= 1_000) == (True, True, True)
 
 
-def test_files_of_agents_that_no_longer_exist_are_removed(tmp_path):
+def test_old_files_of_agents_that_no_longer_exist_are_removed(tmp_path):
     folder = resolve_paths(env := {"FLEETTRIO_HOME": str(tmp_path)}).state_dir / "output"
     folder.mkdir(parents=True)
     for name in ("kept.log", "kept.pid", "gone.log", "gone.err", "gone.pid"):
         (folder / name).touch()
+        os.utime(folder / name, (0, 0))
+    (folder / "recent.log").touch()
     remove_orphaned_output({"kept"}, env)
-    assert sorted(file.name for file in folder.iterdir()) == ["kept.log", "kept.pid"]
+    assert sorted(file.name for file in folder.iterdir()) == ["kept.log", "kept.pid", "recent.log"]
 
 
 def test_no_command_is_an_error() -> None:
