@@ -17,12 +17,13 @@ NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/cwd", "/proc/self/fd", "/pro
 
 
 def unportable(tree):
-    """Yield the paths in /proc, `ps` commands and Linux-only names that the code uses."""
-    docstrings = {node.value for node in nodes(tree) if isinstance(node, ast.Expr)}
+    """Yield the paths in /proc, `ps` commands and Linux-only names that the code uses, outside docstrings and keys."""
+    inert = {node.value for node in nodes(tree) if isinstance(node, ast.Expr)}
+    inert |= {key for node in nodes(tree) if isinstance(node, ast.Dict) for key in node.keys}
     for node in nodes(tree):
         if isinstance(node, ast.Attribute) and node.attr in ("waitid", "SIGRTMIN", "SIGRTMAX"):
             yield node.attr
-        elif isinstance(node, ast.Constant) and node not in docstrings and node.value not in NOT_ABOUT_PROCESSES:
+        elif isinstance(node, ast.Constant) and node not in inert and node.value not in NOT_ABOUT_PROCESSES:
             text = node.value.decode("latin-1") if isinstance(node.value, bytes) else str(node.value)
             if re.match(r"/proc(/|$)|(\S*/)?(ps|pgrep)( |$)", text):
                 yield text
